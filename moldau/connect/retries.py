@@ -35,8 +35,7 @@ class RetryPolicy:
     def failed(self, error: TargetUnavailable, *, obeys: bool = False) -> bool:
         """Record a failure and schedule a retry. Return False if no retries are left.
 
-        The wait is at least `error.retry_after_s`. If `obeys` is true and `error.retry_after_s` is set, the wait is
-        exactly that long.
+        Normally, `error.retry_after_s` is the minimum wait. With `obeys`, it is the exact wait, if the error has one.
         """
         if self._backoff.tries == self._max_retries:
             return False

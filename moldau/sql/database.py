@@ -195,7 +195,10 @@ class Database:
         self.duckdb.execute(macro_of(name, open_table))
 
     def _configuration(self) -> dict[str, Any]:
-        """Return DuckDB's settings for the limits. Create a temporary folder unless the database is locked."""
+        """Return the DuckDB settings that enforce the limits.
+
+        If the database is not locked to read-only queries, also create a folder for DuckDB's temporary files.
+        """
         limits = self.limits
         settings: dict[str, Any] = {"temp_directory": "", "disabled_optimizers": DISABLED_OPTIMIZERS}
         if not limits.is_locked:
@@ -207,12 +210,15 @@ class Database:
         return settings
 
     def _statements(self, text: str) -> Iterator[Statement]:
-        """Yield the statements for DuckDB lazily, because a declaration may depend on earlier statements."""
+        """Split `text` into statements for DuckDB, and yield them one at a time.
+
+        Run each statement before taking the next, because a table's declaration may depend on earlier statements.
+        """
         for part in self.declarations.statements(text):
             yield from parse_statements(self.duckdb, part)
 
     def _allowed_statements(self, text: str) -> Iterable[Statement]:
-        """Return the statements to run. In a locked database, reject anything but one read-only query."""
+        """Return the statements to run. If `limits.is_locked` is set, allow only one read-only query."""
         if not self.limits.is_locked:
             return self._statements(text)
         statements = list(self._statements(text))

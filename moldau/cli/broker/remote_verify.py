@@ -66,7 +66,8 @@ def leader_logs(connection: Connection, name: str | None) -> LeaderLogs:
                 if not result.error_code
             }
             keys = [key for key in cluster.leaders if key[0] in folder_ids]
-            # Read the local starts first, so that records deleted between the two requests do not look remote.
+            # Read the local log start offsets before the overall start offsets. In the other order, records that are
+            # deleted between the two requests would seem to be in remote storage.
             local_starts = partition_offsets(brokers, cluster.leaders, keys, EARLIEST_LOCAL)
             starts = partition_offsets(brokers, cluster.leaders, local_starts, EARLIEST)
     except (MoldauError, OSError) as error:
@@ -81,7 +82,7 @@ def leader_logs(connection: Connection, name: str | None) -> LeaderLogs:
 def missing_topics(catalog: Catalog, logs: LeaderLogs) -> Iterator[str]:
     """Yield a message for each topic that has remote records but no folder in the bucket.
 
-    `logs` must come from the cluster that owns the bucket's prefix.
+    `logs` must come from the cluster that writes to this location in the bucket.
     """
     for (name, topic_id), partitions in logs.only_remote.items():
         if any(partitions.values()) and topic_id not in catalog.ids(name):
@@ -91,7 +92,8 @@ def missing_topics(catalog: Catalog, logs: LeaderLogs) -> Iterator[str]:
 def verify_partitions(catalog: Catalog, topic: StoredTopic, logs: LeaderLogs) -> Iterator[tuple[int, Findings]]:
     """Verify each partition of the topic in the bucket, and yield its number and its findings.
 
-    Partitions that only the leaders report are included, because outdated manifests may not list added partitions.
+    Also include partitions that the leaders report but the bucket's manifests do not. The manifests may have been
+    written before these partitions were added.
     """
     only_remote = logs.of(topic)
     for partition in sorted({*range(topic.partitions), *(index for index in only_remote if only_remote[index])}):

@@ -219,7 +219,7 @@ def running_settings_of(
 ) -> dict[str, str]:
     """Return the broker settings for a command that only reads the data directories.
 
-    Without a directory or a config file, the command uses the data of the platform that runs in this folder.
+    If neither a directory nor a config file is given, use the data of the broker that `moldau up` runs in this folder.
     """
     defaults = {} if data_dir or files else platform_data_settings(dict(overrides))
     return settings_of(data_dir=data_dir, files=files, overrides=(*defaults.items(), *overrides))

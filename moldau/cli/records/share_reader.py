@@ -1,10 +1,11 @@
-"""The consumer of `moldau consume --share-group`. It prints no records.
+"""Reads the records for `moldau consume --share-group`. The caller prints them.
 
-A record is accepted only after it was printed. Every acquired record is printed, even beyond -n, because librdkafka
-cannot acquire less than a producer's batch. Releasing the rest would count as a delivery, so a few runs would use up
-the delivery attempts of records that nobody has seen.
+A record is accepted only after it was printed. librdkafka always acquires whole batches, so it may get more records
+than -n asks for. These extra records are printed too. Releasing them would count as a delivery, so a few runs would use
+up the delivery attempts of records that nobody has seen.
 
-A pipe's reader can stop or be slow at any time, so a batch is acquired only after the previous batch was read.
+If the output is a pipe, the program at its other end may stop or be slow. The next batch is therefore acquired only
+after that program has read the previous batch.
 """
 
 from __future__ import annotations

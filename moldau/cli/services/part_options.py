@@ -1,4 +1,7 @@
-"""The options with which `moldau console` and `moldau monitor` learn the addresses of the parts that they watch."""
+"""Defines the options that tell `moldau console` and `moldau monitor` which services to watch.
+
+Such a service is called a part. It is a Connect worker, a stream program or a projection.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,10 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 def part_option(kind: str, title: str) -> Callable[[F], F]:
-    """Return a repeatable option for the URLs of one kind of part. For example, --program becomes `programs`."""
+    """Return a repeatable option for the URLs of one kind of service, such as --program.
+
+    The command receives the values under the plural name, such as `programs`.
+    """
     text = f"The HTTP listener of {title}; may be repeated."
     return repeated_option(f"--{kind}", f"{kind}s", metavar="[NAME=]URL", help=text)
 

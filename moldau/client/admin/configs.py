@@ -81,7 +81,10 @@ def describe_broker_configs(
 
 
 class BrokerConfigSources(NamedTuple):
-    """A broker's configs by source, lowest precedence first. `default` and `own` are dynamic."""
+    """A broker's configs by source, lowest precedence first.
+
+    `default` has the cluster-wide dynamic configs, and `own` has the dynamic configs of this broker.
+    """
 
     static: Mapping[str, str]
     default: Mapping[str, str]
@@ -124,8 +127,8 @@ def hiding_nodes(sources: Mapping[int, BrokerConfigSources]) -> list[int]:
 def comparable_configs(sources: Mapping[int, BrokerConfigSources]) -> dict[int, dict[str, str]]:
     """Return the config values to compare between brokers, by node id.
 
-    These are the static values. If any broker has its own dynamic value for a config, the effective value of that
-    config is used for all brokers.
+    Normally, the static values are compared. But if a config was set dynamically on any single broker, each broker's
+    effective value of that config is compared.
     """
     changed = {name for configs in sources.values() for name in configs.own}
     return {

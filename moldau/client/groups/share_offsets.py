@@ -50,8 +50,8 @@ def require_share_groups(brokers: BrokerPool) -> None:
 def readable_ends(brokers: BrokerPool, group: str, ends: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
     """Return `ends` limited to the last stable offsets, unless the share group uses read_uncommitted.
 
-    A group that started after the last stable offset would get only a part of an open transaction. Raise OffsetsUnknown
-    if a leader does not respond.
+    Otherwise the group could start in the middle of an open transaction, and get only a part of it. Raise
+    OffsetsUnknown if a leader does not respond.
     """
     with suppress(KafkaError, UnsupportedApi):  # if the configs cannot be read, assume read_committed
         configs = {entry.name: entry.value or "" for entry in describe_group_configs(brokers, group)}

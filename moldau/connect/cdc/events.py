@@ -197,13 +197,15 @@ class TableEvents:
         return [] if "t" in self._skipped else [self._record("t", None, None, None, source)]
 
     def carrier(self, source: Source, mark: SnapshotMark) -> list[SourceRecord]:
-        """Return a record that carries a snapshot mark for an empty table, and changes nothing in its copies.
+        """Return a record that tells sinks about a snapshot of an empty table, without changing any row.
 
-        If the table has a key, the record is a tombstone for a key of zeros, which no reader can mistake for a row or a
-        change. If the topic has no tombstones, the record is a delete of that key.
+        The record exists only to carry `mark` in a header. For a table with a key, it is a tombstone whose key fields
+        are all zero. No reader can mistake that for a row or a change. If the topic gets no tombstones, it is a delete
+        event with that key.
 
-        Only a table without a key gets a truncate, because a compacted topic rejects records without keys, and
-        consumers may not expect truncates. The result is empty if the table's columns are unknown.
+        For a table without a key, the record is a truncate event. Truncates are otherwise avoided, because a compacted
+        topic rejects records without keys, and consumers may not expect them. The result is empty if the table's
+        columns are unknown.
         """
         if not self.fields:
             return []
@@ -282,7 +284,7 @@ def _require_distinct(table: TableId, columns: Sequence[Column], fields: Sequenc
 
 
 def _values(fields: Sequence[Field], row: Row) -> dict[str, Any]:
-    """Return a row's values by field name, with masks applied and None replaced by each field's stand-in."""
+    """Return a row's values by field name, with masks applied. None is replaced by the field's `stand_in` value."""
     values = {}
     for name, at, _, mask, absent in fields:
         value = row[at]

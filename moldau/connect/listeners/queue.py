@@ -73,7 +73,7 @@ class ReceiveQueue:
         self._cursor = 0  # the number of the next item to take
         self._committed = 0
         self._taken_bytes = 0
-        self._awaited_s: float | None = None  # when the oldest entry with `on_commit` was taken
+        self._awaited_s: float | None = None  # when the task took the oldest entry that awaits an acknowledgement
         self._has_ended = False
         self._changed = threading.Condition()
 
@@ -153,7 +153,10 @@ class ReceiveQueue:
             return Taken(items, entry.sender, entry.received_ms, {"epoch": self._epoch, "sequence": self._cursor})
 
     def commit(self, position: Position | None) -> None:
-        """Remove and acknowledge the entries before a committed position. Ignore a position of another queue."""
+        """Remove and acknowledge the entries before a committed position.
+
+        Do nothing if the position has the id of another queue.
+        """
         if position is None or position.get("epoch") != self._epoch:
             return
         with self._changed:
@@ -185,7 +188,7 @@ class ReceiveQueue:
             self._changed.notify()
 
     def discard(self) -> int:
-        """Empty the queue, and return the number of uncommitted items that their senders will not resend."""
+        """Empty the queue, and return the number of lost items: uncommitted items that will not be sent again."""
         with self._changed:
             entries = [*self._taken.values(), *self._waiting.values()]
             self._taken.clear()

@@ -56,7 +56,7 @@ class Outage:
             self._since_s = self._failing_s = now_s
         self.failures += 1
         why = task.redactor.without_known(str(error))
-        if error.retry_after_s == 0:  # the target is only slow, so restart the timeout of --once
+        if error.retry_after_s == 0:  # the target is slow but not down, so restart the timeout of --once
             self._failing_s = now_s
         if now_s - self._failing_s >= self._longest_s:
             advice = "No record was skipped; run again when it is back"

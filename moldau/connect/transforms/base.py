@@ -68,7 +68,7 @@ Outcome = Record | list[Record] | None
 
 
 class NamedField(NamedTuple):
-    """A field that a setting names."""
+    """A record field whose name appears in a transform's settings."""
 
     name: str
     is_glob: bool = False
@@ -122,15 +122,20 @@ class Transform(_Configured, ABC):
     """
 
     takes_json = False  # whether `apply_same_key` is faster for `JsonValues` than for dicts, with the same result
-    # Set if the transform only changes the fields of all values in the same way. See `json_columns`.
+    # A function that applies the transform to whole columns. It is set only if the transform changes the fields of
+    # every value in the same way, and changes nothing else. See `json_columns`.
     reshape: Callable[[dict[str, Any], str], dict[str, Any]] | None = None
     removes_data = False  # whether it drops, masks or redacts fields
-    filters = False  # whether it drops or routes records; it then decides once for all pieces of a value
-    takes_repeated_rows = True  # False if it would turn a row that is captured again into a duplicate event
-    named_columns: Sequence[str] = ()  # the columns of a change event's rows that its settings name
+    # Whether it drops or routes records. If a long line was split into several records, one decision covers them all.
+    filters = False
+    takes_repeated_rows = True  # False if a row that a snapshot sends again would become a duplicate event
+    named_columns: Sequence[str] = ()  # the database columns that are mentioned in its settings
     keeps_values = False  # whether each column of a captured row keeps its name and value
-    parses = False  # whether it produces log records; sinks leave out their unsupported fields instead of failing
-    masks_copies = False  # whether it also masks copies of removed values, and so needs `gets_log_records`
+    # Whether it produces parsed log lines. If a sink cannot store a field of such a line, it omits the field and goes
+    # on.
+    parses = False
+    # Whether it also masks a removed value where other fields repeat it. Such a transform needs `gets_log_records`.
+    masks_copies = False
     removed_by_name: Collection[str] = ()  # the fields that it drops or masks
     old_and_new_names: Sequence[tuple[str, str]] = ()  # a pair for each field that it renames
     added_fields: Collection[str] = ()  # the fields that it sets by name
@@ -148,20 +153,20 @@ class Transform(_Configured, ABC):
     earlier_inputs: Mapping[str, Collection[str]] = {}  # the `inputs` of earlier steps
     changes_removed: Collection[str] = ()  # the `changed_fields` that a later step removes
     earlier_values: Mapping[int, Sequence[tuple[str, Any]]] = {}  # fields' values before they changed, by record id()
-    former_names: Mapping[str, str] = {}  # the parser's name of each field that an earlier step renames
-    gets_log_records = False  # whether the current records were log records before the earlier steps changed them
+    former_names: Mapping[str, str] = {}  # the original name of each parsed field that an earlier step renames
+    gets_log_records = False  # whether the current records began as parsed log lines, before earlier steps
 
     def __init__(self, settings: Mapping[str, str], *, on_key: bool = False) -> None:
         super().__init__(settings)
         self.on_key = on_key  # whether its type ends with $Key
         self.counts: Counter[str] = Counter()  # exported as the task's counters `transforms.NAME.COUNTER`
-        self.masked_keys: set[str] = set()  # the masked forms of a log source's keys in this batch
-        self.redacted_keys: dict[str, str] = {}  # the redacted form of each other key in this batch
+        self.masked_keys: set[str] = set()  # the record keys of a log source that were masked in this batch, as masked
+        self.redacted_keys: dict[str, str] = {}  # maps this batch's other redacted keys to their new form
         self._log_limiter = LogLimiter(logger)
         self.prepare()
 
     def _report_loss(self, what: str) -> None:
-        """Count and log a result that loses data in the same way as in Java. `what` must not quote a record."""
+        """Count and log a loss of data that Kafka Connect's Java transform has too. `what` must not quote a record."""
         self.counts["lossy_results"] += 1
         self._warn_of_loss(what)
 
@@ -183,7 +188,7 @@ class Transform(_Configured, ABC):
         """
 
     def removes(self, name: str) -> bool:
-        """Return whether the transform drops or masks a field, and also masks its copies.
+        """Return whether the transform drops or masks a field, and masks its value in other fields too.
 
         For internal use.
 
@@ -206,7 +211,7 @@ class Transform(_Configured, ABC):
         return self.keeps_values
 
     def deletes_after(self, forms: Deletes) -> Deletes | None:
-        """Return whether deletes leave the transform as events or tombstones, or None if that varies by record.
+        """Return the forms (events, tombstones) that deletes have after the transform, or None if that varies.
 
         For internal use.
 

@@ -128,8 +128,8 @@ class MySqlSourceTable:
         self._connection = connection
         self._table = CapturedTable(settings, table, is_read=True)
         self._adjusts_years = settings.adjusts_years is not False
-        # By default, a header restores years below 100 in the copy. If a column has such years and also zero dates, the
-        # report then mentions the zero dates.
+        # By default, the connector sends a year below 100 in a header, so the target table gets the exact year. Zero
+        # dates are then the likelier cause of a difference, and the report mentions them instead of the years.
         self._sends_years = settings.adjusts_years is None
         self._dated = [index for index, column in enumerate(table.columns) if column.type in ("date", "datetime")]
         self.adjusted: dict[str, str] = {}
@@ -152,7 +152,7 @@ class MySqlSourceTable:
             yield SourceRow(values, cells[width:], sum(map(sys.getsizeof, cells)))
 
     def _note_adjusted_dates(self, cells: Sequence[Any]) -> None:
-        """Record in `adjusted` the columns of this row whose zero dates or early years the connector replaces."""
+        """Note in `adjusted` each column of this row that has a zero date or a year that the connector changes."""
         for index in self._dated:
             if cells[index] is None:
                 continue

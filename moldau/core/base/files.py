@@ -151,7 +151,7 @@ class OsFiles:
         self._append_below = file_descriptors.segment_fd_limit(file_descriptors.soft_limit())
 
     def reserve_descriptors(self, reserve: int) -> None:
-        """Set how many descriptors segments leave to connections."""
+        """Set how many file descriptors are kept free for connections, and may not be used for log segments."""
         self._append_below = file_descriptors.segment_fd_limit(file_descriptors.soft_limit(), reserve)
 
     def open_append(self, path: str) -> int:
@@ -414,8 +414,8 @@ def remove_tree(files: Files, path: str) -> None:
 def _lock_against_jvms(handle: int) -> None:
     """Take a record lock on the whole file, the kind of lock that a JVM respects. Raise OSError if it is held.
 
-    A POSIX lock is released when the process closes any descriptor of the file. An open file description (OFD) lock on
-    Linux excludes the same processes and lasts until `handle` is closed.
+    A record lock can be a POSIX lock or, on Linux, an open file description (OFD) lock. An OFD lock is preferred,
+    because it lasts until `handle` is closed. A POSIX lock is lost when the process closes any descriptor of the file.
     """
     if hasattr(os, "O_EXLOCK"):
         # On macOS and the BSDs, the caller's flock is enough: it blocks all record locks, even from this process.

@@ -43,9 +43,10 @@ class NodeClient(Protocol):
     ) -> None:
         """Send a request without blocking. `then` is never called before this method returns.
 
-        Requests with the same purpose share a connection and complete in order, so a long poll (Fetch) needs its own
-        purpose. `then` is called exactly once, on the loop, with the decoded response or a RequestFailure. After
-        TIMED_OUT or LOST the other node may have executed the request, or may still do so.
+        Requests with the same `purpose` share a connection and complete in order. A long poll (Fetch) therefore needs
+        its own `purpose`, or it would delay other requests. `then` is called exactly once, on the loop, with the
+        decoded response or a RequestFailure. After TIMED_OUT or LOST the other node may have executed the request, or
+        may still do so.
         """
 
 

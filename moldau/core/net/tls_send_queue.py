@@ -45,7 +45,7 @@ class Encryptor(Protocol):
 
 
 class TlsSendQueue(SendQueue):
-    """A send queue that encrypts its chunks in pieces of limited size."""
+    """A send queue that encrypts its data one piece at a time. A piece is a buffer of limited size."""
 
     __slots__ = ("_encryptor", "_piece_charged", "_piece_chunks", "_piece_in_flight", "_sent_after_piece")
 
@@ -64,7 +64,7 @@ class TlsSendQueue(SendQueue):
         self._piece_in_flight = False  # an encrypted piece is not fully sent yet
         self._piece_chunks = 0  # how many queued chunks end within this piece
         self._sent_after_piece = 0  # the value of `_sent` once this piece has been sent
-        self._piece_charged = 0  # bytes counted for the piece while it waits
+        self._piece_charged = 0  # the bytes charged to the memory budget while the piece waits
 
     def write(self, data: bytes) -> None:
         """Encrypt and send `data` after everything that is queued."""
@@ -133,7 +133,10 @@ class TlsSendQueue(SendQueue):
     # -- pieces
 
     def _encrypt_piece(self) -> int:
-        """Assemble and encrypt the next piece. Return its size, or 0 if it must be read from the disk first."""
+        """Copy the next queued bytes into a buffer, and encrypt them.
+
+        Return the number of bytes, or 0 if they must be read from the disk first.
+        """
         room = self._encryptor.scratch.piece
         filled, whole, sent = 0, 0, self._sent
         for chunk in self.waiting:
@@ -157,7 +160,7 @@ class TlsSendQueue(SendQueue):
         return filled
 
     def _piece_sent(self) -> None:
-        """Dequeue the chunks of a piece that was fully sent."""
+        """Remove the chunks that are now fully sent from the queue."""
         for _ in range(self._piece_chunks):
             chunk = self.waiting.popleft()
             if isinstance(chunk, bytes):
@@ -170,7 +173,7 @@ class TlsSendQueue(SendQueue):
         self._release_piece()
 
     def _hold_piece(self) -> None:
-        """Charge the piece to the budget and wait until the socket is writable."""
+        """Charge the encrypted but unsent bytes to the memory budget, and wait until the socket is writable."""
         if not self._piece_charged:
             self._piece_charged = PIECE_BYTES
             self.waiting_bytes += PIECE_BYTES
@@ -178,7 +181,7 @@ class TlsSendQueue(SendQueue):
         self._watch()
 
     def _release_piece(self) -> None:
-        """Give back the memory budget that was charged for a waiting encrypted piece."""
+        """Give back the memory budget that was charged for encrypted but unsent bytes."""
         if self._piece_charged:
             self.waiting_bytes -= self._piece_charged
             self._budget.give_back(self._piece_charged)

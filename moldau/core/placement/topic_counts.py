@@ -46,9 +46,10 @@ class _Pass:
                 self._movable.setdefault(broker_id, []).append((partition.size, number))
         for candidates in self._movable.values():
             candidates.sort()
-        # The replicas that may still move, by giver and target rack. A replica that cannot go to that rack is removed
-        # from the list, so that it is examined only once. If a taker rejects many replicas, it gets its own list in
-        # `_to_taker`. Keeping such a list for every taker would need too much memory.
+        # The replicas that may still move, by source broker (giver) and target rack. A replica that cannot go to that
+        # rack is removed from the list, so that it is examined only once. If many replicas cannot go to one target
+        # broker (taker), that broker gets its own list in `_to_taker`. A list for every broker would need too much
+        # memory.
         self._to_rack: dict[tuple[int, str], list[Candidate]] = {}
         self._to_taker: dict[tuple[int, int], list[Candidate]] = {}
 

@@ -86,7 +86,8 @@ def _items(value: Any, tree: Any) -> Iterable[tuple[Any, Any]]:
             return [(item, tree[key]) for key, item in value.items()]
         value, tree = value.values(), list(tree.values()) if isinstance(tree, dict) else None
     if isinstance(value, set | frozenset) and isinstance(tree, list):
-        # A set does not keep the order of the JSON array, so one item represents all items of its class.
+        # A set loses the order of the JSON array, so its items cannot be paired by position. Instead, take one item of
+        # each class, and pair it with every JSON element of that class.
         samples = {type(item): item for item in value}.values()
         pairs = [(item, node) for item in samples for node in tree if len(samples) == 1 or _has_tag_of(item, node)]
         return [*pairs, *((item, None) for item in value)]
@@ -194,7 +195,8 @@ def _uses_environment(target: Any, seen: dict[int, Any]) -> bool:
     # Check names too, to detect a clock that is imported inside the function.
     if _CLOCK_METHODS.intersection(getattr(getattr(target, "__code__", None), "co_names", ())):
         return True
-    # Skip classes: the function may pass explicit values for the fields that have factories.
+    # Skip the classes that the function uses. It may pass values for all their fields, so that their default factories
+    # never run.
     return any(not isinstance(used, type) and _uses_environment(used, seen) for used in _referenced(target))
 
 

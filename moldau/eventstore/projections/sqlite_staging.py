@@ -1,11 +1,11 @@
-"""Builds a new version of a view in the same SQLite file, and then switches to it.
+"""Builds a new version of a projection's tables in the same SQLite file, and then switches to it.
 
-The names of staged tables and indexes have the prefix `moldau_HASH_vN_`. Each transaction of a build temporarily gives
-the staged tables the live names, and undoes that before it commits. Even raw SQL therefore reaches the staged tables,
-and other connections see no change.
+The tables in use are called live, and the new tables are called staged. The names of staged tables and indexes have the
+prefix `moldau_HASH_vN_`. Each transaction of a build temporarily gives the staged tables the live names, and undoes
+that before it commits. Even raw SQL therefore reaches the staged tables, and other connections see no change.
 
-The switch keeps SQL views and the triggers of other tables. It fails if another table has a foreign key to the view, or
-if a SQL view no longer fits.
+The switch keeps SQL views and the triggers of other tables. It fails if another table has a foreign key to one of the
+projection's tables, or if a SQL view does not work with the new tables.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ class SQLiteStaging:
 
     @contextmanager
     def redirected(self, live: Sequence[str]) -> Iterator[None]:
-        """Give the staged tables the live names while the block runs."""
+        """Give the new version's tables the names of the tables in use, while the block runs."""
         hidden = self._swap_in(live)
         yield
         for table in self._tables:
@@ -104,7 +104,7 @@ class SQLiteStaging:
         return hidden
 
     def _require_unreferenced(self, hidden: Sequence[str]) -> None:
-        """Raise StoreError if a table outside the view has a foreign key to one of the `hidden` tables."""
+        """Raise StoreError if an unrelated table has a foreign key to one of the old tables, listed in `hidden`."""
         references = self._connection.exec_driver_sql(
             "SELECT t.name, k.\"table\" FROM sqlite_master t, pragma_foreign_key_list(t.name) k WHERE t.type = 'table'"
         )

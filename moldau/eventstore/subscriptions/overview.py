@@ -27,9 +27,9 @@ T = TypeVar("T")
 class SubscriptionSummary(NamedTuple):
     """An overview of one subscription or process manager.
 
-    `kind` is "subscription" or "process manager", and `members` counts its running processes. `lag` counts the offsets
-    after the committed ones, and is None if the topic was recreated since its last run. If `lag_is_exact` is true, the
-    lag excludes transaction markers and aborted records.
+    `kind` is "subscription" or "process manager", and `members` counts the members of its consumer group. `lag` is the
+    distance from the committed offsets to the end of the topic. It is None if the topic was recreated since the
+    subscription last ran. If `lag_is_exact` is true, the lag excludes transaction markers and aborted records.
     """
 
     name: str
@@ -79,7 +79,7 @@ def subscriptions_of(connection: Connection, topic: str, *, count_records: bool 
 
 
 def parked_events(connection: Connection, topic: str, name: str) -> list[Parked]:
-    """Return a subscription's parked events, oldest first. Raise NotFound if it has never run.
+    """Return a subscription's parked (set aside) events, oldest first. Raise NotFound if it has never run.
 
     An error's text may quote an event, so show it only to users with READ on `topic`.
     """

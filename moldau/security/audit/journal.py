@@ -78,7 +78,7 @@ class AuditJournal:
         self.chain = before.chain
 
     def write(self, events: Sequence[bytes]) -> list[AuditWrite]:
-        """Chain the events, and return the writes for their lines."""
+        """Add the events to the hash chain, and return the file writes for their lines."""
         writes: list[AuditWrite] = []
         for event in events:
             if not self._name or self._position >= self._file_bytes_max:

@@ -172,7 +172,8 @@ def _valid_time(time_ms: object) -> int | None:
 def _order(envelope: dict[str, Any]) -> tuple[int, int] | None:
     """Return the sort key of a change event, or None if its envelope has no valid time.
 
-    The connector's time comes first, because log positions start over after a database restore.
+    The key starts with the time at which the connector processed the event. A log position alone would not do, because
+    positions start over after a database restore.
     """
     source = envelope["source"]
     time_ms, within = envelope.get("ts_ms"), source.get("lsn") or envelope.get("ts_ns") or source.get("pos")

@@ -152,7 +152,7 @@ class AvroPlans:
         self.constants += text
 
     def _symbol(self, symbol: str, wanted: mi.Type | None, column: int) -> None:
-        """Emit the instruction for one enum symbol: store it as a string, or give up if the reader rejects it."""
+        """Emit the instruction that stores an enum symbol as a string, or GIVE_UP if the reader's type rejects it."""
         if wanted == mi.StrType():
             self._constant(symbol.encode(), column)
         elif wanted is not None and symbol not in shapes.choices(wanted):
@@ -204,7 +204,7 @@ def _scalar(writer: AvroType, wanted: type | None) -> tuple[int, ...]:
 
 
 def _readings(writer: AvroType) -> dict[type, tuple[int, ...]]:
-    """Map each type that an Avro scalar can be read as to its instruction. Logical types are ignored."""
+    """Return the instructions for reading an Avro scalar, by target type. Logical types are ignored."""
     if isinstance(writer, AvroFixed):
         return {mi.BytesType: (AvroOp.FIXED, writer.size)}
     match writer.kind:
@@ -221,7 +221,7 @@ def _readings(writer: AvroType) -> dict[type, tuple[int, ...]]:
 
 
 def _logical_readings(writer: AvroType, logical: str) -> dict[type, tuple[int, ...]]:
-    """Map each type that a scalar of this logical type can be read as to its instruction."""
+    """Return the instructions for reading a scalar of this logical type, by target type."""
     family, _, unit = logical.rpartition("-")
     ticks = _TICKS_PER_MS.get(unit, 1)
     if family == "timestamp":

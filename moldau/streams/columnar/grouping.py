@@ -20,7 +20,8 @@ ROWS_MIN = 2048  # Smaller batches skip the kernels, so that tests need not wait
 _INLINE_BYTES = 12  # Arrow stores strings up to this size inside their 16-byte view, padded with zeros.
 _MULTIPLIER = np.uint64(secrets.randbits(64) | 1)  # random, so that nobody can craft colliding keys
 _INDEX = "\0index"
-_RUN_ROWS, _SAMPLE_ROWS = 256, 16  # If runs of equal keys average _RUN_ROWS rows, whole runs are grouped.
+# If equal keys are adjacent, in runs of at least _RUN_ROWS rows on average, runs are grouped instead of rows.
+_RUN_ROWS, _SAMPLE_ROWS = 256, 16
 _SLOTS_PER_ROW = 8  # Keys are hashed if direct indexing would need more slots per row than this.
 
 
@@ -192,9 +193,10 @@ def _packed(columns: Sequence[Numbers]) -> Numbers | None:
 
 
 def _cells(column: pl.Series) -> Numbers:
-    """View a column as a row of integers per value: the number itself, or Arrow's 16-byte string view.
+    """View a column as a matrix of integers, with one row for each value.
 
-    Equal rows imply equal values. The reverse is not true for long strings.
+    The row is the number itself, or Arrow's 16-byte view of a string. Equal rows mean equal values. But equal long
+    strings can have different rows, because their views hold positions in a buffer.
     """
     if column.dtype == pl.Int64:
         return column.to_numpy().reshape(-1, 1)

@@ -124,7 +124,7 @@ class RecordColumns:
 
     @property
     def is_from_kernels(self) -> bool:
-        """Whether the kernels decoded the records. If so, `spans` is available without copying."""
+        """Whether the Numba kernels decoded the records. If so, `spans` is available without copying."""
         return self._spans is not None
 
     @property
@@ -241,7 +241,7 @@ def columns_without_kernels(part: FetchedPartition) -> RecordColumns:
 
 
 def _compiled(part: FetchedPartition, kernels: ModuleType) -> RecordColumns:
-    """Decode fetched batches into columns with the kernels, skipping records before the fetch position."""
+    """Decode fetched batches into columns with the Numba kernels, skipping records before the fetch position."""
     data, ends = decompressed(part.batches)
     batches = np.empty((len(ends), 5), np.int64)
     for at, (batch, begin, end) in enumerate(zip(part.batches, [0, *ends], ends, strict=False)):

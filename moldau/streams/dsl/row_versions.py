@@ -1,11 +1,12 @@
 """Builds the steps that compute every version of a derived table's rows. Does not import polars.
 
-A lookup needs the row that was valid at a record's time. The table itself cannot supply that row. It applies all
-records of a commit at once, in order of arrival, so its results skip versions. The lookup therefore reads a copy of the
-steps that lead to the table. In this copy, each stateful step is replaced by a node that keeps track of time:
+A lookup (a join of a stream with a table) needs the row that was valid at a record's time. The table itself cannot
+supply that row. It applies all records of a commit at once, in order of arrival, so it never emits the versions in
+between. The lookup therefore reads a copy of the steps that compute the table. In this copy, each stateful step is
+replaced by a node that keeps track of time:
 
     an aggregation of a stream       `RowVersionsNode`, which takes its records in timestamp order
-    a topic's table                  `TopicVersionsNode`
+    a table read from a topic        `TopicVersionsNode`
     a join of tables                 `JoinVersionsNode`
     a re-keyed table                 `KeyedVersionsNode`
     an aggregation of such a table   `GroupVersionsNode`
@@ -58,8 +59,8 @@ class Backdating(Enum):
 
     NONE = 0  # Not backdated. Used for an aggregation's input, so that past totals do not include future rows.
     PLAIN = 1  # Backdated.
-    # Backdated and marked as such. Used before a change of keys, so that a row that really had the new key at that time
-    # takes precedence.
+    # Backdated, with a flag that says so. Used before rows get new keys. If two rows then have the same key at the same
+    # time, the row without the flag wins.
     MARKED = 2
 
 
@@ -92,8 +93,8 @@ class RowVersionsNode(OperatorNode):
 class VersionsNode(OperatorNode):
     """Base class of the steps that emit spans: row versions with the interval in which they are valid.
 
-    `timed_inputs` holds the indexes of the inputs that are aggregated from a stream. `is_exact` is set for a lookup
-    with `as_of`. The spans are then in microseconds, and no row is valid before its own time.
+    `timed_inputs` holds the indexes of the inputs that are aggregated from a stream. `is_exact` is set for a join with
+    `as_of`. The intervals are then in microseconds, and no row is valid before its own timestamp.
     """
 
     backdating: Backdating
@@ -108,7 +109,7 @@ class VersionsNode(OperatorNode):
 
 @dataclass(frozen=True, eq=False)
 class TopicVersionsNode(VersionsNode):
-    """Describes a step that keeps the history of a topic's table.
+    """Describes a step that keeps the earlier row versions of a table that is read from a topic.
 
     `is_relayed` means that the input comes from a `TableRelay`, which first sends the rows that are already stored.
     """
@@ -165,7 +166,7 @@ class Versions(NamedTuple):
 def row_versions(step: Step, name: str, register: Callable[[str], None], history: tuple[int, int]) -> Versions | None:
     """Add the steps that compute every version of a table's rows, and return the last one.
 
-    Return None if `step` emits window results, or if one of its inputs has no times.
+    Return None if the versions cannot be computed, for example for the results of windows.
     """
     return _Builder(name, register, history).versions(step, Backdating.PLAIN) if _has_versions(step) else None
 
@@ -173,7 +174,7 @@ def row_versions(step: Step, name: str, register: Callable[[str], None], history
 def exact_versions(step: Step, name: str, register: Callable[[str], None], history: tuple[int, int]) -> Versions:
     """Add the steps that compute a table's row versions for a lookup with `as_of`.
 
-    Raise ValueError unless `step` is a topic's table, possibly filtered or mapped.
+    `step` must be a table that is read from a topic, possibly filtered or mapped. Otherwise raise ValueError.
     """
     if topic_table(step) is None:
         raise ValueError("as_of needs a topic's table, which may be filtered or mapped: write this table to a topic")
@@ -181,7 +182,7 @@ def exact_versions(step: Step, name: str, register: Callable[[str], None], histo
 
 
 def topic_table(step: Step) -> Step | None:
-    """Return the topic-backed table from which `step` is derived by filters and maps alone, or None."""
+    """Follow `step` back through filters and maps to a table that is read from a topic. Return that table, or None."""
     while isinstance(step.what, FilterNode | MapNode | StatelessNode) and step.previous:
         step = step.previous
     return step if isinstance(step.what, _TOPICS) else None
@@ -332,5 +333,5 @@ def _with_spans(node: VersionsNode, original: Step, inputs: Sequence[OperatorInp
 
 
 def _table(node: OperatorNode, original: Step, inputs: Sequence[OperatorInput]) -> Step:
-    """Add `node` as a table with the value type of `original`, and with untimed inputs."""
+    """Add `node` as a table with the value type of `original`. Each input gets `is_timed=False`."""
     return add_table(node, original.value, [input._replace(is_timed=False) for input in inputs])

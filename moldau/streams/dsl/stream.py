@@ -1348,7 +1348,7 @@ class SourceTable(Table):
 
     @cached_property
     def _step(self) -> Step:  # type: ignore[override]
-        """The step that stores the table. It is added on first use, because plain lookups do not need it."""
+        """The step that stores the table. It is added on first use, because a join with a stream may not need it."""
         step = self._read()
         step.table_source = self.source
         return step

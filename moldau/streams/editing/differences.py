@@ -1,4 +1,4 @@
-"""Compares a program with the manifest of its stored state, which happens at each start.
+"""Compares a program, at each start, with its manifest: the stored description of the version that ran before.
 
 Each affected output and stage (a step with internal topics) gets a `Difference`. Its severity says whether the edit can
 apply from now on, needs `--keep-state`, or needs a rebuild. The comparison writes nothing.
@@ -72,14 +72,14 @@ class Comparison:
         stages: The difference of each affected stage.
         outputs: The difference of each affected output topic.
         saved: The manifest as it was read from the storage, or None.
-        stored: `saved` with the new names of renamed steps. If there is none, it is inferred from the topics.
+        stored: A copy of `saved` with the new names of renamed steps. Without `saved`, it is inferred from the topics.
         renamed: The old name of each renamed step, by its new name.
     """
 
     def __init__(self, prints: ProgramFingerprints, storage: ProgramStorage) -> None:
         self._storage = storage
-        # Read the offsets first, because another starting process creates its topics and the manifest before it commits
-        # offsets.
+        # Read the offsets before the manifest. Another process may be starting too, and it writes its topics and the
+        # manifest before it commits offsets. In this order, we never see its offsets without its manifest.
         self.progress = storage.progress()
         self.saved = storage.manifest()
         prints.graph.plan.use_stored_names(stored_names(prints, self.saved or Manifest(), storage))
@@ -94,7 +94,8 @@ class Comparison:
         self._recreated = {topic for topic, known_id in known if known_id != storage.topic_id(topic)}
         if self._recreated and not self._has_state():
             self._recreated = set()
-        self._consumed |= self._recreated.intersection(graph.plan.sources)  # their offsets were deleted with them
+        # Assume that recreated topics were read, because deleting a topic also deletes its committed offsets.
+        self._consumed |= self._recreated.intersection(graph.plan.sources)
         self._output_ids = {topic: storage.topic_id(topic) for topic in (*graph.table_outputs, *graph.created_streams)}
         accepted = self.stored.legacy_offsets
         self._downgraded_inputs = {
@@ -139,8 +140,9 @@ class Comparison:
     ) -> Manifest:
         """Return the manifest to store when the edited program starts.
 
-        The steps in `cleared` and the outputs in `filled` are recorded as up to date. `replayed` has the offsets that a
-        rebuild commits with the manifest. If it is None, the steps in `cleared` have kept their state.
+        The steps in `cleared` and the outputs in `filled` are recorded as up to date. After a rebuild, `replayed` has
+        the offsets to commit with the manifest. If `replayed` is None, nothing was rebuilt, and the steps in `cleared`
+        are accepted with their old state.
         """
         stages, cleared = dict(self.current.stages), set(cleared)
         stages |= {name: replace(stages[name], dropped_fields=paths) for name, paths in self._fields.dropped.items()}
@@ -188,7 +190,7 @@ class Comparison:
 
     @property
     def needs_upgrade(self) -> bool:
-        """Whether the start is blocked only by operators that this release adds to an unchanged program."""
+        """Whether the program is unchanged, but cannot start because this Moldau release adds operators to it."""
         stopping = [step.what for step, change in self.stages.items() if change.severity >= Severity.MEANING]
         are_versions = all(isinstance(node, RowVersionsNode | VersionsNode) for node in stopping)
         return self.saved is None and bool(stopping) and are_versions
@@ -215,12 +217,12 @@ class Comparison:
 
     @property
     def unfilled_streams(self) -> set[str]:
-        """The stream outputs that the program creates itself, and that are new or were deleted."""
+        """The output topics of streams that are new or were deleted. Only topics with `create=True` count."""
         return set(self.graph.created_streams) - (self.stored.outputs.keys() - self.recreated_outputs)
 
     @property
     def edited_streams(self) -> list[str]:
-        """The stream outputs that the program has created, and that hold results of an earlier version.
+        """The output topics of streams (with `create=True`) that hold results of an earlier program version.
 
         Even a rebuild does not replace those results.
         """
@@ -233,14 +235,14 @@ class Comparison:
 
     @property
     def interrupted_streams(self) -> list[str]:
-        """The stream outputs that the program has created, and that missed records during a downgrade."""
+        """The output topics of streams (with `create=True`) that missed records while an older Moldau release ran."""
         continued = sorted(set(self.graph.created_streams) - self.unfilled_streams)
         return [topic for topic in continued if self._was_downgraded(self.graph.sinks[topic])]
 
     def has_outdated_calls(self, step: Step) -> bool:
-        """Return whether an edited async step may hold waiting records that the old code has produced.
+        """Return whether records that the old code produced may still be queued in an edited async step.
 
-        Such records do not cause a rebuild, because it would repeat all async calls.
+        Such records do not cause a rebuild, because a rebuild would repeat all async calls.
         """
         old, new = self.stored.stages.get(step.label), self.current.stages[step.label]
         is_edited = isinstance(step.what, AsyncNode) and old is not None and old.used[1] not in ("", new.used[1])
@@ -271,7 +273,10 @@ class Comparison:
                 raise InputRecreated(name, topic)
 
     def has_unread_records(self, repartition_topics: Iterable[str]) -> bool:
-        """Return whether these repartition topics have unread records, other than time updates."""
+        """Return whether these repartition topics have unread data.
+
+        Records that only report time progress do not count.
+        """
         unread = {
             place: range(max(held.start, self.progress[place].offset if place in self.progress else 0), held.stop)
             for topic in repartition_topics
@@ -306,7 +311,7 @@ class Comparison:
         """Return what is known about the stored state, under the current names of its steps."""
         known = self.saved and with_new_names(self.saved, self.renamed)
         if known is not None and not (self.progress or known.unfinished or self._storage.existing(known.topics)):
-            return Manifest(retired=known.retired)  # its topics and offsets were deleted by hand
+            return Manifest(retired=known.retired)  # the program's topics and offsets were deleted by hand
         if known is not None and (known.version == FINGERPRINT_VERSION or known.unfinished):
             return known
         stages = {
@@ -384,7 +389,7 @@ class Comparison:
     def _reads_new_table(self, step: Step) -> bool:
         """Return whether an existing table now reads a new aggregation.
 
-        The new aggregation would never retract the rows that the table already has.
+        The table's stored rows came from its former input, so the new aggregation would never retract them.
         """
         known = self.stored.stages
         senders = (sent for port in self.graph.inputs[step] for sent in self.graph.inputs[port] if sent.is_table)
@@ -401,10 +406,10 @@ class Comparison:
                 self.stages[step] = Difference(Severity.UNUSABLE, f"it holds rows with other columns of {table.label}")
 
     def _corrected_columns(self, ends: list[Step]) -> list[str]:
-        """Return the old declarations of edited SQL columns that may have caused records to be skipped.
+        """Return the old declarations of the edited SQL columns that may have rejected records.
 
-        Only the input topics upstream of the steps in `ends` are checked. This separate check is needed because unused
-        columns are not part of any fingerprint.
+        Only the input topics upstream of the steps in `ends` are checked. Comparing the steps' fingerprints is not
+        enough, because they leave out the columns that no query uses.
         """
         topics = self._consumed.intersection(self.stored.skipping, map(topic_read_by, self.graph.before(ends)))
         old, new = self.stored.declared, self.current.declared
@@ -518,7 +523,7 @@ class Comparison:
     def _legacy_offsets(self, progress: Progress) -> dict[tuple[str, int], int]:
         """Return the input offsets that were committed by an old release that ignores the manifest.
 
-        Such offsets have no frontiers in their metadata.
+        Such offsets are recognized by their metadata, which lacks the task's time progress (`Frontier`).
         """
         legacy = {at: task for at, task in progress.items() if not (task.frontiers or task.is_foreign)}
         sources = self.graph.plan.sources
@@ -540,7 +545,8 @@ class Comparison:
 def _of_sql_columns(step: Step, old: set[str], new: set[str]) -> Difference:
     """Return the difference for a SQL step whose stored columns have changed from `old` to `new`.
 
-    Only a topic's table can keep its rows, because other steps may identify a row by its content.
+    The stored rows stay usable only in a table that is read directly from a topic. Other steps may identify a row by
+    its content, so they would no longer find their old rows.
     """
     gained = ", ".join(sorted(new - old))
     loss = f"its rows have NULL in {gained} until they change" if gained else "its rows keep their other columns"
@@ -560,8 +566,9 @@ def _fits(old: str, new: str | None) -> bool:
 def _may_start_empty(step: Step) -> bool:
     """Return whether a step may be added to an existing program without a rebuild.
 
-    Earlier releases ran without these operators. The operators can be filled from their tables, provided that they need
-    no headers, which the tables have not stored.
+    This is true for two kinds of internal operator that earlier Moldau releases did not have. They can be filled from
+    the rows of existing tables. An operator that needs record headers is excluded, because the tables have not stored
+    them.
     """
     is_filled = isinstance(step.what, VersionsNode) and not stored_metadata(step) - {EVERYTHING}
     return is_filled or isinstance(step.what, OutputKeysNode)

@@ -1,7 +1,9 @@
 """Finds the stream time up to which a stopped program has written its stream outputs.
 
-Later results are called due: at the stop, they were still in internal topics or in open windows. A rebuild must write
-the due results without repeating the earlier ones.
+Later results are called due: when the program stopped, they were still in internal topics or in open windows. A rebuild
+must write the due results without repeating the earlier ones.
+
+The main evidence is each task's committed frontier: the stream time before which the task has written all results.
 """
 
 from __future__ import annotations
@@ -28,7 +30,10 @@ def is_settled(comparison: Comparison) -> bool:
 
 
 def due_since(topic: str, comparison: Comparison, storage: ProgramStorage, *, settled: bool) -> int | None:
-    """Return the stream time from which an output may lack results, or None if it lacks none."""
+    """Return the stream time from which an output may lack results, or None if it is complete.
+
+    The time comes from the tasks' frontiers. A frontier is the stream time before which a task has written all results.
+    """
     stored, graph = comparison.stored, comparison.graph
     if topic in comparison.unfilled_streams:
         return UNKNOWN
@@ -40,8 +45,8 @@ def due_since(topic: str, comparison: Comparison, storage: ProgramStorage, *, se
     # Windows and outer joins wait for time to pass, so they may have pending results even when all records are
     # processed.
     is_prompt = settled and not any(step.is_updating and step.has_event_time for step in leading)
-    # If the steps are unchanged, records whose timestamp equals the frontier are still waiting after the replay. The
-    # due results then start just after the frontier.
+    # If the steps are unchanged, records at exactly the frontier's time are still buffered after the replay, and are
+    # written later. The rebuild then only has to write the results after that time.
     passes_frontier = is_prompt and stored.outputs[topic].stages == comparison.current.outputs[topic].stages
     # A shorter session gap can split open sessions into sessions that end before the frontier.
     had_sessions = any(not stage.shape or "session(" in stage.shape for stage in stored.stages.values())
@@ -67,15 +72,15 @@ def due_since(topic: str, comparison: Comparison, storage: ProgramStorage, *, se
 def written_times(topics: Collection[str], comparison: Comparison, storage: ProgramStorage) -> dict[Step, int]:
     """Return, for each step that leads to these outputs, the time before which its results were emitted.
 
-    A replay may still buffer some of those results, because its grace period is longer or its inputs never become idle.
-    Without these times, the results would be written twice.
+    After a replay, a step may still hold some of those results. For example, its grace period may now be longer, or its
+    inputs may never have become idle. These times keep the step from writing the results again.
     """
     graph, stored, times = comparison.graph, comparison.stored, dict[Step, int]()
     for topic in (topic for topic in topics if any(stored.outputs[topic].writers)):
         sinks = graph.stream_sinks(topic)
         for step in graph.before(sinks).intersection(graph.stages) - _around_final_results(comparison):
             names = [step.label] if step.label in stored.stages else stored.outputs[topic].writers
-            # Ignore the frontiers after an interrupted rebuild, which may have deleted some of them.
+            # Ignore the tasks' committed progress after an interrupted rebuild, which may have deleted some of it.
             frontiers = [] if stored.unfinished else _frontiers(names, comparison)
             time = max((frontier.written for frontier in frontiers), default=UNKNOWN)
             closes_in_order = step.what.is_timed if isinstance(step.what, OverNode) else grouping_of(step)
@@ -108,7 +113,7 @@ def inexact_results(topic: str, comparison: Comparison, replaced: set[Step]) -> 
 
 
 def _frontiers(names: Collection[str], comparison: Comparison) -> list[Frontier]:
-    """Return the committed frontiers of all tasks of these stored steps."""
+    """Return the committed time progress (`Frontier`) of each task of the named steps."""
     keys = [frontier_key(comparison.stored.stored_name(name)) for name in names]
     return [task.frontiers[key] for task in comparison.progress.values() for key in keys if key in task.frontiers]
 
@@ -140,7 +145,7 @@ def _has_other_sessions(step: Step, comparison: Comparison) -> bool:
 
 
 def _follows_joins_only(name: str, comparison: Comparison) -> bool:
-    """Return whether all stages before this join are table joins too, so that no state holds records back."""
+    """Return whether all stateful steps before this join are table joins too. If so, none of them delays records."""
     graph, joins = comparison.graph, comparison.graph.plan.joins
     return all(step.label in joins for step in graph.before([joins[name].step]).intersection(graph.stages))
 
@@ -148,7 +153,7 @@ def _follows_joins_only(name: str, comparison: Comparison) -> bool:
 def _newest_result(topic: str, storage: ProgramStorage) -> int:
     """Return the highest timestamp of the final results in an output topic.
 
-    It stands in for the committed frontier when there is none, as for a new output or after an upgrade.
+    It serves as an estimate if no task has committed its time progress, as for a new output or after an upgrade.
     """
     topics = storage.routed_topics() if topic == ANY_TOPIC else {topic}
     chunks = (chunk for name in topics for chunk in storage.read(whole_topic(storage, name), transactional=True))

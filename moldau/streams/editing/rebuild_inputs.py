@@ -1,8 +1,10 @@
 """Finds the records that a rebuild replays, and checks that the topics still hold them.
 
 A rebuild is rejected if retention or compaction has removed records that it needs, or if their topic was recreated. It
-is also rejected if a step depends on the clock, because no topic says when a record was processed. Expired records of a
-stream are only reported, since they may belong to closed windows; see `expired_windows`.
+is also rejected if a step depends on the clock, because the time at which a record was processed is not stored.
+
+There is one exception. A stream's expired records may belong to closed windows, which need no rebuild. This module only
+lists such records, and `expired_windows` checks them.
 """
 
 from __future__ import annotations
@@ -96,8 +98,8 @@ def reads_table(step: Step) -> bool:
 def _may_read_ahead(topic: str, comparison: Comparison, scope: RebuildScope) -> bool:
     """Return whether a rebuild may read a table's topic past the committed offsets, to its end.
 
-    Reading ahead lets the stream records that were waiting for the table be joined. It is allowed only if every step
-    that uses the table runs in the rebuild, because any other step would miss those rows.
+    Stream records may be waiting to be joined with the table's newer rows, and reading ahead supplies these rows. It is
+    allowed only if every step that uses the table runs in the rebuild, because any other step would miss them.
     """
     graph = comparison.graph
     for step in graph.inputs:

@@ -20,7 +20,9 @@ _STOP_S = 5.0  # how long to wait in total for cancelled calls and lifespans to 
 
 
 class UserLoop:
-    """Runs a program's async functions and lifespans on a thread that starts when it is first needed.
+    """Runs a program's async functions and lifespans (async context managers for setup and cleanup).
+
+    They run on a separate thread, which starts when it is first needed.
 
     `sleep` is used to wait between the attempts of a call.
     """
@@ -39,7 +41,10 @@ class UserLoop:
         self._tasks: set[asyncio.Task[Any]] = set()
 
     def start(self, is_stopping: Callable[[], bool] = lambda: False) -> None:
-        """Enter the lifespans, and wait until they have started or a stop is requested. Their errors propagate."""
+        """Enter the lifespans (the user's setup and cleanup contexts), and raise any error from them.
+
+        Wait until they have started, or until a stop is requested.
+        """
         if not self._lifespans:
             return
         started: Future[None] = Future()
@@ -103,7 +108,7 @@ class UserLoop:
         await calls
 
     async def _live(self, started: Future[None]) -> None:
-        """Enter the lifespans, and exit them when the program stops.
+        """Enter the lifespans (the user's setup and cleanup contexts), and exit them when the program stops.
 
         Both happen in this one task, as task groups and cancel scopes require.
         """

@@ -70,9 +70,9 @@ class CapturedTable(StoredTable):
         return TimeProgress(idle=True)
 
     def _release(self, most: int) -> int:
-        """Do the next step of deferred work, and return the number of rows handled.
+        """Process a batch of up to `most` rows from the backlog, and return the number of rows.
 
-        Rows that a truncate or snapshot has removed are deleted first. Then waiting events are applied.
+        The backlog has the rows to delete after a truncate or snapshot, and then the change events that had to wait.
         """
         if swept := self._sweep(most):
             return swept

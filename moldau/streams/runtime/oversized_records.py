@@ -15,7 +15,7 @@ _MARGIN = 1.02
 
 
 class OversizedRecords:
-    """Predicts which records exceed their topic's size limit. Each session has its own instance.
+    """Predicts which records exceed their topic's size limit.
 
     `limit_of` reads a topic's limit, or returns None. `settings` are the user's client settings.
     """

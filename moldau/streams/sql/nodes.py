@@ -109,8 +109,8 @@ class Filter(Node):
 class Lookup(Node):
     """Provides a subquery's rows for a join, with at most one row for each value of the fields `key`.
 
-    `names` renames the input's fields. `unproven` is None if the rows are known to be unique. Otherwise uniqueness is
-    checked when the steps are built, and `unproven` holds the subquery for the error message.
+    `names` renames the input's fields. `unproven` is None if the keys are known to be unique. Otherwise it holds the
+    subquery. Uniqueness is then checked when the steps are built, and an error message points to that subquery.
     """
 
     input: Node

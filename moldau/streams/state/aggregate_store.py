@@ -150,7 +150,8 @@ class AggregateStore(AggregateView):
         changed = []
         begun = []
         updated = {}
-        if parts.height >= ROWS_MIN:  # Set the rows of new windows aside, because they need not be split by window yet.
+        # Separate the rows of new windows first. They are merged in one call below, so splitting them would waste time.
+        if parts.height >= ROWS_MIN:
             is_later = parts[WINDOW].to_numpy() > max(self._windows, default=UNKNOWN)
             if is_later.any():
                 begun.append(take_rows(parts, np.flatnonzero(is_later)))
@@ -213,7 +214,7 @@ class AggregateStore(AggregateView):
     # Restoring, committing and spilling.
 
     def restore(self, rows: pl.DataFrame, deleted: pl.DataFrame | None = None) -> None:
-        """Apply committed changes to distinct keys, and spill if the budget is exceeded."""
+        """Apply changes from the changelog, at most one per key. Move rows to disk if memory runs short."""
         self.put(rows)
         if deleted is not None and deleted.height:
             self.delete(deleted)

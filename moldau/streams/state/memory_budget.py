@@ -74,7 +74,10 @@ class MemoryBudget:
             store.committed()
 
     def check(self) -> None:
-        """Raise an earlier disk error again, in case it was mistaken for the failure of a record."""
+        """Raise the last disk error again, if there was one.
+
+        The first time, the error may have been caught and handled as the failure of a single record.
+        """
         if self._failure is not None:
             raise self._failure
 
@@ -107,8 +110,8 @@ class MemoryBudget:
             self._disks[store] = DiskStore(path, self._failed, copied)
         except SpillFailed as error:
             if copied and not os.path.exists(os.path.join(copied, "CURRENT")):
-                # The partition's previous owner has just replaced this snapshot with a newer one. Nothing is corrupt,
-                # so keep the other snapshots.
+                # The snapshot is not corrupt: the partition's previous owner has just replaced it with a newer one. So
+                # there is no need to delete the other snapshots.
                 shutil.rmtree(copied, ignore_errors=True)
                 self._failure = SpillCorrupt(f"{copied} was replaced while it was restored")
                 raise self._failure from error

@@ -180,7 +180,7 @@ class _TopicWriter(Converter):
         self._by_id: dict[int, tuple[Schema, Mapper]] = {}
         self._by_content: dict[str, Mapper] = {}
         self._inferred: Schema | None = None
-        self._is_fixed = False  # whether the inferred schema cannot grow
+        self._is_fixed = False  # whether fields can no longer be added to the inferred schema
         settings = owner.registry.settings
         # If the settings select a registered schema, no schema needs to be inferred.
         is_named = settings.use_latest or settings.schema_id >= 0
@@ -193,7 +193,10 @@ class _TopicWriter(Converter):
         return self._owner.decode_from(self._topic, content)
 
     def encode(self, value: Any, schema: Schema | None) -> bytes | None:
-        """Serialize a value. If a log record does not fit the configured schema, retry without its extra fields."""
+        """Serialize a value.
+
+        If a parsed log line does not fit the configured schema, retry without the fields that the schema lacks.
+        """
         if value is None:
             return None
         try:
@@ -310,8 +313,8 @@ def _within(
         return value, schema
     kept, schemas = {}, {} if schema is None else dict(schema.fields)
     for name, field in (dict.fromkeys(schemas) | value).items():
-        # Also omit a log's level or time if the value is text but the schema's field is numeric. Such a field has the
-        # same name, but is meant for other data.
+        # Also omit a log line's level or time if its value is text but the schema expects a number. The schema's field
+        # then means something else, and only happens to have the same name.
         if name not in named.fields or (
             name in REPEATED_FIELDS and type(field) is str and named.fields[name].type.startswith(_NUMBERS)
         ):

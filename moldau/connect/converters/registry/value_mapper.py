@@ -40,7 +40,10 @@ class ValueMapper(ABC):
     """Builds functions that check values and prepare them for a serializer. Each format has a subclass."""
 
     def __init__(self, *, scrubs: bool | None, replaces_nulls: bool) -> None:
-        """Set the options. `scrubs` replaces invalid field names, and is None for a format that allows all names."""
+        """Set the options.
+
+        `scrubs` says whether to replace invalid field names; None means that all names are valid.
+        """
         self._scrubs = scrubs
         self._replaces_nulls = replaces_nulls
 
@@ -109,8 +112,8 @@ class ValueMapper(ABC):
         written = {} if self._scrubs is None else field_names(schema.fields, self._scrubs)
         fields = {name: (written.get(name, name), self.mapper(field)) for name, field in schema.fields.items()}
         nulls, finish = dict.fromkeys(target for target, _ in fields.values()), self.struct(schema)
-        # These fields are mapped even if missing. Skipping the rest is faster for inferred schemas, whose records lack
-        # most fields.
+        # Required fields and fields with a default are processed even if the value lacks them. Other missing fields are
+        # skipped. This saves time with inferred schemas, whose records lack most fields.
         always = {
             name: None for name, field in schema.fields.items() if not field.optional or field.default is not None
         }

@@ -40,7 +40,7 @@ class OrphanedRotations:
         self._reported: set[FileStat] = set()
 
     def take_keys(self, listings: DirectoryListings) -> set[str]:
-        """Return the keys of the logs that have a new, untracked rotated file. Call it after a full scan."""
+        """Return the paths of the logs that have a new, untracked rotated file. Call it after a full scan."""
         context, clock = self._context, self._context.clock
         if clock.running_since_ms is None or clock.now_ms < self._due_ms:
             return set()
@@ -59,7 +59,7 @@ class OrphanedRotations:
         return keys
 
     def _candidates(self, listings: DirectoryListings) -> Iterator[tuple[str, str]]:
-        """Yield (log key, path) for the files that are named like a rotation of a selected log.
+        """Yield (log path, file path) for each file that is named like a rotated log, such as `app.log.1`.
 
         The log itself need not exist.
         """
@@ -83,7 +83,9 @@ class OrphanedRotations:
         return key in self._finder.matched and key in self._context.trackers.by_key
 
     def _is_of_namesake(self, key: str, path: str) -> bool:
-        """Return whether a file has content that was read from a log with the same name in another folder.
+        """Return whether the file at `path` was already read as part of another log.
+
+        Only logs with the same file name as `key` are checked, such as `b/app.log` for `a/app.log`.
 
         Raise OSError if the file is unreadable.
         """

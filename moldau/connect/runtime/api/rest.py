@@ -237,13 +237,16 @@ class RestApi:
         return {"Warning": f'299 - "{quote(warning, safe=_PLAIN)}"'} if warning else {}
 
     def _patch_config(self, request: RestRequest) -> RestResponse:
-        # Patch the settings with their secrets hidden. Otherwise a patch could change an address, and have the stored
-        # secret sent there.
+        # Apply the patch to the settings as the caller sees them, with secrets hidden. Otherwise a caller could change
+        # only a server's address, and the connector would send the stored secret to that server.
         changed = {**shown_config(self._get(request), request.caller), **request.json_object()}
         return self._change(request, {name: value for name, value in changed.items() if value is not None})
 
     def _compare(self, request: RestRequest) -> Any:
-        """List the submitted settings that equal the stored values, so that `moldau apply` notices changed secrets."""
+        """List the submitted settings that equal the stored values.
+
+        `moldau apply` cannot read stored secrets, so it uses this to find out whether they have changed.
+        """
         stored, given = self._get(request).given, texts(request.json_object(), "the request")
         equal = [
             name for name in given if name in stored and compare_digest(stored[name].encode(), given[name].encode())

@@ -12,7 +12,8 @@ from confluent_kafka import Message
 
 _USUAL_RECORDS, _MOST_RECORDS = 5000, 20_000
 _ENOUGH_BYTES = 4 << 20  # a batch stops growing when its values reach this size, unless max.poll.records is set
-# The number of batches that stay small after a bad record, because finding a bad record writes its batch several times.
+# The number of batches that stay small after a bad record. To find a bad record, the sink has to write its batch
+# several times, which is expensive for a large batch.
 _BATCHES_AFTER_REJECTION = 100
 _FAST_RECORD_S = 20e-6
 # The number of consecutive fast batches before the size grows. One is not enough, because the target's time for a batch
@@ -35,7 +36,7 @@ class PollSize:
         return self._configured or (_MOST_RECORDS if may_grow else _USUAL_RECORDS)
 
     def steps(self, messages: list[Message]) -> Iterator[int]:
-        """Yield how many more messages to read, until the batch is large enough or a read falls short.
+        """Yield how many more messages to read, until the batch is large enough or a read returns too few.
 
         The caller must append the messages that it reads to `messages` before the next iteration.
         """
@@ -52,8 +53,8 @@ class PollSize:
     def note_batch(self, rows: int, seconds: float, skipped: int = 0) -> None:
         """Note how fast a batch was written, which decides the size of the next batches.
 
-        `rows` is the batch's size if the sink received `RowRecords`, and otherwise 0. `skipped` is the task's total of
-        bad records.
+        `rows` is the number of records in the batch. Pass 0 if the batch was not a `RowRecords`, so that it does not
+        count as fast. `skipped` is the total number of bad records that the task has skipped.
         """
         has_rejected, self._skipped = skipped > self._skipped, skipped
         self._small_batches_left = _BATCHES_AFTER_REJECTION if has_rejected else max(self._small_batches_left - 1, 0)

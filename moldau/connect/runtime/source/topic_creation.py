@@ -71,7 +71,7 @@ def parse_groups(settings: Mapping[str, str]) -> list[_Group]:
 
     Return an empty list if there are no settings. Raise BadSettings if any is invalid.
     """
-    # Connector files often repeat the worker's `topic.creation.enable`, which Kafka Connect ignores there.
+    # Ignore `topic.creation.enable`, as Kafka Connect does. It is a worker setting that connector files often repeat.
     given = {name: value for name, value in settings.items() if name != "enable"}
     if not given:
         return []

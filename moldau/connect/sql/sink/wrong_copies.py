@@ -36,7 +36,10 @@ _MESSAGES = {  # The warning for each cause. The cause is also the name of a met
 
 
 class WrongCopies:
-    """Tracks the tables that differ from their source. `add` and `repaired` run in the sink's transaction."""
+    """Tracks the target tables that differ from their source tables because they have missed a change.
+
+    Each such table has a marker row in the sink's offsets table. `add` and `repaired` run in the sink's transaction.
+    """
 
     def __init__(self, database: Database, connector: str, counts: Counter[str]) -> None:
         self._db, self._connector, self._counts = database, connector, counts
@@ -55,7 +58,7 @@ class WrongCopies:
             self._db.connection.execute(OFFSETS.update().filter_by(**key).values(next_offset=mark.id))
 
     def repaired(self, table: TableName, snapshot: int) -> None:
-        """Forget the changes that a table has missed before this snapshot began."""
+        """Record that a snapshot has repaired a target table. Changes missed after the snapshot began still count."""
         is_of_table = OFFSETS.c.topic.in_([f"{_PREFIX} {cause} {table}" for cause in _MESSAGES])
         is_repaired = sa.and_(self._is_own, is_of_table, OFFSETS.c.next_offset < snapshot)
         # Look before deleting, because in MySQL even a DELETE that matches nothing locks a range of the table.

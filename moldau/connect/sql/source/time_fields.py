@@ -3,8 +3,9 @@
 The granularity decides whether a time becomes a logical type, a number or text. Values in a column without a zone are
 interpreted in `db.timezone`.
 
-When daylight saving time ends, one local hour occurs twice. Rows with times in that hour are not read until it occurs
-for the second time. Their times are ambiguous, and are interpreted as the first occurrence.
+When daylight saving time ends, one local hour occurs twice, such as 02:00 to 03:00. The source waits for the second
+occurrence before it reads rows with these times. It cannot tell when such a row was written, and assumes the first
+occurrence.
 """
 
 from __future__ import annotations
@@ -54,8 +55,8 @@ def _moved(at: datetime, zone: tzinfo) -> datetime:
 def local_limit(until: datetime, zone: tzinfo) -> datetime:
     """Convert the instant `until` to the latest local time up to which rows are safe to read.
 
-    This is normally the local time of `until`. In the hour before clocks are set back, it is an hour earlier, because
-    rows with the current local times can still be written.
+    This is normally the local time of `until`. In the hour before clocks are set back, the limit is an hour earlier.
+    That hour's local times will occur again, so more rows with these times can still be written.
     """
     offsets = ((until + timedelta(hours=hours)).astimezone(zone).utcoffset() or timedelta() for hours in (0, 1))
     return (until.astimezone(UTC) + min(offsets)).replace(tzinfo=None)

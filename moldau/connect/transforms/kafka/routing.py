@@ -57,7 +57,7 @@ class TimestampRouter(Transform):
     """
 
     filters = True
-    takes_repeated_rows = False  # otherwise, old rows that are captured again would all go to today's topic
+    takes_repeated_rows = False  # otherwise, old rows that a snapshot sends again would all go to today's topic
     topic_format = Setting(
         "topic.format", str, "${topic}-${timestamp}", doc="The new name, with ${topic} and ${timestamp}."
     )

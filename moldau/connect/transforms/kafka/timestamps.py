@@ -83,9 +83,10 @@ class TimestampConverter(ReadsStructs, DataTransform):
             raise TransformFailed(f"{self._name or 'it'} is of type {schema.type}, not a time, a string or an int64")
 
     def _in_own_unit(self, value: Any, schema: Schema) -> Any:
-        """Convert a captured numeric timestamp to a datetime if its schema's unit differs from `unix.precision`.
+        """Convert a numeric timestamp to a datetime if its schema names another unit than `unix.precision`.
 
-        The schema takes precedence, because a column's unit changes when its precision is altered.
+        The schema is trusted over the setting. A database column's unit changes when its precision is altered, and only
+        the schema shows that.
         """
         per_second = UNITS_PER_SECOND.get(schema.name, self._per_second)
         if per_second == self._per_second or self.target == "unix" or type(value) is not int:

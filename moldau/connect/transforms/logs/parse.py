@@ -51,7 +51,10 @@ class Parse(ParserSettings, Transform):
 
     @cached_property
     def _parser(self) -> ValueParser:
-        """The parser. It is created on first use, because it needs `later_removed`."""
+        """The parser.
+
+        It is created on first use, because it depends on later transforms, which `prepare` cannot see.
+        """
         return self.value_parser(self.counts)
 
     def apply(self, record: Record) -> Record | None:
@@ -102,7 +105,7 @@ def _merged(value: dict[str, Any], line: ParsedLine, text: str, field: str) -> d
 
 
 def _at(value: Any, path: str) -> Any:
-    """Return the field at a dotted path, or None. A name that contains the dots wins over a nested field."""
+    """Return the field at a dotted path, or None. For `a.b`, a field named "a.b" wins over `b` inside `a`."""
     while isinstance(value, dict):
         if path in value:
             return value[path]

@@ -40,7 +40,8 @@ class ShareStateLog(ShardLog, Protocol):
     def prune(self, offset: int, replaced_by: int) -> bool:
         """Delete the records below `offset`, and return whether that was done.
 
-        The records below `replaced_by` must be on disk first. If they are not, only start syncing them.
+        The snapshots that replace these records end at `replaced_by`, and must be on disk first. If they are not, start
+        syncing them and delete nothing.
         """
 
 

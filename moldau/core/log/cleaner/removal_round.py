@@ -34,7 +34,7 @@ KEY_MEMORY = 160  # bytes per deleted stream in a dict, not counting its key
 
 
 def round_for(files: Files, job: CleanerJob, spent: Callable[[int], None]) -> CleanerRound:
-    """Return the kind of round that the job asks for."""
+    """Return the cleaner pass that the job asks for: compaction, or the removal of deleted streams."""
     return (RemovalRound if job.index_runs else CleanerRound)(files, job, spent)
 
 
@@ -61,7 +61,10 @@ class RemovalRound(CleanerRound):
         yield self._done(end_offset, min(1.0, len(deleted) * KEY_MEMORY / job.map_bytes))
 
     def _open_index(self, opened: ExitStack) -> VersionIndex:
-        """Open the files of the stream index. Raise DamagedIndex if a file is damaged or was just merged away."""
+        """Open the files of the stream index.
+
+        Raise DamagedIndex if a file is damaged, or a merge has just deleted it.
+        """
         index, memory = VersionIndex(salt=bytes.fromhex(self._job.topic_id)), IndexMemory(INDEX_MEMORY_BYTES)
         for path in reversed(self._job.index_runs):
             try:
@@ -116,7 +119,7 @@ class RemovalRound(CleanerRound):
         """Yield the `affected` segments in groups, each of which is rewritten as one segment.
 
         A segment is merged with its predecessor if both fit into one segment. Otherwise small segments would pile up,
-        because every round may roll the active segment early.
+        because each run of the cleaner may roll the active segment before it is full.
         """
         job = self._job
         chosen = affected | {

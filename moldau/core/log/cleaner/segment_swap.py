@@ -15,8 +15,8 @@ Steps 1 and 3 rename the `.log` file last, so a segment with a `.log.swap` file 
 
 Recovery works as in Kafka. If `.cleaned` files remain, step 1 was interrupted, so recovery deletes the `.swap` files
 with the same or a higher base offset. For every other `.log.swap` file, recovery deletes the segments that start within
-the file's offsets, and then performs step 3. A replaced segment after these offsets may reappear. This is harmless,
-because such a segment holds only obsolete records.
+the file's offsets, and then performs step 3. An old segment that starts after the new segment's last offset may
+survive. This is harmless, because such a segment holds only obsolete records.
 """
 
 from __future__ import annotations

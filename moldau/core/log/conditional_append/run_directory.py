@@ -1,4 +1,4 @@
-"""Finds the files of the stream index (runs) in a partition's directory that match its log.
+"""Finds the stream index files in a partition's directory that match its log. Each file is called a run.
 
 No list of these files is kept. Instead, each run stores an anchor, which is a checksum of the last batch header that
 the run covers. A run is used only if it begins where the previous run ends and its anchor still matches the log. This
@@ -87,7 +87,7 @@ def _open(log: PartitionLog, path: str, span: tuple[int, int], memory: IndexMemo
 
 
 def _matches(log: PartitionLog, scope: RunScope) -> bool:
-    """Return whether an index file with this scope describes the log as it is now."""
+    """Return whether an index file still matches the log. `scope` says which part of the log the file covers."""
     if scope.topic_id != log.index_id or scope.floor > log.earliest_offset or scope.end > log.written_offset:
         return False
     if scope.end <= log.start_offset or scope.anchor == anchor_at(log, scope.end):

@@ -1,7 +1,8 @@
 """Indexes the streams of a partition: each key's version, the batches with its records, and its append ids.
 
-The index is derived from the log and leaves out aborted transactions. If all records of a key are trimmed, the index
-still keeps the key's last version. A replay of the log cannot restore that version.
+The index is derived from the log and leaves out aborted transactions. If all records of a key are trimmed (deleted from
+the start of the log), the index still keeps the key's last version. An index that is rebuilt from the log lacks that
+version.
 
 A record is accepted if its version is one above the current version of its key. A deletion marker may follow any other
 version. A batch is accepted or rejected as a whole. If a batch is sent again with the same ids, it is answered with its
@@ -67,7 +68,8 @@ class _Transaction:
     aborted: bool = False
 
 
-# A batch that is not settled: base offset, next offset, entries (none for a marker), new keys, and its transaction.
+# A batch that may still be rolled back: base offset, next offset, entries (none for a marker), number of new keys, and
+# its transaction.
 _Step = tuple[int, int, list[bytes], int, _Transaction | None]
 
 
@@ -79,7 +81,10 @@ class SparseBatch(NamedTuple):
 
 
 class FrozenEntries(NamedTuple):
-    """The entries that were final at offset `end`, and the first offsets of the transactions that were open there."""
+    """The index entries below offset `end` that can no longer be rolled back, ready for storing.
+
+    `transactions` has the first offset of each transaction that was open at `end`.
+    """
 
     table: Memtable
     end: int
@@ -89,7 +94,8 @@ class FrozenEntries(NamedTuple):
 class VersionIndex:
     """Tracks the version of each key in one partition, and checks appends against these versions.
 
-    Ids and receipts below `start_offset` are forgotten. `older` has the frozen and stored entries, newest first.
+    Append ids below `start_offset` are forgotten. The same holds for receipts, which are records that only store the id
+    of a command or transaction. `older` has the read-only memtables and the index files, newest first.
     """
 
     __slots__ = (
@@ -120,7 +126,7 @@ class VersionIndex:
         self.settled_offset = 0
         self.last_marker = -1  # an upper bound for the offsets of all deletion markers
         self.table = Memtable()
-        self.final = 0  # the number of final entries in `table`
+        self.final = 0  # the number of entries in `table` that can no longer be rolled back
         self.older: list[EntrySource] = []
         self._open: dict[int, _Transaction] = {}
         self._holders: dict[bytes, int] = {}  # the producer id of the open transaction that locks each hashed key
@@ -128,7 +134,10 @@ class VersionIndex:
         self._checked: dict[bytes, _Lookup] = {}  # cached lookups for the latest batch; cleared on any change
 
     def __len__(self) -> int:
-        """Return the number of keys. After records were trimmed, it is an estimate until all files are merged."""
+        """Return the number of keys.
+
+        After old records were deleted, it is an estimate until all index files are merged.
+        """
         return self.table.keys + sum(source.keys for source in self.older)
 
     # -- reading
@@ -183,7 +192,7 @@ class VersionIndex:
                 return
 
     def read_for_claims(self, claims: Sequence[VersionClaim]) -> None:
-        """Look up the keys of `claims` in advance. `check_claims` reuses the results if it is called next."""
+        """Look up a batch's keys in advance. `check_claims` reuses the results if it is called next."""
         keys = {claim.key for claim in claims} | {key for claim in claims for key, _ in claim.checks}
         self._checked = {key: self._look_up(key) for key in keys}
         key, version, _, _ = claims[-1]
@@ -214,7 +223,7 @@ class VersionIndex:
         after = max(after, upto - limit if backwards else 0, 0)
         ranges: list[VersionRange] = []
         for span in self._ranges(name, floor, after) if after < upto and limit > 0 else ():
-            if not ranges:  # count `limit` from the first version found, because older versions may be trimmed
+            if not ranges:  # count `limit` from the first version found, because older ones may be deleted
                 upto = min(upto, max(after, span.first - 1) + limit)
             if span.first <= upto:
                 ranges.append(span)
@@ -254,7 +263,8 @@ class VersionIndex:
     def _version_in(self, key: bytes, entry: bytes | None) -> int:
         """Return the version in the index entry of `key`, or 0 if there is no entry.
 
-        Keys with the receipt prefix are forgotten once their record is trimmed, so they then have version 0 too.
+        A receipt is a record that only stores the id of a command or transaction. Its key goes back to version 0 once
+        the record is below the log start offset.
         """
         if entry is None:
             return 0
@@ -324,7 +334,7 @@ class VersionIndex:
         return None
 
     def _same_batch(self, claims: Sequence[VersionClaim]) -> int | None:
-        """Return the base offset of an earlier batch with exactly these claims, or None.
+        """Return the base offset of an earlier batch with the same keys, versions and ids as `claims`, or None.
 
         The earlier batch is recognized only while it is the latest batch of all its keys.
         """
@@ -475,7 +485,7 @@ class VersionIndex:
                 self.final += len(entries)
             elif not entries and not transaction.aborted:
                 self.final += len(transaction.entries)
-        self.settled_offset = max(self.settled_offset, offset)  # also pass batches that added no entries
+        self.settled_offset = max(self.settled_offset, offset)  # some batches have no entry in `steps`
 
     def roll_back(self, end_offset: int) -> None:
         """Undo the index changes of the batches from `end_offset` on, after a failed write."""
@@ -501,9 +511,10 @@ class VersionIndex:
                 self._hold(transaction, transaction.entries)
 
     def freeze(self) -> FrozenEntries:
-        """Freeze the memtable for storing and return it. Entries that are not final move to a new memtable.
+        """Make the memtable read-only, and return it for storing.
 
-        The frozen memtable stays readable as the first source in `older`.
+        Entries that may still be rolled back move to a new memtable. The old memtable stays readable as the first item
+        of `older`.
         """
         frozen, table = self.table, Memtable()
         transactions = list(self._open.values())

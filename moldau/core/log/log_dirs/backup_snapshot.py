@@ -96,8 +96,8 @@ class BackupSnapshot:
             ]
             for directory in self._directories
         ]
-        # A written point marks data that is complete in the page cache but perhaps not synced. A backup reads through
-        # the page cache, so it can use a written point as its recovery point.
+        # A log's "written point" is the offset up to which its data is complete in the page cache, though perhaps not
+        # synced. A backup reads through the page cache, so it can use that offset as its recovery point.
         self._points = [
             (dict(directory.checkpoints.recovery_points), dict(directory.checkpoints.written_points))
             for directory in self._directories
@@ -138,7 +138,8 @@ def _described(taken: _LogState, point: int) -> LogSnapshot:
     """Return the description of a captured log for a backup, with `point` as its recovery point."""
     log, _, _, start, end, watermark, (last, size), segments = taken
     closed = [segment for segment in segments if segment.base_offset < last.base_offset]
-    # A follower may truncate above its high watermark in place, so such files must not be hard-linked.
+    # Only segments below the high watermark are `settled`, and so may be hard-linked. A follower may still truncate the
+    # other files, which would change the backup too.
     cuts = [
         SegmentSnapshot(segment.base_offset, segment.size, segment.suffix, following.base_offset <= watermark)
         for segment, following in pairwise([*closed, last])

@@ -45,7 +45,7 @@ ATTEMPTS = 5  # consecutive failures before the move is cancelled
 
 
 class _CopiedFiles(NamedTuple):
-    """The number of bytes of each segment, index and snapshot that will have been copied after a round."""
+    """A move's progress once a round of copying ends: the copied bytes of each segment, index and snapshot."""
 
     segments: dict[LogSegment, int]
     small: dict[object, int]
@@ -63,11 +63,12 @@ class ReplicaMove:
         self.target = target
         self.over = False
         self.swapping = False
-        self.newcomers: list[tuple[LogWriter, PartitionLog]] = []  # new logs of the same name
+        # Logs that were created with this log's name while its directories were being swapped.
+        self.newcomers: list[tuple[LogWriter, PartitionLog]] = []
         self._moves = moves
         self._path = f"{target.path}/{name}"
         self._copied: dict[LogSegment, int] = {}
-        self._small: dict[object, int] = {}  # copied bytes by index, or by snapshot offset
+        self._small: dict[object, int] = {}  # the bytes copied of each index and each producer snapshot
         self._busy = False
         self._failures = 0
         self._start = 0  # the log start offset that the target has persisted
@@ -136,7 +137,7 @@ class ReplicaMove:
         )
 
     def _round(self, room: int) -> tuple[CopyRound, list[OpenFile], _CopiedFiles]:
-        """Plan a round that copies up to `room` bytes. May raise OSError.
+        """Plan the next round of copying, of up to `room` bytes. May raise OSError.
 
         Return the plan, the open files that the caller must release, and the progress after the round.
         """
@@ -317,7 +318,11 @@ class ReplicaMove:
             writer.resume(newcomer)
 
     def _restore_old_directory(self) -> None:
-        """Give background jobs access to the old directory again, and repeat syncs whose result is unknown."""
+        """Keep using the old directory after a failed move.
+
+        Background jobs get access to it again. The log is marked as unsynced, because the results of its last syncs are
+        unknown.
+        """
         log = self.log
         log.fence()
         log.mark_unsynced()
@@ -380,7 +385,7 @@ class AlterLogDirsManager:
 
     @property
     def swapping(self) -> bool:
-        """Whether any move is in its short final step."""
+        """Whether any move is in its short final step, in which writes are paused and directories are renamed."""
         return any(move.swapping for move in self._moves.values())
 
     def to(self, directory: LogDirectory) -> Iterator[ReplicaMove]:
@@ -403,7 +408,7 @@ class AlterLogDirsManager:
             move.advance()
 
     def on_log_created(self, log: PartitionLog, directory: LogDirectory) -> None:
-        """Pause a new log while a deleted log of the same name is still being swapped."""
+        """Pause a new log's writes if a deleted log with the same name is still in the final step of a move."""
         move = self._moves.get((log.topic, log.partition))
         if move is not None and move.swapping:
             directory.writer.pause(log)

@@ -90,10 +90,10 @@ class TransactionIndex:
         return self.entries[bisect_left(self.entries, offset, key=_last_offset) :]
 
     def limit_stable_offsets(self, limit: int) -> int:
-        """Cap each entry's last stable offset at `limit` and at the first offsets of later entries.
+        """Repair entries whose last stable offset is too high. They would end a search for aborts too early.
 
-        Return the limit for the previous segment. Only damaged entries exceed these limits, and they would make a
-        search for aborted transactions stop too early.
+        An entry's last stable offset may exceed neither `limit` nor the first offset of any later entry. Return the
+        `limit` to use for the previous segment.
         """
         for at in reversed(range(len(self.entries))):
             entry = self.entries[at]
@@ -139,7 +139,7 @@ class TransactionIndex:
     def trim_file(self) -> None:
         """Truncate the file to the valid entries, and sync it.
 
-        Checkpoints skip a file without new entries, so without this sync a power loss could undo the truncation.
+        Without this sync, a power loss could undo the truncation. A checkpoint syncs only files that have new entries.
         """
         if self._files.exists(self.path):
             with writing(self._files, self.path) as handle:

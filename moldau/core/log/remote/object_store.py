@@ -20,11 +20,14 @@ class DamagedObject(RemoteError):
 
 
 class NotOwner(RemoteError):
-    """This cluster may not write to the prefix."""
+    """This cluster does not own the remote storage location (a bucket and key prefix), and may not write to it."""
 
 
 class Superseded(RemoteError):
-    """The claim on the prefix was updated by another copy of this cluster, or after the job was created."""
+    """The claim, an object that names the owner of the remote storage location, has changed unexpectedly.
+
+    Either a clone of this cluster has updated the claim, or the job was created before the last update.
+    """
 
 
 class StoredObject(NamedTuple):
@@ -33,7 +36,10 @@ class StoredObject(NamedTuple):
 
 
 class ObjectStore(Protocol):
-    """Stores objects by their path below the prefix. All methods block, are thread-safe and may raise RemoteError."""
+    """Stores objects by their path below the configured URL.
+
+    All methods block, are thread-safe and may raise RemoteError.
+    """
 
     def get(self, key: str) -> StoredObject | None:
         """Return an object's content and version, or None if it does not exist."""
@@ -64,7 +70,10 @@ class Cipher(Protocol):
 
 
 class KeyRing(Protocol):
-    """Holds the master keys, which wrap the data key of each segment as NAME:BASE64. May raise ConfigError."""
+    """Holds the master keys, which wrap (encrypt) the data key of each segment.
+
+    A wrapped key has the form NAME:BASE64. The methods may raise ConfigError.
+    """
 
     def new_key(self) -> str:
         """Generate a data key, and return it wrapped with the current master key."""

@@ -158,17 +158,24 @@ class LogSegment:
             self.max_timestamp, self.max_timestamp_offset = self.times.last
 
     def opened(self, files: Files | None = None) -> OpenFile:
-        """Return the log file, opening or creating it if necessary. Background jobs pass their fenced `files`."""
+        """Return the log file, opening or creating it if necessary.
+
+        A background job passes its own `files`, whose access to the directory can be revoked.
+        """
         file = self.file
         if file is None:
             file = self.file = OpenFile(self._files, (files or self._files).open_append(self.path()))
         return file
 
     def borrow_file(self) -> OpenFile:
-        """Return the open log file, which the caller must release. A closed segment does not keep the file open."""
+        """Return the open log file, which the caller must release.
+
+        If it was not open, it is opened just for the caller.
+        """
         file = self.file
         if file is None:
-            return OpenFile(self._files, self._files.open_read(self.path()))  # brief, so not in the open file limit
+            # The file is open only briefly, so it does not count towards the limit on open segments.
+            return OpenFile(self._files, self._files.open_read(self.path()))
         file.retain()
         return file
 

@@ -29,7 +29,7 @@ _MAX_TIMESTAMP_AT = 35 - CRC_FROM
 LISTED_RECORDS_MAX = 256
 LISTED_BYTES_MAX = 256 * KIB
 
-# This is lower than any possible timestamp. If it is used as the limit of the fast path, every batch is fully checked.
+# Lower than any possible timestamp. Using it as the fast path's limit turns the fast path off.
 BELOW_ALL = -(1 << 63) - 1
 
 _REJECTED = Refusal(ErrorCode.INVALID_TIMESTAMP, "One or more records have been rejected due to invalid timestamp")

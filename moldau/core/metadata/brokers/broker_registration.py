@@ -5,9 +5,9 @@ another replica is in sync. When the broker is unfenced, it leads its remaining 
 After a clean shutdown, its replicas remain eligible leaders (KIP-966). After a crash, a replica remains eligible only
 if its directory still exists and its topic syncs each record to disk before acknowledging it.
 
-A second process with the same broker id is rejected while the first has a valid session. The exception is a process
-that uses a log directory of the first process. Directories are locked, so the first process must have exited. This
-exception does not apply to a delayed request from a process that was already replaced.
+A second process with the same broker id is rejected while the first has a valid session. But it is accepted if it uses
+a log directory of the first process: directories are locked, so the first process must have exited. A delayed request
+from an older process also names these directories, but is still rejected.
 """
 
 from __future__ import annotations
@@ -62,7 +62,10 @@ SECURITY_PROTOCOLS = range(4)  # Kafka's numbers, from PLAINTEXT to SASL_SSL
 
 
 class ControllerTakeover(NamedTuple):
-    """The image when this controller became active, and the broker epochs that have sent a heartbeat since."""
+    """What this controller has seen since it became active.
+
+    It holds the metadata image from that moment, and the id and epoch of each broker that has sent a heartbeat since.
+    """
 
     image: MetadataImage
     heard: Collection[tuple[int, int]]
@@ -155,7 +158,8 @@ def restart_partition_changes(
 ) -> Iterator[MetadataRecord]:
     """Yield the partition changes that take leadership and ISR membership from a restarted broker.
 
-    The caller writes the registration record after them, so that the broker retries if the controller fails in between.
+    The caller must write these changes before the registration record. If the controller fails in between, the broker
+    is still unregistered and tries again, so no change is missed.
     """
     known = image.brokers.get(request.broker_id)
     if known is None or known.incarnation_id == request.incarnation_id:

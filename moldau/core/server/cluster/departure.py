@@ -7,9 +7,9 @@
 The node acts only on a request that arrives while it runs. A restart therefore cancels an interrupted departure, and a
 later node with the same id ignores a leftover request.
 
-A node that was removed while it was down takes step 3 when the controller rejects its registration. It can return only
-with the REJOIN setting. A node that saw its own removal also writes NOTICED_FILE, and can return as soon as LEFT_FILE
-is deleted.
+A node may be removed while it is down. It then takes step 3 when the controller rejects its registration, and can
+return only with the REJOIN setting. A node that was running when it was removed also writes NOTICED_FILE. Such a node
+can return as soon as LEFT_FILE is deleted.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class Departure:
     def image_changed(self, image: MetadataImage, before: MetadataImage) -> None:
         """Track the request to leave, and leave once this broker has been unregistered."""
         if self._has_left or self._lifecycle.epoch < 0 or before.offset < self._lifecycle.epoch:
-            return  # metadata from before this registration concerns an earlier process
+            return  # this metadata predates our registration, so it is about an earlier run of the node
         if self._node_id not in image.brokers:
             if self.is_requested:
                 self._leave(has_noticed=True)

@@ -57,7 +57,7 @@ def settings_to_join(cluster: ExistingCluster, node_id: int, controller: str = "
         raise ConfigError(
             f"the cluster has features that this release does not support: moldau cluster downgrade {flags}"
         )
-    # A node without a controller listener reports its client address instead.
+    # Find the voters without a controller listener. Such a node reports the address of its client listener.
     alone = [id for id, place in cluster.controllers.items() if place in cluster.brokers.values() or not place[1]]
     if alone:
         raise ConfigError(

@@ -61,7 +61,7 @@ def error_fields(message: type[Any]) -> ErrorFields | None:
 
 
 def timing(encode: Callable[[Any], E], times: deque[int], now_ns: Callable[[], int] = time.perf_counter_ns) -> Any:
-    """Wrap `encode` for one response, recording the time from now until it is called."""
+    """Wrap the encoder of one response. When the wrapper is called, it adds the time elapsed since now to `times`."""
     begun = now_ns()
 
     def encode_and_note(answer: Any) -> E:
@@ -185,7 +185,7 @@ class FetchCounters(ResponseCounters):
 
 
 class ShareFetchCounters(ResponseCounters):
-    """Adds the records of ShareFetch responses to the topics' bytes out."""
+    """Counts the record bytes of ShareFetch responses in each topic's bytes-out metric."""
 
     __slots__ = ("_fetches",)
 

@@ -40,7 +40,7 @@ class LostMarker(NamedTuple):
 def find_lost_markers(log: PartitionLog, remote: RemoteLog, claim: Claim) -> Generator[Job, Any, list[LostMarker]]:
     """Find the transactions that are open in the local log, but whose outcome is in remote storage.
 
-    The leader calls this after it has compared the manifest with its log.
+    The leader calls this after it has compared the manifest (the list of remote segments) with its log.
     """
     manifest, lost = remote.manifest, []
     if manifest is None or not manifest.segments or log.producers.first_open() is None:
@@ -50,7 +50,8 @@ def find_lost_markers(log: PartitionLog, remote: RemoteLog, claim: Claim) -> Gen
         if not 0 <= offset < manifest.end_offset:
             continue
         segment = manifest.segments[manifest.position_of(offset)]
-        # After a takeover, the log may come from a backup in which the coordinator has yet to end the transaction.
+        # Check that the remote segment holds this very transaction. If the cluster was restored from a backup and has
+        # taken over the remote data, its coordinator may still have to end the transaction.
         is_own = manifest.generation == claim.generation and segment.base_offset <= offset
         is_same_record = is_own and log.leader_epochs.epoch_at(offset) == manifest.epoch_at(offset) >= 0
         if is_same_record or segment.end_offset <= remote.uploaded_offset:

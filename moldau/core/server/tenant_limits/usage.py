@@ -14,14 +14,16 @@ class TenantUsage(msgspec.Struct, omit_defaults=True):
 
     Counters restart at zero when a broker starts. The other fields are current values, named as in `TenantLimits`.
 
-    On one broker, `partitions` and both sizes cover the partitions that it leads. `storage_bytes` includes all
-    replicas. `rejections` and `throttle_ms` are keyed by the limit's setting, such as `max.partitions`.
+    Each partition is counted only by its leader. This applies to `partitions`, `storage_bytes` and
+    `remote_storage_bytes`. For `storage_bytes`, the leader multiplies the size of its log by the replication factor.
+
+    `rejections` and `throttle_ms` are keyed by the limit's setting, such as `max.partitions`.
     """
 
     partitions: int = 0
     storage_bytes: int = 0
     remote_storage_bytes: int = 0
-    unsized_partitions: int = 0  # partitions missing from `remote_storage_bytes`, as their manifests are unread
+    unsized_partitions: int = 0  # partitions whose remote size is not known yet
     connections: int = 0
     groups: int = 0
     issued_producer_ids: int = 0  # ids recently issued to idempotent producers, plus all transactional ids

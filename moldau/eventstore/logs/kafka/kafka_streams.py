@@ -2,8 +2,9 @@
 
 Reads use a local index, and writes use Kafka transactions.
 
-If retention removes all of a stream's records or its deletion marker, the stream's version survives only in existing
-local indexes. A process without such an index logs a warning, and starts the stream again at version 1.
+Retention may remove all records of a stream, or its deletion marker. The stream's version is then known only to
+processes that had already indexed the stream. Any other process logs a warning, and starts the stream again at version
+1.
 """
 
 from __future__ import annotations

@@ -131,7 +131,7 @@ class _AvroComparison:
     def _compare_named(self, reader: NamedType, writer: NamedType, place: _AvroPlace) -> Iterable[SchemaDifference]:
         """Yield the incompatibilities between two records, two enums or two fixed types."""
         name = excerpt(reader.name.full)
-        # As in Java, names are compared without their namespaces, but aliases are compared with them.
+        # As in Java, namespaces are ignored when two names are compared. An alias must match the full name.
         if reader.name.short != writer.name.short and writer.name not in reader.aliases:
             other = excerpt(writer.name.full)
             why = (

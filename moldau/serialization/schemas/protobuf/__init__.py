@@ -56,13 +56,16 @@ class ProtobufSchema:
             chosen or (Counting.TEXT if is_ambiguous and text_.startswith(TEXT_MARK) else Counting.DESCRIPTOR),
             is_certain=self._has_entries or chosen is not None,
         )
-        # Do not add TEXT_MARK to a text that a registry has stored without it. Records may already use that schema, and
-        # the mark would change how they are read.
+        # TEXT_MARK is a prefix of the schema text that says how message indexes are counted. Do not add it to a text
+        # that a registry has already stored without it, because existing records would then be read differently.
         self._mark = TEXT_MARK if is_ambiguous and not self._is_printed(text_) else ""
         self.text = self._printed() if is_affected else self._plain
 
     def _is_printed(self, text_: str) -> bool:
-        """Return whether a text equals the printer's output, which suggests that a registry stored it."""
+        """Return whether a text is formatted exactly as `printer` would format it.
+
+        It then probably came from a registry.
+        """
         return text_.strip() in (self._plain.strip(), printer.print_file(self.linked.file, sort=True).strip())
 
     @property

@@ -62,7 +62,8 @@ class TablePartition:
         self.aggregator = aggregator
         self.changelog, self.partition = place
         self.state = AggregateStore(aggregator, memory)
-        self.least_closing = UNKNOWN  # A rebuild raises this time to close windows that were already emitted.
+        # A lower bound for the time that closes windows. A rebuild sets it, to close windows that were already emitted.
+        self.least_closing = UNKNOWN
         self.owns_total = False  # whether this partition holds the single row of a `group_all`
         self.times = SourceTimes()  # used if the input is repartitioned
         self._advanced = advanced
@@ -86,7 +87,7 @@ class TablePartition:
 
     @property
     def has_backlog(self) -> bool:
-        """Whether the last commit has left windows to close or to delete."""
+        """Whether some windows still have to be closed or deleted after the last commit."""
         return self._windows is not None and self._windows.has_backlog
 
     @property

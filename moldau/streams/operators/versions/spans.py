@@ -36,7 +36,7 @@ logger = logging.getLogger("moldau.streams")
 
 UNTIL, OWNER, RANK, INPUT = "\0until", "\0owner", "\0rank", "\0input"
 BACKDATED, ACTUAL = b"\0", b"\1"
-PRUNED_AT_ONCE = 20_000  # A commit prunes at most this many more versions than it adds.
+PRUNED_AT_ONCE = 20_000  # A commit prunes at most as many versions as it adds, plus this number.
 
 _SCHEMA = {KEY: pl.Binary, TIME: pl.Int64, UNTIL: pl.Int64, CHANGE: pl.Int8, OWNER: pl.Binary, RANK: pl.Binary}
 _INSERT, _DELETE = int(ChangeKind.INSERT), int(ChangeKind.DELETE)
@@ -57,7 +57,7 @@ def spans_of(frame: pl.DataFrame) -> Iterator[Span]:
 
 
 def decoded(context: OperatorContext, input: int, values: Sequence[bytes | None]) -> list[Any]:
-    """Decode the values of spans into rows, ignoring their rank byte and metadata."""
+    """Decode stored row versions into rows, ignoring the leading rank byte and the metadata."""
     return optional_values(context, input, [value and plain_value(value[1:]) for value in values])
 
 
@@ -80,7 +80,8 @@ class HistoryWarning:
 class SpanWriter:
     """Buffers changes of row versions, and emits them in batches.
 
-    `decode` converts values into rows, and returns None for a value to skip. A value's first item is its rank.
+    `decode` converts values into rows, and returns None for a value to skip. A value starts with its rank, which is
+    ACTUAL or BACKDATED.
     """
 
     def __init__(self, context: OperatorContext, decode: Callable[[list[Any]], list[Any]]) -> None:
@@ -115,9 +116,11 @@ class SpanWriter:
 class Horizon(msgspec.Struct, array_like=True):
     """The event time before which replaced versions may be deleted.
 
-    `next_time` is the event time that the input had reached at the clock time `noted_ms`. It becomes the new `time` one
-    `history` period later, measured on the clock. Event time alone would not be safe, because a replay may read one
-    input to its end before it starts another.
+    Versions are kept for the period `history`, measured on the wall clock. At the clock time `noted_ms`, the input's
+    event time is saved as `next_time`. One period later, `next_time` becomes `time`.
+
+    Measuring the period in event time would not be safe. A replay may read one input to its end before it starts
+    another input, which still needs the old versions.
     """
 
     time: int = UNKNOWN
@@ -147,7 +150,7 @@ class VersionsOperator(ABC):
         return decoded(self._context, 0, values)
 
     def _finish(self, time: TimeProgress) -> TimeProgress:
-        """Do the work that `_take` has left, and return the progress of the output."""
+        """Finish processing the records that were passed to `_take`, and return the output's time progress."""
         return time
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:

@@ -5,8 +5,9 @@ forwarded query must not carry a password. Instead it carries a signature, which
 receiving member. Kafka Connect's workers do the same (KIP-507).
 
 The key is stored in the topic `APP-query-key`, which has one partition. The topic is compacted, because a tenant's
-limits may forbid unlimited retention. Each record has a random record key, so compaction keeps it, and 32 random bytes
-as its value. All processes use the first record, so they agree even if several write at once.
+limits may forbid unlimited retention. A record's value is a signing key of 32 random bytes. Its Kafka key is random
+too, so compaction never removes the record. All processes use the first record, so they agree even if several write at
+once.
 """
 
 from __future__ import annotations
@@ -53,7 +54,10 @@ class QueryKey:
         return bool(key) and hmac.compare_digest(signature.encode(), _signature(key, member, path).encode())
 
     def _current(self, *, create: bool) -> bytes:
-        """Return the cached key, and read it again when it is old. With `create`, create a missing key."""
+        """Return the signing key from the cache, or from its topic if the cache has expired.
+
+        With `create`, write a new key if the topic has none.
+        """
         with self._lock:
             if not self._key or time.monotonic() > self._known_until_s:
                 try:

@@ -86,7 +86,7 @@ class QueryBinder(Protocol):
     def with_versions(self) -> QueryBinder:
         """Return a binder for the right side of an ASOF JOIN, which needs earlier versions of rows.
 
-        This binder expands a materialized view of a keyed table into the view's query.
+        If a materialized view reads a table with a primary key, this binder replaces the view with the view's query.
         """
 
     def query(self, query: exp.Expr, outer: Scope | None = None) -> BoundQuery: ...

@@ -43,9 +43,10 @@ class SqlRows:
     """Converts the rows of a SQL table or view from and to their topic format; implements `RowFormat`.
 
     `value` describes the generated row class, and `required` lists the NOT NULL columns. `form` and `key_form` are the
-    formats of the topic's values and keys. They decide whether a JSON column arrives as a string. `significant` holds
-    the columns that are part of the fingerprint, which detects edits to the program. Stored rows may lack the other
-    columns.
+    formats of the topic's values and keys. They decide whether a JSON column arrives as a string.
+
+    `significant` holds the columns that go into the program's fingerprint, a hash that detects edits. Only these
+    columns are sure to exist in stored rows.
     """
 
     def __init__(
@@ -136,7 +137,8 @@ class SqlRows:
     def _unformatted_key(self, payload: Payload) -> Payload:
         """Decode a record key for a table that has no `key_format`.
 
-        The key may be written as the DSL writes keys, or as Kafka Connect does: a JSON object with the column's name.
+        Two forms are accepted: the form that stream programs write, such as `7`, and Kafka Connect's, such as `{"id":
+        7}`.
         """
         data, types = plain_key(bytes(payload[0])), payload[1]
         is_binary = data is not None and data.startswith(b"\0") and len(data) >= _BINARY_KEY_BYTES

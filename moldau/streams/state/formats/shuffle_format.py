@@ -34,13 +34,13 @@ class ShuffleProgress(msgspec.Struct, array_like=True, tag=2, omit_defaults=True
 class OperatorCheckpoint(msgspec.Struct):
     """The schema and input progress that an operator's task stores.
 
-    Whether a sender is idle is not stored, because the senders report it again.
+    A sender is an upstream partition. Whether it is idle is not stored, because it will report that again.
     """
 
     shape: str
     shown: int
     partitions: dict[int, int] = {}  # the partition count of each input
-    senders: list[tuple[int, int, int]] = []  # input, partition, shown
+    senders: list[tuple[int, int, int]] = []  # (input, partition, watermark) of each sender
     labels: list[str] = []  # the label of each input
     relayed: dict[str, bytes | None] | msgspec.UnsetType = msgspec.UNSET  # see `TableRelay`
 

@@ -1,7 +1,7 @@
 """Parses DDL statements into their effects on the rows and columns of tables.
 
-Every clause is assumed to change rows, except for the clauses that are listed here as harmless. An unknown or misread
-clause therefore costs a snapshot, but never leaves a wrong copy.
+Every clause is assumed to change rows, except for the clauses that are listed here as harmless. At worst, an unknown or
+misread clause therefore causes a needless snapshot. It never leaves wrong rows in a target table.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ class Truncated(NamedTuple):
 
 
 class Hidden(NamedTuple):
-    table: TableId  # a temporary table has this name in one session
+    table: TableId  # a name that one session uses for a temporary table
 
 
 @dataclass
@@ -144,8 +144,8 @@ def _read_clause(clause: Tokens, alteration: Altered, effects: list[Effect], is_
     if verb in ("ADD", "DROP") and not (clause.skip("COLUMN") or _is_column(clause)):
         if verb == "ADD":
             return "PRIMARY" not in words and words[1] != "SYSTEM"
-        # Note when a foreign key may be dropped. The catalog no longer shows such a key, so its earlier cascades may
-        # have been missed.
+        # The clause may drop a foreign key. Cascading changes are not in the binlog, and the catalog no longer shows a
+        # dropped key. So this clause is the only sign that such changes may have been missed.
         alteration.drops_constraint |= words[1] in ("FOREIGN", "CONSTRAINT")
         return words[1] in ("INDEX", "KEY", "CHECK") and "`PRIMARY`" not in words
     if verb in ("ADD", "DROP", "CHANGE", "MODIFY") or (verb == "RENAME" and clause.peek() == "COLUMN"):
@@ -164,7 +164,7 @@ def _read_clause(clause: Tokens, alteration: Altered, effects: list[Effect], is_
         other = clause.table()
         effects.append(Dropped(other) if words[1] == "TABLE" else Altered(other, cause=f"{verb} PARTITION"))
         return False
-    # DISCARD TABLESPACE makes the table unreadable. The later IMPORT TABLESPACE causes the snapshot.
+    # DISCARD TABLESPACE makes the table unreadable, so take no snapshot yet. IMPORT TABLESPACE will trigger it.
     if verb == "DISCARD":
         return True
     return verb in _HARMLESS and not _has_other_engine(words)

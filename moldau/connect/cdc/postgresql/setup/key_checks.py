@@ -24,7 +24,7 @@ WHERE pg_relation_size(oid) > 0
 
 
 class KeyChecks:
-    """Checks that the stream will have the complete keys of the captured tables.
+    """Checks that the replication stream will have the complete keys of the captured tables.
 
     `has_updates` means that the publication has updates or deletes. `has_generated` means that it has generated
     columns.
@@ -72,9 +72,9 @@ class KeyChecks:
             elif unsent and (self._has_updates or len(unsent) < len(key)):
                 required.append(self._listing(table, [*sent, *unsent], unsent))
             elif has_old_keys and (fix := _unlogged_key_fix(table, facts, key)):
-                # In two cases the fix is advised but not required. A key from message.key.columns often belongs to a
-                # table without deletes or key changes. And for an empty table, there is still time to apply the fix. If
-                # a delete without its key does arrive, the task stops then.
+                # In two cases the fix is only advised. First, a key from message.key.columns often belongs to a table
+                # whose rows are never deleted and never change their key. Second, an empty table can still be fixed in
+                # time. In both cases, the task stops if a delete without its key does arrive.
                 is_required = key == facts.key and settings.failure_mode == "fail" and not is_resumed
                 (required if is_required and self._has_pages(table) else advised).append(fix)
         return required, advised
@@ -94,9 +94,9 @@ class KeyChecks:
 
 
 def _unsent_key_fix(table: Table, facts: TableFacts, key: Sequence[str], sent: Collection[str]) -> str | None:
-    """Return the fix for a key with a generated column that the stream does not send. Return None for other keys.
+    """Return the fix for a key with a generated column that PostgreSQL does not replicate, or None for other keys.
 
-    The fix puts the inputs of the generated column into the key instead, because they also distinguish the rows.
+    The fix replaces that key column with the columns from which it is computed, because they also distinguish the rows.
     """
     unsent = [name for name in key if name not in sent and facts.columns[name].is_generated]
     if not unsent:

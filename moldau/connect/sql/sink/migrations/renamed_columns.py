@@ -49,7 +49,7 @@ class _Batch(NamedTuple):
     fields: Fields  # with their present names
     former_names: Collection[str]  # the names that the fields may have had earlier
     topic: str
-    is_read_again: bool  # whether a snapshot is going to write each row of the source
+    is_read_again: bool  # whether a snapshot will send all rows of the source table again
 
 
 class RenamedColumns:
@@ -62,7 +62,8 @@ class RenamedColumns:
         # Returns whether a topic other than the given one also writes to the table.
         self.is_shared: Callable[[TableName, str], bool] = lambda _table, _topic: False
         self._described_for: dict[TableName, Migrations] = {}
-        # By table: the reused field names. Keys of older records must not decide the column types of these fields.
+        # The field names that now belong to a different source column, by table. The keys of older records still have
+        # the former column's type, so they must not decide the type of the target column.
         self._reused: dict[TableName, Collection[str]] = {}
 
     def follow(
@@ -119,8 +120,8 @@ class RenamedColumns:
         reused = self._reused.get(name, ())
         if not (reused or any(map(is_retype, steps))) or all(map(is_, renamed, records)):
             return renamed
-        # Keep values of a field's old type if the column can still store them. A table that logs all changes would
-        # otherwise lose them, because a snapshot sends only current values.
+        # After a field has changed its type, keep its older values if the column can still store them. A table that
+        # logs all changes would otherwise lose them, because a snapshot sends only current values.
         takes = partial(self._retyped.takes, self._tables.get(name))
         renamer = Renamer(steps, are_envelopes=are_envelopes, takes=takes)
         pairs = list(zip(records, headers, strict=True))
@@ -144,7 +145,7 @@ class RenamedColumns:
         return None
 
     def _take_back(self, name: TableName, batch: _Batch) -> None:
-        """Change a column's type back after the source was restored to a state before a migration.
+        """Undo a change of a column's type, after the source database was restored from an older backup.
 
         No header announces such a restore. It is recognized by the types in the source's new snapshot.
         """
@@ -209,7 +210,7 @@ class RenamedColumns:
     def _apply(
         self, name: TableName, table: SqlTable | None, migrations: Migrations, steps: Sequence[Step], batch: _Batch
     ) -> UnusableTable | None:
-        """Rename the table's columns for the next steps, and record the steps in `migrations`.
+        """Apply the source's next renames to the target table, and record them in `migrations`.
 
         If the user has to run the statements, store the plan and return the error to raise.
         """
@@ -249,8 +250,9 @@ class RenamedColumns:
     ) -> tuple[Plan, Renames]:
         """Return a plan and the column renames for as many of the steps as can be applied together.
 
-        A step whose old column is missing is assumed to have been applied by hand. If the table has both the old and
-        the new column, their values are merged here.
+        A step is one rename or drop of a source column. If the target table lacks the step's old column, the user is
+        assumed to have applied the step by hand. If the table has both the old and the new column, their values are
+        merged here.
         """
         columns, stale = list(table.columns), dict.fromkeys(dropped)
         renames: list[tuple[str, str | None]] = []
@@ -262,7 +264,8 @@ class RenamedColumns:
                 stale[step.old] = None
             elif old is None:
                 if step.new in stale and self._options.evolves and (new := names.column(step.new)) is not None:
-                    # If the batch had the old field, the sink would have created a column for it.
+                    # Skip the check if the batch has the old field. Its column can then be missing only because the
+                    # user has renamed it: the sink creates a column for each field.
                     if step.old not in batch.former_names:
                         if renames:  # apply the earlier renames before examining the rows
                             break
@@ -317,9 +320,9 @@ class RenamedColumns:
     def _doubt_replacement(self, table: SqlTable, old: str, new: str, fields: Fields) -> str | None:
         """Return a reason to suspect that the user has already renamed `old` to `new`, or None.
 
-        If the user renamed the column early, an older record makes the sink add `old` again. That column is then the
-        table's last, and is NULL in the existing rows. If the source column is nullable, these NULLs prove nothing, so
-        only a warning is logged.
+        Suppose that the user renamed the column while records with the old name were still arriving. The sink then
+        added `old` again, as the table's last column, with NULL in the existing rows. This method looks for that
+        pattern. If the source column is nullable, the NULLs prove nothing, so only a warning is logged.
         """
         columns = list(table.columns)
         if not self._options.evolves or columns.index(old) < columns.index(new):
@@ -339,9 +342,9 @@ class RenamedColumns:
     def _require_empty(self, table: SqlTable, column: str, step: Step) -> None:
         """Raise UnusableTable if `column`, the new name in a rename, may still hold outdated values.
 
-        The source has dropped `column` and given its name to another column, which the target table lacks. Either the
-        user has already made the same change, or the target never had that other column. In the second case, `column`
-        still holds the dropped values. The sink cannot tell the two cases apart.
+        For example, the source has dropped `a` and renamed `b` to `a`, but the target table has only `a`. Either the
+        user has already made the same change, or the target never had `b`. In the second case, `a` still holds the
+        dropped values. The sink cannot tell the two cases apart.
         """
         if not step.id.endswith(READ_AGAIN_SUFFIX) and self._has_values(table, column):
             statements = self._tables.alterations.rename(table, [(column, None)])
@@ -475,12 +478,12 @@ def _is_row_of(record: SinkRecord, snapshot: int) -> bool:
 
 
 def _is_read_again(plan: Plan) -> bool:
-    """Return whether the source takes a new snapshot of the table after one of the plan's steps."""
+    """Return whether one of the planned renames or drops makes the source take a new snapshot of the table."""
     return any(step.id.endswith(READ_AGAIN_SUFFIX) for step in plan.steps)
 
 
 def _complete(migrations: Migrations, plan: Plan) -> None:
-    """Record the plan's steps as applied."""
+    """Record the plan's renames and drops as applied."""
     migrations.steps, migrations.dropped, migrations.planned = migrations.steps + plan.steps, plan.dropped, None
 
 

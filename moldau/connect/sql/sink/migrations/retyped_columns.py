@@ -100,7 +100,10 @@ class RetypedColumns:
         return f"convert the column to {type_text}, or run: {statements}"
 
     def step_for_rejected(self, table: SqlTable, schemas: Mapping[str, Schema]) -> str | None:
-        """Return advice for a rejected value if exactly one of these fields has changed its type, or else None."""
+        """Return advice on fixing a column that has rejected a value.
+
+        Return None unless exactly one of these fields has changed its type.
+        """
         columns = {
             column: schema
             for field, schema in schemas.items()

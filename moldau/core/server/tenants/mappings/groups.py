@@ -1,7 +1,7 @@
 """Maps the APIs of classic and KIP-848 groups, and of their offsets, for tenants.
 
-Consumer protocol bytes and regular expressions pass unchanged. The coordinator interprets them with the names of the
-tenant that owns the group: see `moldau.core.coordinators.group.tenant_topics`.
+Consumer protocol bytes and regular expressions pass unchanged, so their topic names lack the tenant's prefix. The
+coordinator takes that into account: see `moldau.core.coordinators.group.tenant_topics`.
 """
 
 from __future__ import annotations
@@ -35,17 +35,17 @@ MEMBER = "member_id group_instance_id"
 
 
 def _stored_subscription(scope: TenantScope, name: str, _holder: Any) -> str:
-    """Map a subscribed topic name to its stored form.
+    """Add the tenant's prefix to a topic name in a subscription.
 
-    The alias of a shared topic is only prefixed and not resolved, because it may later point to another topic.
+    If the name is an alias for a shared topic, the alias is not resolved, because it may later point to another topic.
     """
     return scope.tenant.stored_name(name) if name in scope.tenant.shares else scope.stored_topic(name)
 
 
 def _own_group_text(scope: TenantScope, text: str, row: Any) -> str:
-    """Rewrite an error message about a group for a tenant.
+    """Remove the tenant's prefix from an error message about a group.
 
-    A group id may contain any character, so its prefix is removed directly instead of word by word.
+    The usual method, `own_text`, works word by word. It can fail for a group id, which may contain any character.
     """
     if text.startswith(f"Group {row.group_id} "):
         return text.replace(scope.tenant.prefix, "", 1)
@@ -53,7 +53,10 @@ def _own_group_text(scope: TenantScope, text: str, row: Any) -> str:
 
 
 def _own_heartbeat_text(scope: TenantScope, text: str, _holder: Any) -> str:
-    """Rewrite a heartbeat's error message for a tenant, unless it quotes the client's regular expression."""
+    """Remove the tenant's prefix from a heartbeat's error message.
+
+    A message that quotes the client's regular expression is left unchanged.
+    """
     return text if text.startswith("SubscribedTopicRegex ") else scope.own_text(text)
 
 
@@ -65,21 +68,21 @@ SUBSCRIPTION = FieldKind(_stored_subscription, TOPIC.outward)
 
 
 def _reject_empty_id(scope: TenantScope, request: Any, serve: Serve) -> Any:
-    """Reject an empty group id, which the tenant's prefix would make valid."""
+    """Reject an empty group id. The handler would miss it, because the id is not empty with the tenant's prefix."""
     if request.group_id:
         return serve(request)
     return rejection(APIS[schema_of(type(request)).key], request, scope.version, ErrorCode.INVALID_GROUP_ID)
 
 
 def _reject_empty_join(scope: TenantScope, request: JoinGroupRequest, serve: Serve) -> Any:
-    """Reject a JoinGroup with an empty group id, which the tenant's prefix would make valid."""
+    """Reject a JoinGroup with an empty group id. With the tenant's prefix, the id would no longer be empty."""
     if request.group_id:
         return serve(request)
     return join_response(JoinResult(error=ErrorCode.INVALID_GROUP_ID, member_id=request.member_id), scope.version)
 
 
 def reject_blank_id(_scope: TenantScope, request: Any, serve: Serve) -> Any:
-    """Reject a blank group id, which the tenant's prefix would make valid."""
+    """Reject a blank group id. The handler would miss it, because the id is not blank with the tenant's prefix."""
     if request.group_id.strip():
         return serve(request)
     raise KafkaError(ErrorCode.INVALID_REQUEST, "GroupId can't be empty.")

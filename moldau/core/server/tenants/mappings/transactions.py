@@ -26,14 +26,14 @@ from moldau.core.server.tenants.scope import TenantScope
 
 
 def _reject_empty_id(_scope: TenantScope, request: InitProducerIdRequest, serve: Serve) -> Any:
-    """Reject an empty transactional id, which the tenant's prefix would make valid."""
+    """Reject an empty transactional id. With the tenant's prefix, the id would no longer be empty."""
     if request.transactional_id == "":
         return InitProducerIdResponse(error_code=ErrorCode.INVALID_REQUEST, producer_epoch=-1)
     return serve(request)
 
 
 def _reject_empty_group(_scope: TenantScope, request: TxnOffsetCommitRequest, serve: Serve) -> Any:
-    """Reject an empty group id, which the tenant's prefix would make valid."""
+    """Reject an empty group id. With the tenant's prefix, the id would no longer be empty."""
     if request.group_id:
         return serve(request)
     answer = TxnOffsetCommitResponse()
@@ -58,8 +58,8 @@ def _match_own_ids(scope: TenantScope, request: ListTransactionsRequest, serve: 
     return then(scope, serve(changed(request, transactional_id_pattern=None)), narrow)
 
 
-# A key is a group or a transactional id, and both get the same prefix. The key of a share-partition needs
-# CLUSTER_ACTION, which no tenant has.
+# A FindCoordinator key is a group id or a transactional id, and both get the same prefix. Keys of share-partitions need
+# no mapping, because looking them up requires CLUSTER_ACTION, which no tenant has.
 declare(
     FindCoordinatorRequest,
     plain="host",
