@@ -1,4 +1,4 @@
-"""Defines the marker fields that let the OTLP sink restore a log record from the OTLP listener.
+"""Defines the marker fields with which the OTLP sink rebuilds a log record that the OTLP listener received.
 
 The listener flattens each record, which loses information. For example, the field `resource.type` could be an attribute
 of the record or of its resource. One marker therefore lists the record's ambiguous attributes. Others say which strings
@@ -38,7 +38,7 @@ def take_record_attributes(fields: dict[str, Any]) -> dict[str, Any]:
         return {}
     del fields[RECORD_ATTRIBUTES]
     names = set(listed)
-    # The source adds an underscore if the name is taken.
+    # The listener stores an attribute as `name_` if another field is already called `name`.
     places = {name: f"{name}_" if f"{name}_" in fields and f"{name}_" not in names else name for name in listed}
     return {name: fields.pop(place) for name, place in places.items() if place in fields}
 

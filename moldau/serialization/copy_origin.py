@@ -1,14 +1,14 @@
 """Marks byte-for-byte copies of another tenant's records, so that readers find the right schema.
 
-A copy keeps its schema id. Imported ids begin at 1 in every tenant, so such an id is ambiguous outside its topic. The
-copy therefore gets the header `moldau.schema.origin`, such as `red-orders@TOPICID:KEYCRC:VALUECRC`. Readers pass this
-origin to the registry.
+A copied record keeps its schema id. Schemas that were imported from another registry keep their original ids, so two
+tenants can use the same id for different schemas. The copy therefore gets the header `moldau.schema.origin`, such as
+`red-orders@TOPICID:KEYCRC:VALUECRC`. Readers pass this origin to the registry.
 
 The header includes the topic id, because the name of a shared topic can later be reused for another tenant's topic. The
 CRC-32 checksums let readers ignore the header if the key or value was changed after the copy.
 
-A login without `describe-configs` on the cluster cannot tell shared topics from its own. It therefore marks copies from
-all topics.
+Without the right `describe-configs` on the cluster, a client cannot tell which topics belong to other tenants. It then
+treats every topic as another tenant's.
 """
 
 from __future__ import annotations
@@ -88,7 +88,10 @@ class OriginMarker:
 
 
 def _needs_mark(data: bytes | None, headers: Sequence[tuple[str, bytes | str | None]], *, is_key: bool) -> bool:
-    """Return whether a key or value has an imported schema id, but no matching origin header yet."""
+    """Return whether a key or value needs an origin header.
+
+    It does if its schema id was imported from another registry, and it has no matching header yet.
+    """
     framed = None if data is None else frame(data, headers, is_key=is_key)
     if framed is None or not isinstance(framed.schema, int) or not 0 < framed.schema < UNIQUE_IDS_FROM:
         return False

@@ -138,7 +138,7 @@ class ErrorFault(Fault):
     def meets(self, asked: InterceptedRequest) -> bool:
         """Return whether this fault applies to a request.
 
-        A Metadata request for no topics is exempt, because its response cannot carry an error.
+        A Metadata request with an empty topic list is exempt, because its response cannot carry an error.
         """
         no_topics = self.api.key == METADATA and asked.version > 0 and asked.request.topics == []
         return not no_topics and super().meets(asked)

@@ -101,7 +101,7 @@ def apply(connection: Connection, *, dry_run: bool, yes: bool, **options: Any) -
 
     Shows the changes and asks for confirmation. Files are YAML, JSON or TOML, and may contain Strimzi's KafkaTopic,
     KafkaUser and KafkaConnector resources. This command cannot change a replication factor; use `moldau reassign`. It
-    skips such a change, and any min.insync.replicas that depends on it, makes the other changes, and exits with 6.
+    skips such a change and any dependent min.insync.replicas. It makes the other changes, and exits with 6.
 
     Files can also declare the configs of groups, such as the dead-letter topic of a share group.
 
@@ -169,8 +169,8 @@ def export(connection: Connection, sections: tuple[str, ...], form: str, connect
     kinds = [kind for section in sections or SECTIONS for kind in SECTIONS[section]]
     cluster = Admin(connection)
     visible = visible_tenants(connection, required="tenants" in sections)
-    # When a tenant's administrator exports, leave out the tenant itself and the topics that are shared with it. That
-    # user would not be allowed to apply them.
+    # If the user is a tenant's administrator, leave out the tenant itself and the topics that other tenants share with
+    # it. That user would not be allowed to apply these items.
     own_tenant = visible[0] if len(visible) == 1 and visible[0].id == cluster.id() else None
     if not visible or (own_tenant is not None and "tenants" not in sections):
         kinds = [kind for kind in kinds if kind not in TENANT_KINDS]

@@ -161,7 +161,7 @@ def records(topic: str, topic_id: str | None, kept: bool, history: str | None, a
     histories = _from_chosen(kept_histories(catalog.bucket, stored), history) if is_kept else []
 
     def read(partition: int) -> Iterable[list[Record]]:
-        """Return the record batches of a partition, from its log or from the history that --kept selects."""
+        """Return a partition's record batches. With --kept, read the abandoned segments instead of the log."""
         if not is_kept:
             return listed_records(catalog.bucket, stored.path(partition), stored.manifests[partition], complain)
         return kept_records(catalog.bucket, stored, partition, histories, complain, _warn) if histories else ()
@@ -235,7 +235,10 @@ def restore(
 
 
 def _catalog(options: dict[str, Any]) -> Catalog:
-    """Open the catalog of the configured bucket. The default is the bucket of this folder's platform."""
+    """Open the catalog of the configured bucket.
+
+    If no bucket is configured, use the bucket of the `moldau up` platform in the current folder.
+    """
     settings, platform = running_settings_of(**options), platform_use().platform
     if platform is not None and not options["files"] and "moldau.remote.storage.url" not in settings:
         settings = {**platform.remote_settings, **settings}
@@ -270,8 +273,8 @@ def _chosen(topics: list[StoredTopic], topic_id: str | None) -> StoredTopic:
 def _from_chosen(histories: list[History], name: str | None) -> list[History]:
     """Return the history named by --history and all later ones.
 
-    A history is a series of segments that was left outside the log, for example by a takeover. If the name is unknown,
-    or is omitted although there are several histories, list them and raise CliError.
+    A history is a series of abandoned segments, for example from before another cluster took over the bucket. If there
+    are several histories, the name is required. For a missing or unknown name, list them and raise CliError.
     """
     names = [history.name for history in histories]
     if name in names:
@@ -292,7 +295,7 @@ def _from_chosen(histories: list[History], name: str | None) -> list[History]:
 
 
 def _history_rows(history: History) -> Iterator[dict[str, Any]]:
-    """Yield a table row for each partition of the history, with its offset range and last upload time."""
+    """Yield a row for each partition in a series of abandoned segments, with its offsets and last upload time."""
     for partition in sorted({*history.segments, *history.problems}):
         row: dict[str, Any] = {"history": history.name, "partition": partition}
         if segments := history.segments.get(partition):
@@ -303,7 +306,7 @@ def _history_rows(history: History) -> Iterator[dict[str, Any]]:
 
 
 def _owner(catalog: Catalog) -> tuple[str | None, list[str]]:
-    """Return the id of the cluster that owns the bucket's prefix, and any errors from reading that id."""
+    """Return the id of the cluster that may write to this bucket location, and any errors from reading that id."""
     try:
         owner = catalog.owner()
     except MoldauError as error:

@@ -153,11 +153,11 @@ def _listed_ids(connection: Connection, *names: str) -> list[int]:
 
 
 def shared_settings_of_cluster(connection: Connection, members: ClusterNodes) -> dict[str, NodesByValue]:
-    """Return the values that the running brokers have for the settings that all nodes should share.
+    """Read the settings that all nodes should share from the running brokers.
 
     The result has the static settings, and any setting whose effective value differs between brokers. Raise CliError if
-    a broker's settings cannot be read. Raise ConfigError if all brokers use a per-broker dynamic value that a new node
-    would not inherit.
+    a broker's settings cannot be read. Raise ConfigError if the same dynamic value was set on each broker separately,
+    because a new node would not inherit it.
     """
     from moldau.core.server.config.shared_settings import agreed, compare
     from moldau.core.server.config.tls_config import LISTENER_PREFIX
@@ -212,7 +212,7 @@ def missing_rack_problem(members: ClusterNodes) -> str | None:
 
 
 def security_of_cluster(connection: Connection, members: ClusterNodes) -> JoinSecurity:
-    """Return the security settings for a new node, from the running broker that reveals the most.
+    """Return the security settings for a new node, copied from the broker with the most readable settings.
 
     Raise CliError if no broker's settings can be read.
     """
@@ -277,7 +277,8 @@ def leave(connection: Connection, node: int, rate: int | None, yes: bool) -> Non
             raise CliError(problem, hint=f"upgrade, and {AGAIN}; with Moldau's controllers, a majority is enough")
         _check_voter_removal(state, node, stays_voter=stays_voter)
     if node in running and (ends_itself or node in voters) and sys.stdin.isatty():
-        # Ask only on a terminal: scripts for earlier releases omit --yes for a node without partitions.
+        # Ask only on a terminal. Earlier releases needed no --yes for a node without partitions, and existing scripts
+        # must keep working.
         count = len(replicas_on(admin, node))
         partitions = f", and reassign its {count} partitions to other brokers" if count else ""
         confirm(f"Remove the running node {node} from the cluster{partitions}?", yes=yes)
@@ -502,7 +503,7 @@ def _wait_until_observer(connection: Connection, node: int) -> None:
 
 
 def _warn_about_cordon(connection: Connection, node: int, running: set[int]) -> None:
-    """Warn if a future node with this id may inherit the removed node's cordon.
+    """Warn if a future node with the same id may start out cordoned, and so get no new partitions.
 
     A controller of Apache Kafka or of an earlier release keeps the configs of a broker that it unregisters.
     """

@@ -16,7 +16,7 @@ _LISTENING = "0A"  # TCP_LISTEN in /proc/net/tcp
 
 
 def listening_holder(data_dir: Path, proc: Path = Path("/proc")) -> list[str]:
-    """Return HOST:PORT of each listener of the process that locks the directory, or [] if that is unknown."""
+    """Return the HOST:PORT addresses of the process that has locked the directory, or [] if they are unknown."""
     lock = data_dir / LOCK_NAME
     if not os.path.exists(proc):
         return _listeners_from_lsof(lock)
@@ -63,7 +63,7 @@ def _link(descriptor: Path) -> str:
 
 
 def _listeners(links: set[str], net: Path) -> Iterator[str]:
-    """Yield the addresses of the listening TCP sockets among a process's descriptor links."""
+    """Yield the addresses of a process's listening TCP sockets. `links` has the link targets in /proc/PID/fd."""
     for table, family in (("tcp", socket.AF_INET), ("tcp6", socket.AF_INET6)):
         if not (net / table).exists():
             continue

@@ -1,7 +1,7 @@
 """Finds the tenants that a user, ACL, quota or group config belongs to.
 
-These items have no ids of their own, and are deleted with their tenant. `moldau apply` therefore records them with
-their tenants' ids, to notice when a tenant has been recreated.
+These items have no ids of their own, and are deleted with their tenant. `moldau apply` therefore stores the tenant's id
+with each item that it creates. A different id later shows that the tenant was recreated.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class TenantOwners:
         return {tenant.name: tenant.id for tenant in visible_tenants(self._connection, required=False)}
 
     def ids_of(self, key: ItemKey) -> str:
-        """Return the comma-separated ids of the tenants that an item belongs to, as the ledger stores them."""
+        """Return the ids of the tenants that an item belongs to, separated by commas."""
         return ",".join(sorted({self._ids[name] for name in _tenant_names(key) if name in self._ids}))
 
     def still_exist(self, ids: str) -> bool:

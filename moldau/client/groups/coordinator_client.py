@@ -1,7 +1,8 @@
 """Sends `Admin`'s requests about one group to its coordinator, in our own codec.
 
-librdkafka's admin client crashes the process in two cases. One is a response to FindCoordinator that arrives after the
-call has timed out. The other is NOT_COORDINATOR from OffsetFetch, as on a new cluster and while a coordinator moves.
+librdkafka's admin client is avoided, because it crashes the process in two cases. The first is a FindCoordinator
+response that arrives after the call has timed out. The second is a NOT_COORDINATOR error from OffsetFetch, which
+happens on a new cluster and while a coordinator moves.
 """
 
 from __future__ import annotations
@@ -34,8 +35,8 @@ _STATES = {"preparingrebalance": "preparing-rebalancing", "completingrebalance":
 class CoordinatorClient:
     """Sends requests to a group's coordinator, and retries until the connection's timeout.
 
-    Failures are raised as LoginFailed or, like those of `Admin`, as KafkaException. Before each retry, `check` is
-    called with the seconds waited so far. It raises if waiting cannot help.
+    Failures are raised as LoginFailed or KafkaException. Before each retry, `check` is called with the seconds waited
+    so far. It should raise an exception if waiting longer cannot help.
     """
 
     def __init__(self, connection: Connection, check: Callable[[float], None]) -> None:

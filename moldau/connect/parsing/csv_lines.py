@@ -33,7 +33,7 @@ class CsvFormat:
         self._columns = None if columns is None else _columns(columns)
 
     def table(self, first_lines: Sequence[str] = ()) -> CsvTable:
-        """Return the table for a file that begins with these lines. Configured columns override its header."""
+        """Return the row parser for a file that begins with these lines. Configured columns override its header."""
         if first_lines:
             header = find_header(first_lines, self._delimiter, self._quote)
         else:

@@ -187,7 +187,7 @@ def _leading_level(tokens: list[bytes], head: bytes, *, guess: bool) -> str | No
             if lowered in _LEVELS and (is_marked or (not words and lowered in _UNMISTAKABLE)):
                 is_doubtful = not guess and _is_in_sentence(tokens, number, head, after_word=in_a_row > 0)
                 return None if is_doubtful else _LEVELS[lowered]
-        # Count a word before a colon too, so that "user wrote: ERROR" has no level.
+        # A word before a colon also counts as message text, so that "user wrote: ERROR" has no level.
         text = token.rstrip(b":,") if in_a_row and not guess else token
         is_word = text.isalpha() and not text.isupper() and text not in _CALENDAR
         words, in_a_row = words + is_word, in_a_row + 1 if is_word else 0

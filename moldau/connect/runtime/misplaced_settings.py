@@ -1,8 +1,8 @@
 """Lists the settings that database connectors ignore with a warning, because they belong somewhere else.
 
-Many working Kafka Connect files have such settings. Kafka Connect ignores them too, so the records are the same. Only
-listed names are ignored, so that a typo stays an error. Never list a setting that a user would rely on for encryption,
-or to keep data out of a topic or table.
+Many working Kafka Connect configurations have such settings. Kafka Connect ignores them too, so ignoring them changes
+nothing. Only listed names are ignored, so that a typo stays an error. Never list a setting that a user would rely on
+for encryption, or to keep data out of a topic or table.
 """
 
 from __future__ import annotations

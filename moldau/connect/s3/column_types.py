@@ -175,7 +175,7 @@ def updated(known: ColumnType, new: ColumnType) -> ColumnType:
 
 
 def without_nulls(kind: ColumnType, known: ColumnType) -> ColumnType:
-    """Give each field that is always null its type from `known`. Drop the field if it has no known type.
+    """Replace the type of each all-null field with its type in `known`. Drop the field if `known` has none.
 
     Parquet stores the null type as INT32, which many readers cannot combine with the field's real type in other files.
     The null type is therefore kept only if a list or an object would otherwise have no column at all.
@@ -205,7 +205,7 @@ def without_valueless(kind: ColumnType) -> ColumnType:
 
 
 def _has_values(kind: ColumnType) -> bool:
-    """Return whether any leaf of the type is not the null type."""
+    """Return whether the type has at least one leaf column with a non-null type."""
     return any(map(_has_values, kind.fields.values())) if kind.fields else kind.name != "null"
 
 

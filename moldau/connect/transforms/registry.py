@@ -86,7 +86,7 @@ PREDICATES: tuple[TransformPlugin, ...] = (
     *_logs("conditions", "Condition"),
 )
 
-# Unsupported types, whose conditions use JSONPath or Groovy, and their replacements. Without this table, the error
+# Maps each unsupported type to its replacement. These types need JSONPath or Groovy. Without this table, the error
 # would suggest an unrelated type with a similar name.
 _INSTEAD = {
     "io.confluent.connect.transforms.Filter": "Keep or Drop",
@@ -130,7 +130,7 @@ def build_steps(settings: Mapping[str, str]) -> list[Step]:
 
 
 def _link(chain: Sequence[Step]) -> None:
-    """Tell each step what the others do to fields."""
+    """Tell each transform in a chain how the other transforms change fields, for example by renaming them."""
     former: dict[str, str] = {}
     parsed: set[str] = set()
     inputs: dict[str, Collection[str]] = {}
@@ -172,7 +172,9 @@ def chain_passwords(settings: Mapping[str, str]) -> list[str]:
 
 
 def _by_alias(group: str, settings: Mapping[str, str], problems: dict[str, str]) -> dict[str, dict[str, str]]:
-    """Split the settings by the aliases that the setting `group` lists, such as `transforms`, in that order.
+    """Split the settings by alias. With `transforms=a,b`, return the settings of `a` and then of `b`.
+
+    `group` is the name of the setting that lists the aliases.
 
     Duplicate and unlisted aliases are added to `problems`.
     """

@@ -1,8 +1,8 @@
 """Deletes the groups and transactional ids of tenants that are being deleted, on the broker that coordinates them.
 
 A client cannot do this itself: no API deletes a transactional id, and a group cannot be deleted until the sessions of
-its members time out. So `moldau tenant delete` only marks the tenant, and waits until no broker lists anything under
-its prefix.
+its members time out. So `moldau tenant delete` only marks the tenant for deletion, and waits until no broker lists any
+of the tenant's groups or ids.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ from moldau.core.coordinators.pending_results import when_complete
 from moldau.core.coordinators.transaction.coordinator import TransactionCoordinator
 from moldau.security.tenants.tenant import Tenant
 
-# The pause between two rounds. It doubles while there is nothing to delete, because a tenant can stay marked for a long
-# time if the command was interrupted.
+# The pause between two deletion attempts. It doubles while there is nothing to delete, because a tenant stays marked
+# for deletion if `moldau tenant delete` is interrupted.
 PAUSE_MIN_MS, PAUSE_MAX_MS = 50, 3000
 GROUPS_AT_ONCE = 200
 
@@ -52,7 +52,7 @@ class TenantPurge:
             self._pause_ms, self._due_ms = PAUSE_MIN_MS, 0
 
     def tick(self, now_ms: int) -> None:
-        """Run the next round of deleting the tenants' transactional ids and groups, if it is due."""
+        """Try again to delete the tenants' transactional ids and groups, if the next attempt is due."""
         if not self._prefixes or now_ms < self._due_ms:
             return
         self._due_ms = now_ms + self._pause_ms
@@ -76,7 +76,7 @@ class TenantPurge:
             when_complete(self._groups.describe_consumers(group_id), partial(self._delete, group_id))
 
     def _delete(self, group_id: str, description: Any) -> None:
-        """Remove a group's members and delete it. Errors are ignored, because the next round retries."""
+        """Remove a group's members and delete it. Errors are ignored, because a later `tick` tries again."""
         if isinstance(description, ErrorCode) or not group_id.startswith(self._prefixes):
             return
         if description.members:

@@ -18,7 +18,7 @@ class WriteState:
     """Tracks whether a log's buffered appends must wait, and how much was written since the log was opened."""
 
     in_flight: PendingWrite | None = None  # the write that is running on the write thread
-    held: bool = False  # writing waits for a sync round or a checkpoint
+    held: bool = False  # writes are paused until a disk sync or a checkpoint ends
     batches: int = 0
     size: int = 0
     _rolled: bool = False
@@ -31,7 +31,7 @@ class WriteState:
         self.in_flight = None
 
     def hold(self) -> None:
-        """Make the log's writes wait for a sync round or a checkpoint."""
+        """Pause the log's writes for a disk sync or a checkpoint, until `release` is called."""
         self.held = True
 
     def release(self) -> None:
@@ -85,7 +85,7 @@ class CheckpointState:
         return list(self.captured)
 
     def complete(self, snapshot_offsets: Collection[int]) -> None:
-        """Record that the captured indexes and the snapshots at `snapshot_offsets` were written."""
+        """Record that a checkpoint has written its indexes, and the producer snapshots at `snapshot_offsets`."""
         self.captured = ()
         self.snapshot_offsets.update(dict.fromkeys(snapshot_offsets, True))
         self.snapshots = tuple(snapshot for snapshot in self.snapshots if snapshot[0] not in snapshot_offsets)
@@ -111,7 +111,7 @@ class CheckpointState:
             self.snapshot_offsets.pop(offset, None)
 
     def clear(self) -> None:
-        """Forget everything but the blockers, before the log is reloaded."""
+        """Reset the state before the log is reloaded. Earlier calls of `block` stay in effect."""
         self.unindexed, self.captured, self.snapshots, self.snapshot_offsets = {}, (), (), {}
 
 
@@ -119,7 +119,7 @@ class CheckpointState:
 class ReplicaState:
     """The replication state of a log, which is kept when the replica changes between leader and follower."""
 
-    replicated_offset: int = LONG_MAX  # how far all in-sync replicas have the log; LONG_MAX without followers
+    replicated_offset: int = LONG_MAX  # the offset that all in-sync replicas have reached; LONG_MAX without followers
     under_replicated: bool = False  # an assigned replica is out of sync: compaction keeps tombstones and markers
     last_watermark: int = 0  # the high watermark from the replica's previous role or from the checkpoint
     recovered_end: int = -1  # the end offset after a crash, which may have lost uncheckpointed records

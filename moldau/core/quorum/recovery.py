@@ -1,8 +1,8 @@
 """Defines how replicas treat a quorum that was recovered from one survivor (`moldau storage recover-quorum`).
 
 The survivor starts from a snapshot whose epoch and offset are far beyond anything that the old quorum can have reached.
-This jump fences the old voters: a replica whose log ends before the jump never becomes a candidate. It can only fetch
-the snapshot, which has the new voters.
+This jump fences the old voters: a replica whose log ends before the jump never becomes a candidate. Such a replica can
+only fetch the snapshot, which lists the new voters.
 
 The header of that snapshot, and of every later snapshot, says where the survivor's log ended. A replica with a longer
 log stops instead of dropping records, until the operator accepts the loss. The file `rejoin` beside the log records
@@ -34,10 +34,9 @@ class Recovery(NamedTuple):
     end_offset: int
 
     def includes(self, last_epoch: int, end_offset: int) -> bool:
-        """Return whether the recovered quorum has all records of a log with this end.
+        """Return whether the recovered quorum has all records of a log that ends at this epoch and offset.
 
-        If the log is so old that it has also missed a previous recovery, the answer is unknown, and the result is
-        False.
+        Also return False if the log predates an earlier recovery, because the two logs then cannot be compared.
         """
         shorter = (last_epoch, end_offset) <= (self.last_epoch, self.end_offset)
         return shorter and not recovered_between(last_epoch, self.last_epoch)
@@ -60,7 +59,7 @@ def recovery_of(header: LogEntry) -> Recovery | None:
 
 
 def encode_rejoin(last_epoch: int, end_offset: int) -> bytes:
-    """Encode the file that allows a metadata log with this end to be dropped after a quorum recovery."""
+    """Encode the `rejoin` file, which permits dropping a metadata log that ends at this epoch and offset."""
     return f"{last_epoch} {end_offset}\n".encode()
 
 

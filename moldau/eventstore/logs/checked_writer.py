@@ -3,10 +3,12 @@
 A write to one partition is a single batch, which is retried until its outcome is known. Retries are safe, because the
 broker recognizes a stream's latest append by its `moldau.id`.
 
-A commit across partitions is a Kafka transaction: it appends, checks the streams that were only read, and commits. The
-appends lock their streams, and a check fails if its stream has changed or is locked. There is therefore a moment at
-which all the conditions were true together. A transaction never waits for a stream while it holds a lock, so deadlocks
-are impossible.
+A commit across partitions is a Kafka transaction: it appends, checks the versions of the streams that were only read,
+and commits. The appends lock their streams, and a check fails if its stream has changed or is locked. There is
+therefore a moment at which all streams had their expected versions. A transaction never waits for a stream while it
+holds a lock, so deadlocks are impossible.
+
+A commit also writes a *receipt*: a record that stores the commit's id, so that a retry can tell whether it succeeded.
 """
 
 from __future__ import annotations
@@ -106,8 +108,8 @@ class CheckedWriter:
     async def _require_history(self, batches: Sequence[CheckedBatch], losses: int | None) -> None:
         """Raise HistoryChanged if the log has lost records since the write began.
 
-        `losses` is the value of the loss counter when the write began. It is None if the write depends on no earlier
-        event.
+        The log counts how often it has detected lost records. `losses` is that count when the write began, or None if
+        the write depends on no earlier event.
         """
         await self.watch.verify([batch.partition for batch in batches])
         if losses not in (None, self.watch.losses):
@@ -126,15 +128,16 @@ class CheckedWriter:
             partition = plan.writes[0].partition
             if len(writes) > 1 or plan.receipt == receipt_name(partition, id):
                 raise
-        # The command produced no events, so the only write is the receipt that records its id. Skip the write, because
-        # old brokers never stored such receipts.
+        # The command produced no events, so the only write is the record of its id. Old brokers do not support that
+        # write, so skip it.
         self._warnings.warn("Until the brokers are upgraded, the ids of commands without events are not remembered")
         return {partition: await self.log.end(partition)}
 
     async def _commit_batch(self, plan: CommitPlan) -> Mapping[int, int]:
         """Commit a plan that consists of one batch, and return the end offset by partition.
 
-        A retry can conflict with its own first attempt. The stored receipt shows whether that attempt succeeded.
+        If the response to the first attempt was lost, the retry conflicts with the events that were already stored. The
+        commit's id is then looked up, to find out whether the first attempt succeeded.
         """
         (batch,), sent, losses = plan.writes, 0, self.watch.losses
 
@@ -169,7 +172,7 @@ class CheckedWriter:
     async def _commit_transaction(self, plan: CommitPlan) -> Mapping[int, int]:
         """Commit a plan in a Kafka transaction, with retries, and return the end offsets by partition.
 
-        If EndTxn fails, the stored receipt shows whether the commit took effect.
+        If EndTxn fails, the commit's id is looked up in the log, to find out whether the commit took effect.
         """
         if self._producers is None:
             self._producers = ProducerPool(self.connection, self.topic, admit=self.admit, size=self.producers_max)
@@ -215,9 +218,9 @@ class CheckedWriter:
         return ends
 
     async def _settled_receipt(self, name: str) -> StoredEvent | None:
-        """Wait until a commit's outcome is certain, and return its receipt, or None if it was not stored.
+        """Wait until a commit's outcome is certain. Return its receipt (the record of its id), or None if it failed.
 
-        Raise Unreachable if the receipt's write is still uncommitted or unreplicated at the timeout.
+        Raise Unreachable if that record is still uncommitted or unreplicated at the timeout.
         """
         absent = check_only_batch(self.log.partition_of(name), {name: 0})
 

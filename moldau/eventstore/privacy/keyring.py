@@ -1,6 +1,7 @@
 """Creates, caches and destroys a store's keys, and keeps the key database consistent with the ledger.
 
-The ledger is the topic `TOPIC-keys`, which records key ids and forgotten subjects. The order of steps matters:
+Each subject (usually a person) has one encryption key. The ledger is the topic `TOPIC-keys`, which records key ids and
+forgotten subjects. The order of steps matters:
 
 - A new key is stored in the database, then recorded in the ledger, and only then used.
 - `forget` records the subject in the ledger, destroys its key, appends `Forgotten`, and vacuums the database.
@@ -37,9 +38,9 @@ T = TypeVar("T")
 logger = logging.getLogger("moldau.eventstore")
 
 REFRESH_S = 1.0  # how often the database is checked for destroyed keys
-STALE_S = 4.0  # A check for destroyed keys is repeated if its result is older than this when it arrives.
-# The fraction of the timeout that applies to connections and locks. They time out first, because the database's error
-# is more informative.
+STALE_S = 4.0  # If a check for destroyed keys takes longer than this, its result is stale and it is repeated.
+# Connection attempts and lock waits get this fraction of the timeout. They thus fail first, with the database's own
+# error, which is more informative than a general timeout.
 _LOCK_SHARE = 2 / 3
 _SCRUB_TIMEOUTS = 40  # a vacuum rewrites all keys, so it gets this many times the timeout
 
@@ -50,7 +51,7 @@ SUBJECT_RULE = f"a subject must have 1 to {_SUBJECT_BYTES_MAX} bytes and no NUL 
 def is_subject(text: str) -> bool:
     """Return whether every supported key database can store `text` as a subject.
 
-    Subjects are forgotten in order, so one that cannot be stored would block all later ones.
+    Keys are destroyed in the order of the `forget` calls. A subject that cannot be stored would block all later calls.
     """
     return 0 < len(text.encode()) <= _SUBJECT_BYTES_MAX and "\0" not in text
 
@@ -67,7 +68,7 @@ class Keyring:
         timeout_s: float = 15.0,
         now: Callable[[], float] = time.monotonic,
     ) -> None:
-        self.generation = 0  # increases whenever the cache is dropped, which invalidates decrypted copies
+        self.generation = 0  # increases whenever the cache is dropped; values decrypted earlier are then stale
         self._database = KeyDatabase(url, topic, wait_s=timeout_s * _LOCK_SHARE)
         self._cache_size = cache_size
         self._timeout_s = timeout_s
@@ -114,7 +115,7 @@ class Keyring:
     async def refresh(self, *, force: bool = False) -> None:
         """Check the database for destroyed keys, and drop the cache if there are any.
 
-        Without `force`, a recent check is reused, so the call is cheap. Call it before using cached plain values.
+        Call this before using cached decrypted values. Without `force`, a recent check is reused, so the call is cheap.
         """
         if not force and self._now() - self._checked_at < REFRESH_S:
             return
@@ -123,7 +124,7 @@ class Keyring:
                 age_max_s = REFRESH_S
                 while force or self._now() - self._checked_at >= age_max_s:
                     asked_at, status = await self._call(lambda: (self._now(), self._database.status()))
-                    # Drop the cache only if the status has changed, because that makes running reads start over.
+                    # Dropping the cache restarts all reads in progress, so drop it only if the status has changed.
                     if is_changed := status != self._status:
                         self._drop_cache()
                     if force or is_changed:
@@ -208,7 +209,8 @@ class Keyring:
             row = (await self._call(self._database.rows, [subject])).get(subject)
             if row is None or (row.id != id and row.secret is not None):
                 raise self._missing(subject)
-        # Check for lost ledger entries first. They are detected by their count, so a new entry would hide a loss.
+        # Check first whether the ledger has lost entries. That check compares counts, so adding an entry now could hide
+        # a loss.
         await self.refresh(force=True)
         await self._ledger.record_forgotten(subject)
         await self._call(self._database.destroy, [subject])
@@ -241,7 +243,8 @@ class Keyring:
     async def _catch_up(self, status: Status | None) -> Status | None:
         """Destroy the keys of all subjects that the ledger lists as forgotten, and return the new status."""
         if status is None or status.id != await self._ledger.database_id():
-            # Destroy nothing, because the keys may belong to a topic of the same name on another cluster.
+            # The ledger does not name this database, so destroy nothing. The keys may belong to a topic of the same
+            # name on another cluster.
             return status
         identity = self._ledger.log.identity
         applied, had_keys = status.applied if status.ledger == identity else 0, False

@@ -50,7 +50,8 @@ class Version:
     def require_allowed(self, connection: Connection, live: int, *, revert: bool) -> None:
         """Raise Superseded if this version may not be built.
 
-        A build is allowed with `revert`, if it has already begun, or if the version is new and higher than `live`.
+        A build is allowed in three cases: `revert` is set, the build has already begun, or the version is new and
+        higher than the `live` version.
         """
         row = self._read(connection)
         if not (revert or (self.number > live if row is None else row.position is not None)):
@@ -119,7 +120,7 @@ class Version:
     def discard_build(self, connection: Connection) -> bool:
         """Drop this version's unfinished build, and return whether there was one.
 
-        The version then counts as superseded, so that its processes stop.
+        The version then counts as superseded, so any process that is still building it stops.
         """
         build = VERSIONS.update().where(self._row, VERSIONS.c.position.is_not(None))
         if connection.execute(build.values(topic=None, position=None)).rowcount == 0:
@@ -136,7 +137,7 @@ class Version:
         return None if row is None else list(json.loads(row.tables))
 
     def _replaced(self, connection: Connection, live: int) -> list[str]:
-        """Return the names of the tables that a switch replaces: the live version's and this version's."""
+        """Return the table names of both the live version and this version. A switch replaces all these tables."""
         return list(dict.fromkeys([*(self._recorded_tables(connection, live) or ()), *self._names]))
 
     def _require_own_tables(self, connection: Connection, live: int) -> None:

@@ -80,8 +80,8 @@ def canonical(
         latest = state.latest(subject)
         if latest is None or not given.kind == latest.kind == "AVRO":
             raise
-        # Retry, allowing an invalid namespace that the latest version already has. Earlier releases accepted any
-        # namespace, and changing a subject's namespace would break its readers.
+        # Parse again, and accept an invalid namespace if the subject's latest version has the same one. Earlier
+        # releases accepted any namespace, and changing it now would break the subject's readers.
         schema, previous = parser.parse(subject, given.kind, given.text, references, strict=False), parser.of(latest)
         assert isinstance(schema, AvroSchema)
         assert isinstance(previous, AvroSchema)
@@ -347,8 +347,8 @@ def set_records(state: RegistryState, kind: KeyType, scope: str | None, fields: 
 def _put(state: RegistryState, key: SchemasKey, fields: Mapping[str, Any]) -> list[SchemasRecord]:
     """Return the records that store `fields` under `key`.
 
-    The topic may hold the same key in several encodings. The older encodings get tombstones, because their values would
-    otherwise reappear after a later deletion.
+    The topic may hold the same key in several encodings, which compaction treats as different keys. The older encodings
+    therefore get tombstones. Otherwise their values would reappear after a later deletion.
     """
     *old, current = state.keys(key)
     return [*(SchemasRecord(encoded, None) for encoded in old), SchemasRecord(current, encode(fields))]

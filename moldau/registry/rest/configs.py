@@ -59,7 +59,10 @@ def _require_read(asked: RegistryRequest, scope: str | None) -> None:
 
 
 def require_alter(asked: RegistryRequest, scope: str | None) -> None:
-    """Require ALTER on the subject `scope`, or on the cluster for a context or the whole registry."""
+    """Require the ALTER right on the subject `scope`.
+
+    If `scope` is a context or the whole registry, require that right on the cluster instead.
+    """
     if scope is None or not subjects.parse(scope).name:
         asked.caller.require_cluster(AclOperation.ALTER)
     else:

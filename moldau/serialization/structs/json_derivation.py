@@ -50,7 +50,7 @@ class _JsonDerivation:
         self._open: dict[type, str] = {}  # the structs being derived, with their JSON pointers
 
     def derive(self, info: mi.Type, before: Any, path: str, pointer: str) -> dict[str, Any]:
-        """Return the JSON Schema for a Python type. `before` is the latest version's schema at this place."""
+        """Return the JSON Schema for a Python type. `before` is the matching part of the previous schema version."""
         others, nullable = shapes.alternatives(info)
         before = before if isinstance(before, dict) else {}
         earlier = [node for node in before.get("anyOf") or before.get("oneOf") or [before] if isinstance(node, dict)]
@@ -63,7 +63,10 @@ class _JsonDerivation:
         return {"anyOf": [{"type": "null"}] * nullable + branches}
 
     def _one(self, info: mi.Type, earlier: list[dict[str, Any]], path: str, pointer: str) -> dict[str, Any]:
-        """Return the JSON Schema for a non-union Python type. `earlier` has the latest version's branches."""
+        """Return the JSON Schema for a non-union Python type.
+
+        `earlier` lists the alternatives that the previous schema version allows for this value.
+        """
 
         def before(kind: str) -> dict[str, Any]:
             matches = [node for node in earlier if node.get("type") == kind]

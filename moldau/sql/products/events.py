@@ -1,6 +1,7 @@
 """Implements the SQL function `events('topic')`, which returns the events of an event store.
 
-It leaves out receipts, erasure records and the events of deleted streams.
+It leaves out the store's internal records, which track commit ids and erasures. It also leaves out the events of
+deleted streams.
 
 The application's event classes are not available to SQL, so events are neither upcast nor decrypted.
 """

@@ -118,7 +118,7 @@ class Tally(ABC):
         """Return the aggregate's value for a group's state."""
 
     def stored_values(self, _change: Any, /) -> Iterable[bytes]:
-        """Return the values of a change whose size must be checked against the changelog's record limit."""
+        """Return the values that a change would store, so that the caller can check their size."""
         return ()
 
 
@@ -303,7 +303,8 @@ class CollectTally(Tally):
 class RankingTally(Tally):
     """Computes min, max, first, last, top and bottom.
 
-    The multiset holds the elements that can still be retracted. Of the final elements, only the best are kept.
+    The multiset holds all elements that can still be retracted. An element that can no longer be retracted is *final*.
+    Only the top-ranked final elements are kept.
     """
 
     has_entries = True
@@ -312,7 +313,10 @@ class RankingTally(Tally):
         self._elements = elements
 
     def changes(self, rows: GroupedRows) -> Mapping[int, dict[int | None, Counts]]:
-        """Return the element counts by group and by FINAL_AT, which is None for rows that are already final."""
+        """Return the element counts by group, and then by the watermark after which they cannot be retracted.
+
+        That watermark is None for rows that already cannot be retracted.
+        """
         frame = rows.frame
         changes: dict[int, dict[int | None, Counts]] = defaultdict(dict)
         is_final = frame[FINAL_AT].is_null()
@@ -333,9 +337,10 @@ class RankingTally(Tally):
         return chain.from_iterable(change.values())
 
     def updated(self, state: Any, change: Mapping[int | None, Counts], entries: Multiset) -> Any:
-        """Apply a change, and return the best final elements and the best elements overall.
+        """Apply a change, and return the new state.
 
-        The multiset is scanned only if one of the best elements was retracted.
+        The state has two rankings: the top elements that can no longer be retracted, and the top elements overall. The
+        multiset is scanned only if a top element was retracted.
         """
         final, best = state or ({}, {})
         gained: list[Counts] = [best]
@@ -353,7 +358,10 @@ class RankingTally(Tally):
         return [final, self._elements.best(pair for pair in added(gained) if pair[1] > 0)]
 
     def finalized(self, state: Any, taken: Counts, entries: Multiset) -> Any:
-        """Move elements that became final from the multiset into the state. `taken` holds their negated counts."""
+        """Move elements that can no longer be retracted from the multiset into the state.
+
+        `taken` has a negative count for each such element.
+        """
         final, best = state or ({}, {})
         moved = {element: old - new for element, old, new in entries.add(taken)}
         return [self._elements.best(added([final, moved])), best]

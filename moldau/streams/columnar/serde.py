@@ -30,7 +30,7 @@ from moldau.streams.dsl.values.value_classes import is_model
 
 logger = logging.getLogger("moldau.streams")
 
-# Only the start of the first batches is searched for overlong numbers, because a full search would be slow.
+# The check for overlong numbers is slow, so it samples only the first bytes of the first batches.
 _FRACTION_SAMPLES, _SAMPLE_BYTES = 100, 4096
 # Matches a number with more than 17 significant digits, which is more than a float can hold.
 _LONG_FRACTION = re.compile(rb"[:,\[] ?-?(?=\d+\.)[0.]*+(?:\d\.?){17}[0.]*+[1-9]")

@@ -23,8 +23,8 @@ _CHUNKS = 2  # read each partition in several chunks, so that a replay commits s
 class MemoryStorage:
     """An in-memory `ProgramStorage`, in which every topic exists and no record expires.
 
-    `log` returns a topic's records by partition. `sent` has the positions of the records that the test, rather than the
-    program, has written to output topics.
+    `log` returns a topic's records by partition. A test can write to output topics itself. `sent` has the partition and
+    offset of each such record.
     """
 
     partitions: int
@@ -37,6 +37,7 @@ class MemoryStorage:
     sent: Collection[tuple[Partition, int]]
 
     def manifest(self) -> Manifest | None:
+        """Return the saved description of the program, which is used to detect edits, or None."""
         return self.stored
 
     def save(self, manifest: Manifest) -> None:

@@ -1,4 +1,4 @@
-"""The table side of stream-table joins: the rows that a process has loaded, and the copies that it writes."""
+"""Loads the tables of stream-table joins, and copies them to co-partitioned topics where necessary."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from moldau.streams.state.snapshot_file import PendingSnapshot
 logger = logging.getLogger("moldau.streams")
 
 LOOKUP_SHAPE = "versions by key"
-_PRUNED_AT_ONCE = 20_000  # each commit prunes at most this many versions more than were added
+_PRUNED_AT_ONCE = 20_000  # a commit may prune as many row versions as it added, plus this number
 _LAST_MS = 1 << 61
 
 Partition = tuple[str, int]
@@ -62,7 +62,8 @@ class RowTimes:
 class JoinTable:
     """Holds the rows that `joins` look up: one partition of a table, or a whole global table.
 
-    It is also the task that reads those rows, either from the table's source topic or from a co-partitioned copy.
+    It also consumes those rows. They come from the table's source topic, or from the table's "copy": an internal topic
+    that is partitioned like the stream.
     """
 
     def __init__(self, joins: Sequence[JoinPlan], partition: int, context: TableContext) -> None:
@@ -99,7 +100,7 @@ class JoinTable:
             )
         for pairs, timestamps in log.timed_batches():
             self.put(pairs, timestamps)
-            if not self._is_copy:  # a copy needs no pruning here, because it has tombstones for pruned versions
+            if not self._is_copy:  # the internal topic already has tombstones for pruned versions
                 self._prune()
             self._store.committed()
             self._context.memory.enforce()
@@ -113,7 +114,7 @@ class JoinTable:
         )
 
     def put(self, pairs: Sequence[Pair], timestamps: Sequence[int]) -> None:
-        """Apply records of the table's source topic, or of its copy."""
+        """Apply records from the table's source topic, or from the repartitioned copy of that topic."""
         self._added += len(pairs)
         if not self._is_copy:
             for (key, value), time in zip(pairs, self._times.of([pair[1] for pair in pairs], timestamps), strict=True):
@@ -132,7 +133,7 @@ class JoinTable:
                 self._put(*version)
 
     def reached(self, partition: int, offset: int) -> None:
-        """Record that all of a partition's records before `offset` were fed."""
+        """Record that all of a partition's records before `offset` were applied."""
         self.offset = offset
         if not self._is_copy:
             self.source_offsets[partition] = offset
@@ -160,7 +161,7 @@ class JoinTable:
         self._store.close()
 
     def prune(self) -> None:
-        """Drop the row versions that no join needs any more, and delete them from the table's copy."""
+        """Drop the row versions that no join needs any more. Also delete them from the repartitioned topic, if any."""
         watermark, self._watermark = self._watermark, None
         for key, time, _ in self._prune(UNKNOWN if watermark is None else watermark):
             if self._is_copy:
@@ -280,20 +281,20 @@ class JoinTables:
         return self._globals.get(join.what.table) or self.opened.get((join.table, partition))
 
     def awaited(self, topic: str, partition: int) -> list[Partition]:
-        """Return the table partitions that must have caught up before a stream's partition is processed."""
+        """Return the table partitions that must be read first, before this stream partition is processed."""
         if sources := self._awaited_topics.get(topic):
             return [(source, at) for source in sources for at in range(self._partitions[source])]
         return [place for join in self._waiting.get(topic, ()) for place in self._sources(join, partition)]
 
     def source_ends(self, topic: str, partition: int) -> dict[Partition, int]:
-        """Return the table end offsets that an operator's partition waits for.
+        """Return the offsets up to which a join operator must receive table rows before it joins stream records.
 
         `have_rows` updates the returned dict in place.
         """
         return self._source_ends.setdefault((topic, partition), {})
 
     def have_rows(self, topic: str, partition: int, ends: Mapping[Partition, int]) -> bool:
-        """Return whether the tables that a stream's partition joins were read up to the offsets `ends`.
+        """Return whether a stream partition can be processed, because its joined tables were read up to `ends`.
 
         `ends` covers the partitions that `awaited` returns. A join operator is a special case: its table rows and
         stream records arrive in the same partition, so that partition must not be paused. Instead, `ends` is passed to
@@ -321,7 +322,9 @@ class JoinTables:
         return self.context.formats.schema_ids(topic, records)
 
     def prepare_lookups(self, topic: str) -> None:
-        """Mark the global tables joined by `topic` as caught up, if they are built from change events.
+        """Tell the global tables that the stream `topic` is joined with that they have caught up.
+
+        This matters only for tables that are built from change events.
 
         Call this after `have_rows` has returned true, and before the stream's records are fed.
         """
@@ -347,7 +350,7 @@ class JoinTables:
         return (table for source, table in self._globals.items() if source.topic == topic)
 
     def _sources(self, join: JoinPlan, partition: int) -> list[Partition]:
-        """Return the partitions of the table's source topic whose rows one partition of a join needs."""
+        """Return the partitions of the table's source topic that this partition of the join needs."""
         table = join.what.table
         is_whole = join.copied or table.is_global
         return [(table.topic, at) for at in (range(self._partitions[table.topic]) if is_whole else [partition])]

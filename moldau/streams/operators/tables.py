@@ -1,7 +1,7 @@
 """The operators of tables: the latest value of each key, and joins by key and by foreign key.
 
-Each applies only the last change of a key in a commit, and emits nothing for a row that stays the same. Values are
-stored as `ValueSerde` writes them.
+If a key changes several times in one commit, only the last change is applied. Nothing is emitted for a row that stays
+the same. Values are stored as `ValueSerde` writes them.
 
     LatestRows          key                             the value, in `metadata_format`
     TableJoin           key                             msgpack [left value, right value]
@@ -44,8 +44,8 @@ Pair = tuple[bytes | None, bytes | None]
 class ForeignKeyRow(msgspec.Struct, array_like=True):
     """The state of one left row in a foreign key join.
 
-    `matches` holds right rows by foreign key, and may have several while the foreign key changes. `result` is the pair
-    that was emitted last.
+    `matches` maps foreign keys to right rows. After the foreign key changes, it may briefly hold both the old and the
+    new key. `result` is the (left, right) pair that was emitted last.
     """
 
     left: bytes | None = None
@@ -135,14 +135,15 @@ class _Join(_KeyedTable):
         self._no_left, self._no_right = node.optional
 
     def _shown(self, pair: Pair) -> Pair:
-        """Return the pair if this kind of join has a result for it, and otherwise (None, None)."""
+        """Return a (left, right) pair unchanged if the join type includes it, and otherwise (None, None)."""
         is_result = (pair[0] is not None or self._no_left) and (pair[1] is not None or self._no_right)
         return pair if is_result else (None, None)
 
     def _combined(self, pairs: Sequence[Pair]) -> list[Any]:
         """Decode and combine each pair of values.
 
-        The result is None for an empty pair. For two dicts with a key in common, it is a TypeError object.
+        The result for the pair (None, None) is None. If both values are dicts and share a key, the result is a
+        TypeError, which is returned and not raised.
         """
         results = []
         for left, right in zip(
@@ -199,8 +200,9 @@ class TableJoin(_Join):
 class MatchFinder:
     """The first half of a foreign key join: it sends each right row to the left keys that refer to it.
 
-    A match is emitted when a reference is added or the right row changes, and is deleted when the reference is removed.
-    A new match replaces the earlier match for the same left key and foreign key, so no UPDATE_BEFORE is needed.
+    The emitted record is called a match. It is emitted when a left row starts to refer to a right row, and whenever
+    that right row changes. It is deleted when the reference ends. A new match replaces the earlier match for the same
+    left key and foreign key, so no UPDATE_BEFORE is needed.
     """
 
     def __init__(self, _node: MatchNode, context: OperatorContext) -> None:

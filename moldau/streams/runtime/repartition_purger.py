@@ -26,7 +26,8 @@ Partition = tuple[str, int]
 class RepartitionPurger:
     """Deletes consumed records from repartition topics every `interval_ms`, on its own thread.
 
-    `committed` returns the committed offsets. `confirm` raises if a rebuild has replaced their topics.
+    `committed` returns the committed offsets. A rebuild of the program's state recreates the repartition topics, which
+    makes those offsets invalid. `confirm` must raise an exception in that case, so that nothing is deleted.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""Increases the transaction timeout while the work of one commit does not fit into it.
+"""Increases the transaction timeout if processing between two commits takes longer than the timeout.
 
 Otherwise the broker would abort the same transaction again and again. At other times the timeout is short, because a
 killed process's transaction blocks readers for that long.

@@ -1,6 +1,7 @@
-"""The stream worker: runs one session after the other until it is asked to stop.
+"""The stream worker: runs a stream program, and reconnects after errors, until it is asked to stop.
 
-A cluster error ends a session: its transaction is aborted, and a new session resumes from the last commit.
+A session is one uninterrupted run against the cluster. A cluster error ends the session: its transaction is aborted,
+and a new session resumes from the last commit.
 """
 
 from __future__ import annotations
@@ -60,7 +61,7 @@ _ONCE_TRIES = 7  # consecutive failures (about 12 seconds) before a `once` run g
 
 
 class StreamWorker(WorkerContext):
-    """Runs sessions until a stop is requested. Raises the errors that retrying cannot fix."""
+    """Runs a stream program until a stop is requested. Raises the errors that retrying cannot fix."""
 
     def __init__(
         self,
@@ -179,7 +180,7 @@ class StreamWorker(WorkerContext):
         return ""
 
     def _new_session(self, cluster: Admin, identity: ProcessIdentity) -> tuple[WorkerSession, StreamEngine]:
-        """Prepare the topics, and create a session and an engine that continue the previous counters."""
+        """Prepare the topics, and create a new session and engine. Counters carry over from the previous session."""
         partitions = prepare_topics(cluster, self.plan)
         self.snapshots.tombstones_ms = partial(delete_retention_ms, cluster)
         ids = topic_ids(cluster, self.plan)

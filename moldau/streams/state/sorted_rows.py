@@ -1,4 +1,6 @@
-"""Rows in a `KeyedStore`, as immutable columnar chunks that are sorted by an integer code and by time.
+"""Stores rows in a `KeyedStore`, as immutable columnar chunks.
+
+The rows of a chunk are sorted by their code (an integer lookup key) and then by time.
 
     key  prefix "d" id    value  a `ChunkInfo` in msgpack
     key  prefix "r" id    value  the codes and the times as little-endian int64, then the other columns as Arrow IPC
@@ -120,7 +122,9 @@ class SortedRows:
             self._merge(overlapping, self.chunks[overlapping[0]].level + 1)
 
     def find(self, codes: Numbers, earliest: Numbers, latest: Numbers) -> tuple[Numbers, pl.DataFrame] | None:
-        """Find the rows that have one of the sorted `codes`, and a time from that code's `earliest` to `latest`.
+        """Find the rows that have the code `codes[i]` and a time from `earliest[i]` to `latest[i]`, for any i.
+
+        `codes` must be sorted.
 
         Return each match's index into `codes` and the matching rows, or None if there are none.
         """
@@ -159,7 +163,10 @@ class SortedRows:
         return taken
 
     def closed_since(self, number: int, now_ms: int | None) -> int:
-        """Mark a chunk as closed, and return when it was first marked. If `now_ms` is None, mark it as open."""
+        """Mark a chunk as closed, and return when it was first marked. If `now_ms` is None, mark it as open.
+
+        A join keeps closed chunks for a limited time, only to revise its results.
+        """
         info = self.chunks[number]
         if (now_ms is None) != (info.closed_ms == 0):
             info.closed_ms = now_ms or 0
@@ -174,7 +181,7 @@ class SortedRows:
         self._store.delete(self._rows + time_key(number))
 
     def _hits(self, codes: Numbers, earliest: Numbers, latest: Numbers) -> Iterable[tuple[int, Numbers, Numbers]]:
-        """Yield, for each chunk with matches, its number, the indexes into `codes`, and the matching row indexes."""
+        """Yield (chunk number, indexes into `codes`, row indexes) for each chunk with matching rows."""
         if not self.chunks or not len(codes):
             return
         first, last = int(earliest.min()), int(latest.max())

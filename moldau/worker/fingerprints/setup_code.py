@@ -32,7 +32,7 @@ class SetupCode:
         self._importers: dict[SourceFile, list[_Module]] = {}
 
     def traits(self, used: UsedValue) -> Trait:
-        """Return the combined traits of all variables that hold a value."""
+        """Return the `Trait` flags, such as MUTATED, of all variables that hold a value."""
         traits = Trait.NONE
         for holder in used.holders:
             if holder not in self._traits:
@@ -41,7 +41,7 @@ class SetupCode:
         return traits
 
     def _holder_traits(self, holder: Holder) -> Trait:
-        """Return a variable's traits, ignoring reassignments and mutations that happen only at import."""
+        """Return a variable's `Trait` flags, ignoring reassignments and mutations that happen only at import."""
         file = holder.file
         traits = file.origins(holder.variable)
         for change, site in file.changes.get(holder.variable, ()):
@@ -57,9 +57,12 @@ class SetupCode:
     def _is_setup(self, module: _Module, block: ast.AST, callers: dict[ast.AST, Trait], calls: int = 1) -> bool:
         """Return whether a block of code runs only at import.
 
-        The visited functions are added to `callers`, with the traits of the arguments that other files pass them.
-        `calls` is how many chained calls each reference to the function must have. It is 2 for a decorator factory such
-        as `@rule("name")`, whose result is called too.
+        A function runs only at import if all its callers do, so the callers are checked recursively. Each checked
+        function becomes a key in `callers`. The value says where its arguments come from, for example from the clock.
+        Only calls in other files count for this value.
+
+        `calls` is 1 for a function that must be used as `f()`, and 2 for `f()()`. An example of the second form is the
+        decorator `@rule("name")`.
         """
         file = module[0]
         if block is file.tree or block in callers:

@@ -55,7 +55,8 @@ class Capture:
         self._stream: Stream | None = None
         self._records: list[SourceRecord] = []
         self._returned: Position | None = None
-        self._has_reached_end = False  # whether the stream has reached the position where the binlog ended at the start
+        # Whether the stream has read everything that was in the binlog when this run began.
+        self._has_reached_end = False
         self._offset_due_s = self._lag_due_s = self._server_check_due_s = self._table_check_due_s = 0.0
 
     def interrupt(self) -> None:
@@ -177,14 +178,19 @@ class Capture:
         self._begin(tables, is_repeated=True)
 
     def _stop_reading(self) -> None:
-        """Close the stream and the snapshot, and discard the chunk that waits for the stream."""
+        """Close the binlog stream and the snapshot, and discard any incremental snapshot rows that were not
+        sent yet.
+        """
         for reader in (self._stream, self._snapshot):
             if reader is not None:
                 reader.close()
         self._incremental.discard_chunk()
 
     def _continue_snapshot(self, progress: Progress) -> None:
-        """Continue the snapshot in a new consistent view, after streaming the binlog up to that view's position."""
+        """Continue an unfinished snapshot in a new transaction.
+
+        The binlog is first streamed up to the position at which that transaction sees the database.
+        """
         self._stop_reading()
         self._snapshot = Snapshot(self._settings, self._server, self._catalog, progress)
         self._migrations.is_ahead_until(None)
@@ -211,7 +217,7 @@ class Capture:
         self._incremental.read_added_columns(tables, self._migrations.columns)
 
     def _learn_tables(self, position: Position, tables: list[TableId]) -> None:
-        """Read from the catalog the definitions of the tables that the stored offset does not describe."""
+        """Look up table definitions in the catalog, for the tables that have none in the stored offset."""
         migrations = self._migrations
         if migrations.known.is_stored:
             tables = self._settings.added_since(position.get(_LISTS, self._lists), tables)
@@ -318,7 +324,7 @@ class Capture:
             wait_s = min(wait_s, _CHUNK_WAIT_S)
         while len(stream.records) < most and stream.size < BATCH_BYTES and not stream.has_ended and stream.step(wait_s):
             wait_s = 0.0
-            # A waiting chunk can only be written between transactions, so a batch should end there.
+            # Prefer to end the batch between transactions, because incremental snapshot rows can be sent only there.
             if time.monotonic() - began_s > _BUSY_S * (1 if stream.is_between_transactions else 10):
                 break
         self._records += stream.records
@@ -329,7 +335,10 @@ class Capture:
         self._settings.gauges["binlog_lag_seconds"] = stream.time_s and max(0.0, time.time() - stream.time_s)
 
     def _between_changes(self, stream: Stream) -> bool:
-        """Handle heartbeats, signals, cascades and the incremental snapshot. Return whether that snapshot advanced."""
+        """Handle heartbeats, signals, foreign key cascades and the incremental snapshot.
+
+        Return whether the incremental snapshot advanced.
+        """
         settings = self._settings
         if heartbeat := self._heartbeats.due():
             self._records.append(heartbeat)
@@ -341,7 +350,8 @@ class Capture:
         self._migrations.reached(stream.reached)
         if not settings.once:
             self._migrations.cascades.step()
-        # Re-read the tables changed by cascades only once. Otherwise new cascades could keep this run from ending.
+        # In a one-time run, tables that a cascade has changed are read again only once, at the end. Otherwise new
+        # cascades could keep the run from ending.
         elif not self._has_reached_end and stream.reached >= self._end:
             self._has_reached_end = True
             self._migrations.cascades.step(at_once=True)
@@ -349,7 +359,7 @@ class Capture:
             self._chunks.release()
         if not stream.is_between_transactions or not (ready := self._incremental.step(stream.reached)):
             return False
-        # Use the chunk's table definition only if the binlog has not provided an exact one. The chunk's definition
+        # Prefer an exact table definition from the binlog. The snapshot's definition is only a fallback, because it
         # lacks the columns that the user may not read.
         if ready[1] and self._migrations.is_uncertain(ready[0]):
             self._migrations.observe(ready[1][0][0].table, self._place_text)
@@ -369,7 +379,8 @@ class Capture:
         position |= {**self._server_history.position(self._place), **self._rights.position, **self._migrations.position}
         if self._signals is not None:
             position |= self._signals.position
-        # The first two keys are Debezium's. If the user switches to Debezium now, they make it repeat the snapshot.
+        # `snapshot` and `snapshot_completed` are for Debezium. If the user switches to Debezium now, it repeats the
+        # unfinished snapshot.
         if self._snapshot is not None:
             position |= {"snapshot": "INITIAL", "snapshot_completed": False, _PROGRESS: pack(self._snapshot.progress)}
         if not self._records and position == self._returned:

@@ -26,8 +26,8 @@ from moldau.connect.cdc.mysql.offsets import Order, Place, order_of
 
 _CHANGES = frozenset({QUERY, COMPRESSED_QUERY, 23, 24, 25, 30, 31, 32, *range(166, 172)})
 _CHECKED_BYTES = 4096
-# How many recent files and transactions to remember. The reader is usually one transaction ahead of the offset. It can
-# be further ahead if a server crash left an incomplete transaction in the binlog.
+# How many recent files and transactions to remember. The binlog reader is usually one transaction ahead of the
+# connector's offset. It can be further ahead if a server crash left an incomplete transaction in the binlog.
 _KEPT = 4
 
 

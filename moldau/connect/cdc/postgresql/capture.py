@@ -54,7 +54,7 @@ class Capture:
         self._signal_topic: SignalTopic | None = None
         self._captured: list[TableId] = []
         self._confirmed = 0
-        # Snapshot chunks are held back until all transactions with a lower id have ended.
+        # The incremental snapshot waits until all transactions with an id below this value have ended.
         self._writers_before: int | None = None
         self._has_read_chunk = False  # if the last step read a chunk, the next step does not wait for the stream
         self._returned: Position | None = None
@@ -184,7 +184,7 @@ class Capture:
                 self._pending.append(PendingTable(table))
 
     def _await_writers(self) -> None:
-        """Hold snapshot chunks back until the transactions that are running now have ended.
+        """Pause the incremental snapshot until the transactions that are running now have ended.
 
         A running transaction may have written rows before their table was added to the publication. These rows are
         never streamed, so the snapshot must wait until it can see them.
@@ -245,7 +245,10 @@ class Capture:
         return {**fields, **self._watch.position, **self._decoder.incremental.position, **self._signal_topic.position}
 
     def _step(self, wait_s: float) -> list[SourceRecord]:
-        """Return the next records: from the snapshot if the stream has reached its LSN, and else from the stream."""
+        """Return the next records from the blocking snapshot or from the replication stream.
+
+        An open snapshot is read only once the stream has reached the snapshot's LSN.
+        """
         decoder = self._decoder
         self._open_snapshot()
         snapshot = decoder.snapshot
@@ -304,7 +307,7 @@ class Capture:
     def _with_hidden_keys(self) -> Iterator[TableId]:
         """Yield the tables that are due to be read again, because an update may have changed a key unnoticed.
 
-        An unreadable table causes only a warning, because keys rarely change.
+        If the user has no right to read such a table, only a warning is logged, because keys rarely change.
         """
         if is_once := self._settings.once:
             if self._has_taken_last_reads or self._decoder.place.lsn < self._end:
@@ -320,10 +323,11 @@ class Capture:
                 yield table
 
     def _announced(self, table: TableId, lacks_key: bool) -> None:
-        """Refresh the captured tables before the stream delivers changes of an unknown table, or changes without a key.
+        """Refresh the list of captured tables if the stream announces an unknown table, or changes that lack a key.
 
-        Someone else may have added the table to the publication. Its snapshot must be opened immediately. Otherwise,
-        for a table without a key, rows that are streamed now would be duplicated by the later snapshot.
+        Someone else may have added the table to the publication. The table's snapshot must be opened before its changes
+        are processed. Otherwise a new row could be sent twice, by the stream and by the snapshot. Without a key,
+        consumers could not detect that duplicate.
         """
         if lacks_key or (table not in self._captured and not self._publication.has_all_tables):
             self._refresh()
@@ -333,8 +337,8 @@ class Capture:
 
     def _read_snapshot(self, snapshot: Snapshot) -> list[SourceRecord]:
         """Return the next records of the blocking snapshot, and close it when it is finished or outdated."""
-        # Close the stream, so that it restarts at the snapshot's LSN. Later changes that it has already sent were
-        # discarded.
+        # The stream may already have delivered changes after the snapshot's LSN, which were discarded. Close the
+        # stream, so that it restarts at that LSN and delivers them again.
         self._close_stream()
         try:
             records = snapshot.read()

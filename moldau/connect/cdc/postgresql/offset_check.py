@@ -1,4 +1,6 @@
-"""Checks that the stored offset belongs to this server's log, and stores the evidence for that check in the offset.
+"""Checks that the stored offset belongs to this server's write-ahead log (WAL).
+
+The facts that this check needs are stored in the offset, as an `Evidence`.
 
 A different cluster or timeline is easy to detect. A server restored from a disk snapshot is harder to detect: it has
 the same timeline, and its slot is behind the offset, exactly as after a harmless crash. To tell these cases apart, the
@@ -58,7 +60,8 @@ class Mark(msgspec.Struct, array_like=True):
 class Evidence(msgspec.Struct, omit_defaults=True):
     """What the connector has seen of the server's log. It is stored in the offset to detect a restore.
 
-    The stream of `publication` was read from `since` to `offset`, and had no transaction after `last`.
+    The changes of `publication` were read from the LSN `since` to the LSN `offset`. `last` is the last transaction in
+    that range.
     """
 
     system: str
@@ -71,12 +74,12 @@ class Evidence(msgspec.Struct, omit_defaults=True):
 
     @property
     def relied_on(self) -> int:
-        """The LSN up to which the records in the topics depend on the server's log."""
+        """The LSN up to which the server's log must be unchanged for the captured records to be valid."""
         return max(self.since, self.last[0] + 1 if self.last else 0, self.mark.end if self.mark else 0)
 
 
 class History:
-    """Checks that the server's log continues the stored offset, and opens the stream from there.
+    """Checks that the stored offset is valid in the server's log, and opens the replication stream there.
 
     Call `can_resume` if there is an offset. Call `start_anew` if there is none, or if it cannot be resumed.
     """
@@ -133,7 +136,7 @@ class History:
         stored = unpack(position[_FIELD], Evidence)
         if stored.offset != place.lsn:  # a user has altered the offset, for example to skip a change
             fresh.system = stored.system
-        # Another publication streams other transactions, so the stored last transaction no longer applies.
+        # The publication has changed. The new publication may not include the stored last transaction.
         elif stored.publication != fresh.publication:
             fresh.system, fresh.timeline, fresh.mark = stored.system, stored.timeline, stored.mark
         else:
@@ -245,7 +248,7 @@ class History:
         return stream
 
     def position(self, place: StreamPlace) -> dict[str, Scalar]:
-        """Return the offset entry with the evidence that ties `place` to this server's log."""
+        """Return the offset entry that lets the next start check whether `place` belongs to the server's log."""
         evidence = self._evidence
         if evidence is None:
             return {}
@@ -256,7 +259,10 @@ class History:
 
 
 def _reached(place: StreamPlace) -> int:
-    """Return the LSN up to which an offset has read the log. For Debezium's offsets, this includes the last change."""
+    """Return the LSN up to which the log has been read.
+
+    For an offset that Debezium wrote, the LSN of the last change is considered too.
+    """
     return max(place.lsn, 0 if place.is_ours else place.change_lsn)
 
 

@@ -47,7 +47,7 @@ class Backlog:
         """
         trackers, searches, now_ms = self._context.trackers, self._context.searches, self._context.clock.now_ms
         blocks: list[LineBlock] = []
-        unfinished: set[str] = set()  # groups in which an older file is not finished, so that newer files must wait
+        unfinished: set[str] = set()  # logs whose newer files must wait for an unfinished older file
         queue, self._queue, size = self._queue, [], 0
         for group, tracker in queue:
             if tracker not in trackers:

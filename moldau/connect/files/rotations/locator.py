@@ -1,6 +1,7 @@
-"""Finds the files that now hold the known generations of a log, so that reading continues in them.
+"""Finds where a log's earlier files are after a rotation, so that reading continues in them.
 
-A renamed file is recognized by its inode. A copied or compressed file is recognized by its content.
+A *generation* identifies one file's content, wherever that content is now. A renamed file is recognized by its inode. A
+copied or compressed file is recognized by its content.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ _MAX_UNRELATED_FILES = 1000  # the maximum number of files with unrelated names 
 
 
 class GenerationLocator:
-    """Assigns a log's known generations to files during one search, and starts to track those files."""
+    """Finds where each known file (generation) of a log is now, and starts to track it there."""
 
     def __init__(self, log: SearchedLog, files: ExaminedFiles) -> None:
         self._context, self._log, self._files = log.context, log, files
@@ -31,10 +32,10 @@ class GenerationLocator:
         self.missing: str | None = None  # the last generation, if no file holds it
         self._folders: list[DirectoryListing] = []  # the folders that were searched last
         self._outdated: set[str] = set()  # files that have a generation's content, but are older than the generation
-        self._ambiguous: set[str] = set()  # files with the same head and length as another file
+        self._ambiguous: set[str] = set()  # files with the same first bytes and length as another file
 
     def run(self, *, may_be_rotated: bool) -> None:
-        """Locate the generations, and widen the search while the last generation is missing."""
+        """Find where the log's known files are now. Widen the search if the newest known file is missing."""
         log, listings = self._log, self._log.listings
         is_nearby = listings.is_rotated_nearby(log.key)
         self._locate(wide=not is_nearby and may_be_rotated, finds_repeats=True)
@@ -46,17 +47,17 @@ class GenerationLocator:
             self.missing = log.generations[-1]
 
     def last_path(self) -> str | None:
-        """Return the path of the file that holds the log's last generation, or None if no path is known."""
+        """Return the current path of the log's newest known file, or None if the path is unknown."""
         return self.paths.get(self._log.generations[-1]) if self._log.generations else None
 
     def known_rotations(self) -> set[str]:
-        """Return the paths of the located generations, without the log's current file."""
+        """Return the paths at which the log's known files were found, except the log's current file."""
         return {path for path in self.paths.values() if path is not None and not self._files.is_current(path)}
 
     def claim(self, path: str, names: list[str], *, quiet: bool = False) -> None:
-        """Check whether a file holds one of the generations in `names`, and if so, resume reading it there.
+        """If the file at `path` has the content of a known file, resume reading at that file's stored position.
 
-        Generations that were already located are skipped.
+        `names` lists the known files (generations) to compare with. Any that were already found are skipped.
         """
         context, stat = self._context, self._files.stats[path]
         wanted = [name for name in reversed(names) if self.paths.get(name) is None]
@@ -80,11 +81,11 @@ class GenerationLocator:
             context.finished_gzips[name] = stat
 
     def _lacks_last(self) -> bool:
-        """Return whether the log has generations, and no path is known for the last one."""
+        """Return whether the log's newest known file has not been found. Return False if it has no known files."""
         return bool(self._log.generations) and self.last_path() is None
 
     def _locate(self, *, wide: bool, finds_repeats: bool) -> None:
-        """Match the files around the log to its generations: first by inode, then by time, then by content alone."""
+        """Search the folders near the log for its known files: first by inode, then by time, then by content alone."""
         log, files = self._log, self._files
         self._folders = [listing for path in log.paths for listing in log.listings.around(path, wide=wide)]
         for folder in log.folders:
@@ -101,7 +102,7 @@ class GenerationLocator:
             self.claim(path, log.generations)
 
     def _locate_by_inode(self) -> None:
-        """Locate the generations that are in a tracked file, or still in the inode in which they began."""
+        """Find the log's known files that are already tracked, or that still have their original inode."""
         generations, trackers = self._context.generations, self._context.trackers.of(self._log.key)
         for tracker in trackers:
             if not tracker.matched and (listing := self._folder_with(tracker.id)):
@@ -125,10 +126,10 @@ class GenerationLocator:
         return next((listing for listing in self._folders if file_id in listing.by_id), None)
 
     def _claim_by_time(self, oldest_first: Iterable[str]) -> None:
-        """Use modification times to match rotated files to generations.
+        """Use modification times to match rotated files to the files that were read earlier (generations).
 
-        Each file is compared with the newest generation that began before the file was written. Content alone is not
-        enough, because several generations may have the same lines.
+        Content alone is not enough, because several files may have the same lines. Each rotated file is therefore
+        compared with one candidate: the newest generation that existed when the file was last modified.
         """
         times = self._context.generations.modified_ms
         is_wanted = any(self.paths.get(name) is None for name in self._log.generations if name in times)
@@ -139,9 +140,10 @@ class GenerationLocator:
                 self.claim(path, [max(reversed(begun), key=times.__getitem__)] if begun else [])
 
     def _note_repeats(self) -> None:
-        """Classify the log's files that have equal content.
+        """Tell apart the log's files that have equal content.
 
-        Record the files in which the same lines were written again, and find the file that holds the last generation.
+        One such file may be the newest file that was already read. Others may be new files, to which the application
+        wrote the same lines again. The new files are recorded, so that they are read too.
         """
         context, log = self._context, self._log
         stats = {path: stat for path, stat in self._files.stats.items() if path == log.key or log.may_be_rotation(path)}
@@ -158,7 +160,7 @@ class GenerationLocator:
                 self.claim(repeats.original, log.generations[-1:])
 
     def _locate_among_unrelated(self) -> None:
-        """Look for the last generation in the newest files whose names are unrelated to the log's name."""
+        """Look for the log's newest known file among recent files whose names are unrelated to the log's name."""
         stats = self._files.stats
         others = {path: stat for listing in self._folders for path, stat in listing.files.items() if path not in stats}
         for path in sorted(others, key=lambda path: -others[path].modified_ns)[:_MAX_UNRELATED_FILES]:
@@ -169,10 +171,10 @@ class GenerationLocator:
                     del stats[path]
 
     def _drop_original(self, name: str, path: str, size: int) -> bool:
-        """Stop reading a generation's deleted file if the copy at `path` replaces it, and return True in that case.
+        """Switch from a deleted but still open file to its copy at `path`, if possible. Return whether that happened.
 
-        The copy must be longer, or have the original's path, as after rsync. Otherwise the original stays open,
-        because a writer may still append to it.
+        The copy must be longer, or have the original's path, as after rsync. Otherwise the original stays open, because
+        a writer may still append to it.
         """
         trackers = self._context.trackers
         original = trackers.holders(self._log.key, name)[0]
@@ -186,9 +188,10 @@ class GenerationLocator:
         return False
 
     def _content_of(self, path: str, names: list[str]) -> tuple[str | None, int]:
-        """Return which of the named generations a file holds, or None, and the size of its content.
+        """Identify a file by its content. Return the matching entry of `names` (or None), and the content's size.
 
-        A gzip file is not decompressed if its head and trailer identify the generation.
+        `names` lists known files (generations). A gzip file is not fully decompressed if its first bytes and its
+        trailer identify it.
         """
         if path.endswith(GZIP):
             first = peek_gzip(self._context.plain_files, path)
@@ -211,9 +214,9 @@ class GenerationLocator:
 def claim_copies(context: SearchContext, paths: list[str], keys: Iterable[str]) -> None:
     """Find the files in `paths` that are archived copies of the logs in `keys`, and resume at their stored positions.
 
-    This finds copies of older generations, which the rotation searches did not look for.
+    This finds copies of a log's older files, which the normal search for rotated files does not look for.
     """
-    heads: dict[int, dict[int, list[str]]] = {}  # generations by the length and the CRC of their head
+    heads: dict[int, dict[int, list[str]]] = {}  # known files, by the length and CRC of their first bytes
     for key in keys:
         held = {tracker.generation for tracker in context.trackers.of(key)}
         for name in context.generations.by_key.get(key, ()):

@@ -3,8 +3,10 @@
 scp, cp and rsync with --inplace or --partial temporarily leave a file that is shorter than what was already read. With
 --backup, rsync first renames the old file to `app.log~`, as a rotation does.
 
-Reading resumes at the old position once the new file has the same first bytes and the last line that was read. While
-the file is too short to tell, it is not read. After a time limit, it is read from its beginning.
+Reading resumes at the old position once the new file starts with the same bytes and contains the last line that was
+read. While the file is too short to tell, it is not read. After a time limit, it is read from its beginning.
+
+A *generation* identifies one file's content, even after the file is renamed. A log's `key` is its path.
 """
 
 from __future__ import annotations
@@ -36,7 +38,10 @@ class Replacements:
         self._awaited: dict[str, _Awaited] = {}
 
     def expect(self, key: str, generation: str, now_ms: int) -> None:
-        """Start to wait for a copy of a replaced generation, if enough of it was read to recognize a copy."""
+        """Start to wait for a copy of a replaced file, if enough of that file was read to recognize a copy.
+
+        `generation` identifies the content of the replaced file.
+        """
         if self.awaited(key) != generation and head_of(generation)[0] >= SHORTEST_HEAD:
             self._awaited[key] = _Awaited(generation, now_ms + self._wait_ms)
 
@@ -45,7 +50,7 @@ class Replacements:
         self._awaited.pop(key, None)
 
     def awaited(self, key: str) -> str | None:
-        """Return the generation of which a copy is expected at this path, or None."""
+        """Return the id of the file content (generation) that is expected to reappear at this path, or None."""
         awaited = self._awaited.get(key)
         return awaited.generation if awaited and awaited.generation in self._generations.positions else None
 
@@ -54,18 +59,24 @@ class Replacements:
         return 0 if self.awaited(key) is None else self._awaited[key].until_ms
 
     def is_partial_copy(self, generation: str, handle: int) -> bool:
-        """Return whether an open file begins like a generation, but ends before its read position."""
+        """Return whether an open file is an incomplete copy of the earlier file that `generation` identifies.
+
+        Such a copy has the same first bytes, but is shorter than what was already read.
+        """
         is_shorter = self._files.fstat(handle).size < self._generations.positions[generation].end
         return is_shorter and self._begins_like(generation, handle)
 
     def repeats_lines(self, key: str, handle: int) -> bool:
-        """Return whether a file that is about to be read from its start seems to be a copy of its predecessor."""
+        """Return whether a new file seems to be a copy of the log's previous file, so that its lines would repeat."""
         last = next(reversed(self._generations.by_key.get(key, {})), None)
         if last is None or not self._begins_like(last, handle):
             return False
         return last == self.awaited(key) or self._generations.is_in(last, handle)
 
     def _begins_like(self, generation: str, handle: int) -> bool:
-        """Return whether an open file begins with a generation's first bytes. Very short beginnings never match."""
+        """Return whether an open file has the same first bytes as the earlier file that `generation` identifies.
+
+        Return False if there are too few bytes to tell.
+        """
         is_telling = head_of(generation)[0] >= SHORTEST_HEAD
         return is_telling and has_head(generation, self._files.pread(handle, HEAD_BYTES, 0))

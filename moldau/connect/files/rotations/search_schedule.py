@@ -1,6 +1,8 @@
 """Schedules repeated searches for a log's rotated files.
 
-A search is repeated if files moved while it ran, or if a copy of a replaced file may still arrive.
+A search is repeated if files moved while it ran. It is also repeated if a log was replaced and its rotated file has not
+appeared yet, as with rsync. That file is called a *late copy*. A *generation* identifies one file's content, even after
+the file is renamed.
 """
 
 from __future__ import annotations
@@ -29,7 +31,7 @@ class SearchSchedule:
         self._retry_ms: dict[str, int] = {}
         self._layouts: dict[str, Layout] = {}  # search results that a second search has yet to confirm
         self._late_copies: dict[str, _LateCopy] = {}
-        # For each log whose files moved during its last search: the time until which its unread files wait.
+        # The time until which reading is postponed, for each log whose files moved during the last search.
         self._unsettled: dict[str, int] = {}
 
     def note_settled(self, key: str) -> None:
@@ -52,11 +54,11 @@ class SearchSchedule:
         return key in self._retry_ms
 
     def is_any_due(self, now_ms: int) -> bool:
-        """Return whether any retry is scheduled, or a search for a late copy is due."""
+        """Return whether any retry is scheduled, or a search for a delayed rotated file is due."""
         return bool(self._retry_ms) or any(late.due_ms <= now_ms for late in self._late_copies.values())
 
     def retries(self, now_ms: int) -> set[str]:
-        """Return the keys whose search is due because their files were moving."""
+        """Return the logs that are due for another search, because their files moved during the last one."""
         return {key for key, due_ms in self._retry_ms.items() if due_ms <= now_ms}
 
     def retry_at(self, key: str, due_ms: int) -> None:
@@ -64,7 +66,7 @@ class SearchSchedule:
         self._retry_ms[key] = min(due_ms, self._retry_ms.get(key, due_ms))
 
     def note_move(self, key: str, now_ms: int) -> None:
-        """Record that a log's file has moved, so that a scan and a search run before the next read."""
+        """Record that a log's file has moved, so that its files are listed and matched again before the next read."""
         self._retry_ms[key], self.has_moved = now_ms, True
 
     def note_start(self, key: str) -> None:
@@ -88,12 +90,15 @@ class SearchSchedule:
             self._late_copies[key] = _LateCopy(generation, now_ms, now_ms + _RETRY_MS)
 
     def note_found(self, key: str, generation: str) -> None:
-        """Stop searching for a late copy of a generation, because the generation was found."""
+        """Stop searching for a log's delayed rotated file, because it was found.
+
+        `generation` identifies its content.
+        """
         if key in self._late_copies and self._late_copies[key].generation == generation:
             del self._late_copies[key]
 
     def take_late(self, now_ms: int) -> set[str]:
-        """Return the keys whose search for a late copy is due, and schedule their next search.
+        """Return the logs that are due for a search for a delayed rotated file, and schedule their next search.
 
         The interval doubles each time. The searches end once _LATE_COPY_MS has passed.
         """

@@ -71,7 +71,7 @@ class DeadLetterQueue:
         place = f"{message.topic()}-{message.partition()}, offset {message.offset()}"
         record = RecordPosition(message.topic() or "", message.partition() or 0, message.offset() or 0)
         if self.settings.tolerance == "none":
-            # A reason may end with SQL for the user to run on the target. Nothing may follow that SQL.
+            # If the error ends with SQL for the user to copy and run, append no hint.
             hint = "" if why.endswith(";") else "; errors.tolerance=all skips such records"
             raise caused_by(ConnectorTaskFailed(f"{place}: {why}{hint}"), record)
         self.task.skipped += 1
@@ -116,7 +116,8 @@ class DeadLetterQueue:
         """Check permissions, create the dead letter topic if it is missing, and return a producer for it."""
         writer = self.connection.with_settings(self.config.dead_letter_client)
         admin = self.connection.with_settings(self.config.admin_client)
-        # With separate clients, the writer may be a different user, and needs no permission to create the topic.
+        # If the producer and the admin client have their own settings, they may log in as different users. The producer
+        # then needs no permission to create the topic.
         has_own_clients = self.config.dead_letter_client or self.config.admin_client
         require_permissions(writer, [RequiredAcl("write" if has_own_clients else "write,create", TOPIC, topic)])
         cluster = Admin(admin)

@@ -47,7 +47,7 @@ class DeletedRecords:
             expected = consumer.committed([KafkaPartition(*place)], _TIMEOUT_S)[0].offset
         if not 0 <= expected < start - _MARKER:
             return
-        # Records that were fetched before their deletion still arrive.
+        # The consumer may have fetched some records before they were deleted. Those records are not lost.
         first = next(message.offset() for message in messages if (message.topic(), message.partition()) == place)
         if (count := min(start, first) - expected) > _MARKER:
             self._counts["deleted_before_read"] += count

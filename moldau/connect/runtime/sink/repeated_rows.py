@@ -1,4 +1,7 @@
-"""Skips rows that change data capture has re-read automatically, if the sink would store them twice."""
+"""Keeps a sink from storing duplicates when a change data capture (CDC) source sends rows again.
+
+A CDC source sometimes reads rows again on its own, for example after a migration. It marks them as repeated.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,8 @@ logger = logging.getLogger("moldau.connect")
 class RepeatedRows:
     """Finds and counts the repeated rows that a sink must skip, during one run of a task.
 
-    `is_taken` returns whether the sink accepts a topic's repeated rows, provided that they have keys.
+    `is_taken(topic)` returns whether the sink accepts that topic's repeated rows. Repeated rows without a key are
+    always skipped.
     """
 
     def __init__(self, connector: str, is_taken: Callable[[str], bool], counts: Counter[str]) -> None:
@@ -46,7 +50,7 @@ class RepeatedRows:
         for topic, count in Counter(filter(None, skipped.values())).items():
             self._counts["skipped_repeated_rows"] += count
             self._warnings.warn(
-                "%s skips the rows that capture has read again into %s, because it would store them twice. If "
+                "%s skips the rows that the CDC source resent to topic %s, because it would store them twice. If "
                 "its target keeps one row for each key, set moldau.write.repeated.rows=true, and send the source "
                 "a snapshot signal for the table",
                 *(self._connector, topic),

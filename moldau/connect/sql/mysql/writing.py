@@ -29,8 +29,8 @@ _PACKET_MARGIN = 16
 _KEYS_PER_QUERY = 250  # chosen so that a query fits the smallest default max_allowed_packet, even with the longest keys
 # InnoDB's maximum key length, and the space that is reserved in a key for each numeric or time column.
 _KEY_BYTES, _FIXED_KEY_BYTES = 3072, 32
-# The server ends a transaction that is idle for this long. A frozen task thus releases its locks before its successor's
-# lock wait times out.
+# The server ends a transaction that is idle for this long. This releases the locks of a frozen task before the task
+# that replaces it times out waiting for them.
 _FROZEN_S = 30
 _COUNTER = re.compile(r" AUTO_INCREMENT=[0-9]+")
 _EXACT_COLLATION = re.compile(r"binary|.*_(nopad|0900)_bin")
@@ -108,7 +108,7 @@ class MySQLWrites(Database):
         try:
             with super().transaction():
                 yield
-                # This check is final, because the transaction's locks now block any ALTER TABLE.
+                # No table can change after this check, because the transaction's locks now block any ALTER TABLE.
                 for name, definition in self._written.items():
                     # If the table was switched to an engine without rollback, its rows are already stored. Do not raise
                     # in that case, so that the offsets are committed too. The next batch rejects the table.
@@ -267,7 +267,8 @@ class MySQLWrites(Database):
         """Update the row with this key, and return the number of rows that matched."""
         pairs = dict(zip(columns, self._pairs(columns, row), strict=True))
         same = " AND ".join(pairs[key] for key in keys)
-        # Also set the key columns, if the collation may have matched a different spelling.
+        # The collation may match a key with a different spelling, such as "a" for "A". Such key columns are updated
+        # too.
         settled = table.traits.comparable | table.generated
         changes = [pair for column, pair in pairs.items() if column not in keys or column not in settled]
         assigned = ", ".join(changes or pairs.values())
@@ -381,7 +382,8 @@ class MySQLWrites(Database):
     def _run(self, statement: str, table: SqlTable | None = None) -> int:
         """Run a statement and return the number of matched rows.
 
-        Raise ValueError if a record caused an error or a value was changed, and TableChanged if `table` was altered.
+        Raise ValueError if the server rejected a record or altered one of its values. Raise TableChanged if `table` was
+        altered.
         """
         # Reject the statement here, because the server would close the connection.
         if (size := len(statement.encode())) > self._packet_bytes:

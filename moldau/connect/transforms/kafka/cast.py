@@ -88,7 +88,10 @@ class Cast(ReadsStructs, DataTransform):
         return fields
 
     def _casts_for(self, fields: Mapping[str, Any]) -> dict[str, SchemaType]:
-        """Return the target type of each field. In a log record, `user` also covers `user.id` unless that is listed."""
+        """Return the target type of each field.
+
+        In a log record, a cast of `user` also applies to `user.id`, unless `user.id` has its own cast.
+        """
         if fields.keys() >= self._casts.keys() or not is_log_value(self, fields):
             return self._casts
         return {part: self._casts[name] for name in sorted(self._casts) for part in fields_named(self, fields, name)}
@@ -139,7 +142,7 @@ class Cast(ReadsStructs, DataTransform):
             return None
         if type(value) is msgspec.Raw:
             written, value = value, msgspec.json.decode(value)
-            if target == "string" and type(value) is float:  # the source has kept digits that a float would change
+            if target == "string" and type(value) is float:  # keep the original digits, as in 19.90
                 return scalar_text(written).strip()
         if not isinstance(value, dict | list | tuple):
             if isinstance(value, date | time) and (target != "string" or (schema and what in self.numeric_times)):

@@ -20,12 +20,15 @@ def is_log_value(transform: Transform, fields: Collection[str]) -> bool:
 
 
 def fields_named(transform: Transform, fields: Collection[str], name: str) -> list[str]:
-    """Return the flattened fields that the name stands for, or else the name itself."""
+    """Expand a name such as `user` to a log record's flattened fields, such as `user.id` and `user.name`.
+
+    Return `[name]` if a field has exactly this name, or if there is nothing to expand.
+    """
     return [name] if name in fields or not is_log_value(transform, fields) else part_names(fields, name) or [name]
 
 
 class LogObjects:
-    """Turns the flattened fields of the objects that a transform names into structs."""
+    """Rebuilds the objects that a transform refers to: for example, the struct `user` from the field `user.id`."""
 
     def __init__(self, transform: Transform, names: Iterable[str]) -> None:
         self._transform = transform
@@ -33,13 +36,13 @@ class LogObjects:
         self._schemas = SchemaCache(self._derive)
 
     def added_to(self, fields: dict[str, Any], schema: Schema | None) -> tuple[dict[str, Any], Schema | None]:
-        """Return the fields and their schema, with a struct added for each named object that a parser flattened."""
+        """Return the fields and their schema, with the rebuilt objects added as structs."""
         if fields.keys() >= self._names or not is_log_value(self._transform, fields):
             return fields, schema
         return fields | self._objects(fields), schema and self._schemas.get(schema)
 
     def _objects(self, fields: dict[str, Any]) -> dict[str, Any]:
-        """Return a dict of subfields for each named object that exists only in flattened form."""
+        """Rebuild each object that the transform refers to, if it exists only as flattened fields."""
         return {
             name: {part[len(name) + 1 :]: fields[part] for part in parts}
             for name in self._names.difference(fields)
@@ -47,7 +50,7 @@ class LogObjects:
         }
 
     def _derive(self, schema: Schema) -> Schema:
-        """Return the schema with a struct added for each named object that was flattened."""
+        """Return the schema with a struct added for each rebuilt object."""
         fields = dict(schema.fields)
         objects = {name: Schema("struct", True, fields=parts) for name, parts in self._objects(fields).items()}
         return structs.replace(schema, fields=fields | objects)

@@ -93,9 +93,9 @@ class StrictMappings:
     def _without_conflict(self, payload: bytes, action: Action, result: Result) -> bytes | None:
         """Fix a payload whose log field, such as `level` or `time`, has another type than in the mapping.
 
-        The field is removed if it only repeats the record's severity or timestamp. Otherwise its name gets an
-        underscore, and it is removed only if that name fails too. The conflict is not remembered, because other values
-        may fit. Return None if the error is about any other field.
+        The field is removed if it only repeats the record's severity or timestamp. Otherwise it is renamed, for example
+        from `level` to `level_`. If the new name is rejected too, the field is removed. The conflict is not remembered,
+        because other values may fit. Return None if the error is about any other field.
         """
         matches = (_CONFLICTING_FIELD.match(cause.reason or "") for cause in result.causes())
         names = (match[2] or match[1] for match in matches if match)
@@ -120,7 +120,10 @@ class StrictMappings:
         return b"%b\n%b" % (line, msgspec.json.encode(renamed if update is None else update | {"doc": renamed}))
 
     def _is_repeated(self, field: str, encoded: msgspec.Raw) -> bool:
-        """Return whether a field holds a log level or a time that `severity` or `timestamp` can represent."""
+        """Return whether a field holds a recognized log level or time.
+
+        Such a field only repeats the record's `severity` or `timestamp`.
+        """
         value = _VALUE.decode(encoded) if field in REPEATED_FIELDS else None
         if type(value) not in (str, int):
             return False

@@ -38,7 +38,8 @@ COLUMNS = ("name", "state", "fullest", "shares_in", "shares_out", *LISTED)
 class LimitUsage(NamedTuple):
     """A tenant's usage of one limit.
 
-    `limit` is None if there is no limit. A broker's share of `rejections` and `throttled_s` is reset when it restarts.
+    `limit` is None if there is no limit. `rejections` and `throttled_s` can decrease, because each broker resets its
+    counters when it restarts.
     """
 
     setting: str
@@ -82,7 +83,7 @@ def _all(connection: Connection) -> list[TenantDescription] | None:
 
 
 def _row(described: TenantDescription, shares_out: int) -> dict[str, Any]:
-    """Return a tenant's row for the list of tenants. `shares_out` counts the shares of its topics."""
+    """Return a tenant's row for the list of tenants. `shares_out` is how often it shares a topic with others."""
     usage = limit_usage(described)
     limited = (entry for entry in usage.values() if entry.limit is not None and entry.is_known)
     fullest = max(limited, key=lambda limit: limit.fraction or 0.0, default=None)

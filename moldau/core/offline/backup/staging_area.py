@@ -84,9 +84,9 @@ class StagingArea:
         os.close(self._lock)
 
     def take_metadata_snapshots(self) -> None:
-        """Link the metadata snapshots before the backup snapshot is taken.
+        """Hard-link the KRaft snapshot files. Call this before the broker fixes the backup's end offsets.
 
-        Afterwards the broker might already have replaced a metadata snapshot that the backup needs.
+        After that moment, the broker could delete a KRaft snapshot that the backup needs.
         """
         source = f"{self.root}/{METADATA_DIRECTORY}"
         for name in os.listdir(source) if os.path.isdir(source) else ():

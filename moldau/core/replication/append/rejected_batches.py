@@ -59,9 +59,9 @@ Key = tuple[str | bytes, int, int]  # topic as the request names it, partition, 
 class RejectedBatches(dict[Key, RejectedSequences]):
     """Remembers rejected batches, so that the producer's following batches get the same error.
 
-    The dict itself has the first rejected batch of each producer that the log does not know. It is nearly always empty,
-    so requests check it cheaply. `of_known` has the rejected batches of known producers, and is read only when the log
-    finds a batch out of order.
+    The dict itself is for producers that have no state in the log yet, and holds each one's first rejected batch. It is
+    nearly always empty, so checking it for every request is cheap. `of_known` is for all other producers. It is read
+    only when a batch is out of order.
     """
 
     __slots__ = ("_now_ms", "of_known")
@@ -105,13 +105,13 @@ class RejectedBatches(dict[Key, RejectedSequences]):
                 self._note_unknown((topic, index, producer_id), refused)
 
     def _note_unknown(self, key: Key, refused: RejectedSequences) -> None:
-        """Remember the earliest rejected batch of a producer that the log does not know."""
+        """Remember the earliest rejected batch of a producer that has no state in the log yet."""
         before = self.get(key)
         if before is None or before.epoch != refused.epoch or _precedes(refused.sequence, before.sequence):
             _keep(self, key, refused)
 
     def _note_known(self, key: tuple[ProducerStateManager, int], refused: RejectedSequences) -> None:
-        """Remember a rejected batch of a known producer, extending the previous range if the batch continues it."""
+        """Remember a rejected batch of a producer that has state in the log. Consecutive batches form one range."""
         before = self.of_known.get(key)
         if before is not None and before.epoch == refused.epoch and before.following == refused.sequence:
             refused = refused._replace(sequence=before.sequence)

@@ -66,7 +66,7 @@ class Follower(LocalReplica):
         self.backoff_ms = 0
         self.is_moving = False  # whether the balancer is adding this replica
         self.is_resumed = False  # whether the replica's initial copy began under another leader
-        self.leader_lacks_remote = False  # the leader does not support tiered storage, and reports its local start
+        self.leader_lacks_remote = False  # the leader has no tiered storage, so it reports its local log start offset
         self.retry_at_ms = 0
         self.directory_id = bytes(16)
         partition_log.listen(self)
@@ -135,7 +135,10 @@ class Follower(LocalReplica):
         return refusal
 
     def _append(self, answer: PartitionData) -> Refusal | None:
-        """Append the fetched records, emptying the log first if they cannot continue it. Return a Refusal or None."""
+        """Append the fetched records, and return a Refusal on failure.
+
+        If the records cannot follow on from the local log, the log is emptied.
+        """
         records, local = answer.records, self.log
         if self.is_resumed:
             if local.end_offset >= answer.high_watermark:
@@ -147,12 +150,13 @@ class Follower(LocalReplica):
                 return None
         span = first_offsets(records)
         if span is not None and span[0] < local.end_offset <= span[1] and local.start_offset == local.end_offset:
-            # The leader's log starts inside this batch, and the local records before it were deleted.
+            # The local log is empty, and its start offset lies inside this batch. Restart it at the batch's first
+            # offset.
             self.reset(span[0])
         return append_replicated(self.log, records, self.leader_epoch)
 
     def truncate_to(self, offset: int, leader_start: int = 0) -> None:
-        """Truncate to `offset`. A log that starts after it is emptied, and restarts at `leader_start`."""
+        """Truncate the log to `offset`. If the log starts after `offset`, empty it and restart it at `leader_start`."""
         partition_log = self.log
         if offset >= partition_log.end_offset:
             return
@@ -187,7 +191,7 @@ class Follower(LocalReplica):
         self.notify_fetchers()
 
     def _follow_watermark(self) -> None:
-        """Advance the high watermark to the leader's, as far as the local log is written."""
+        """Adopt the leader's high watermark, up to the end of what is written locally."""
         partition_log = self.log
         committed = min(self._committed, partition_log.written_offset)
         if committed > self.high_watermark:

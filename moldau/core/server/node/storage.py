@@ -84,7 +84,7 @@ class NodeStorage:
         self._lifecycle.run_now()
 
     def tick(self, now_ms: int, *, catching_up: bool) -> None:
-        """Run the periodic work of the log directories, and decide on fencing for a full disk.
+        """Run the periodic work of the log directories. If a disk is full, decide whether to fence this broker.
 
         While `catching_up`, the metadata image may be stale, so no decision is based on it.
         """
@@ -106,9 +106,9 @@ class NodeStorage:
             self._directories.housekeeping()
 
     def keep_unassigned_partitions(self) -> None:
-        """Rename the partitions that are not assigned to this broker, so that they are not deleted.
+        """Rename the directories of partitions that are not assigned to this broker, so that they are not deleted.
 
-        After a restore or a quorum recovery, they may be the only copy.
+        After a restore or a quorum recovery, these directories may hold the only copy of the data.
         """
         image, node_id = self._controller.image, self._env.configs.broker.node_id
 
@@ -151,7 +151,7 @@ class NodeStorage:
     def flush(self, *, keep: bool) -> Pending[bool]:
         """Flush and shut down the online directories. The result says whether all shut down cleanly.
 
-        `keep` also writes what the next start needs.
+        Pass `keep=False` if the directories are about to be deleted. That skips the final checkpoint.
         """
         metadata = self._directories.metadata
         flushing = [metadata, *(online for online in self._directories.online if online is not metadata)]

@@ -189,10 +189,10 @@ def _begin_initializing(draft: ShareGroup, image: MetadataImage, offsets: StartO
 
 
 def _start_at_oldest(draft: ShareGroup, image: MetadataImage, results: Results) -> None:
-    """Make a group start at the oldest records of the topics whose initialization was fenced.
+    """Make a group start at the oldest records of each topic that failed with FENCED_STATE_EPOCH.
 
-    The state that fenced it may be this group's own, if the group's metadata was lost. Starting at the oldest records
-    ensures that none are skipped.
+    That error means that state with a higher epoch exists. It may be this group's own state, if the group's metadata
+    was lost. Starting at the oldest records ensures that none are skipped.
     """
     fenced = {topic_id for (topic_id, _), result in results.items() if result.code is ErrorCode.FENCED_STATE_EPOCH}
     names = sorted(image.topics_by_id[topic_id].name for topic_id in fenced if topic_id in image.topics_by_id)
@@ -201,7 +201,7 @@ def _start_at_oldest(draft: ShareGroup, image: MetadataImage, results: Results) 
 
 
 def _end_initializing(draft: ShareGroup, image: MetadataImage, results: Results) -> None:
-    """Mark the topics whose partitions were all initialized successfully as initialized in the group."""
+    """Mark a topic as initialized in the group if all its partitions succeeded."""
     topic_state.mark_initialized(draft, image, _of_complete_topics(results))
 
 

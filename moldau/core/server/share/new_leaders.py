@@ -4,8 +4,8 @@ A new leader's log may have lost records that a group had already finished. New 
 wrongly count as finished, so an idle group would show no lag. Only the leader can detect this, by comparing the stored
 state with its log.
 
-The share coordinator therefore keeps notifying each new leader until it has read the state. Reading the state also
-makes the leader store the group's start offset, if the partition had no leader when the first member joined.
+The share coordinator therefore keeps notifying each new leader until the leader has read the state. This also helps if
+the partition had no leader when the group's first member joined: the new leader then stores the missing start offset.
 """
 
 from __future__ import annotations

@@ -71,8 +71,8 @@ class ShareFetchWaiter(Protocol):
 class ShareEnvironment:
     """The services and counters that all share-partitions of a broker use.
 
-    `counters` counts records by event, for metrics. `totals` has the counts of each share-partition. These outlive the
-    sessions, because a consumer that keeps crashing would otherwise leave no trace.
+    `counters` has broker-wide record counts for metrics, and `totals` has the counts of each share-partition. The
+    totals are kept after a share session ends, so that the metrics also show a consumer that keeps crashing.
     """
 
     clock: Clock
@@ -114,7 +114,8 @@ class SharePartition:
         self._is_scheduled = False
         self._warnings = LogLimiter(log)
         self._reminders = LogLimiter(log, EXPIRY_WARNING_INTERVAL_MS)
-        # Acknowledgements that wait for their dead letters, for the next state write, and for the current state write.
+        # Three lists of unconfirmed acknowledgements. `_archiving` waits for dead letters to be written, `_unwritten`
+        # for the next state write, and `_writing` for the state write in progress.
         self._archiving: list[tuple[int, int, Pending[Refusal]]] = []
         self._unwritten: list[Pending[Refusal]] = []
         self._writing: list[Pending[Refusal]] = []
@@ -130,7 +131,7 @@ class SharePartition:
 
     @property
     def blocked_dead_letters(self) -> int:
-        """How many records wait for dead letters that cannot be written."""
+        """The number of records that are stuck because their dead letters cannot be written."""
         return self.records.counts[ARCHIVING] if self.dead_letters.lasting_problem else 0
 
     def revalidate(self) -> None:
@@ -174,8 +175,8 @@ class SharePartition:
         if offset < partition.log.earliest_offset:
             self._skip_deleted()
             return self.acquire(demand, max_bytes)
-        # Do not split batches on a compacted topic. The acquired part might contain no records, and librdkafka never
-        # acknowledges such a response.
+        # Do not split batches on a compacted topic. Compaction may have removed all records in the acquired range, and
+        # librdkafka never acknowledges a range without records.
         if records.settings.share_acquire_mode == "record_limit" and not partition.log.config.compacted:
             demand = demand._replace(is_strict=True)
         last = records.last_wanted(demand.max_records)
@@ -206,8 +207,8 @@ class SharePartition:
         result: Pending[Refusal] = Pending()
         first_offset = batches[0].first_offset
         if records.settings.dead_letter_topic and max(first_offset, self.partition.log.earliest_offset) < start_offset:
-            # Kafka confirms late acknowledgements. That would mislead here: an accepted record may already have a dead
-            # letter, and a rejected record may have none.
+            # Kafka reports success for a late acknowledgement. Here that would mislead, because the outcome is already
+            # decided: a record that the member accepts may already be in the dead letter topic.
             result.complete(TOO_LATE)
         elif records.counts[ARCHIVING] > archiving:
             self._archiving.append((batches[0].first_offset, batches[-1].last_offset, result))
@@ -244,7 +245,8 @@ class SharePartition:
 
     def advanced(self, partition: Partition) -> None:
         """React to a change of the partition: wake waiting fetches, or close if the leadership was lost."""
-        # One metadata update can skip an epoch, in which another leader may have confirmed acknowledgements.
+        # If the leader epoch rose by more than one, another broker may have led the partition in between. It may have
+        # stored acknowledgements that this broker does not know.
         has_missed_an_epoch = partition.leader_epoch > self._leader_epoch + 1
         self._leader_epoch = partition.leader_epoch
         if partition.log.offline:
@@ -332,8 +334,8 @@ class SharePartition:
     def _load(self, state: read.PartitionResult) -> None:
         """Apply the state that was read from the share coordinator.
 
-        The first read builds the in-flight records. If the state covers records that the log has lost, that part of the
-        state is discarded. A later read only checks that nobody else has changed the state.
+        The first read builds the in-flight records, and discards the state of any records that the log has lost. A
+        later read only checks that nobody else has changed the state.
         """
         if self._state_epoch is not None:
             if (state.state_epoch, state.start_offset) != (self._state_epoch, self._stored_start):
@@ -407,17 +409,17 @@ class SharePartition:
         if epoch == UNSET:
             return min(stored.start_offset, partition.end_offset)
         if max(stored.start_offset, partition.log.earliest_offset) < min(end_offset, partition.log.start_offset):
-            return stored.start_offset  # remote records of another epoch have these offsets
-        # The stored epoch is missing from the log. That is harmless if compaction removed all its records before this
-        # replica was copied, so check whether other records have taken those offsets.
+            return stored.start_offset  # in remote storage, these offsets belong to another epoch
+        # The log has no records of the stored epoch. They were either compacted away, which is harmless, or lost. They
+        # were lost if other records now have their offsets.
         others = partition.log.batches(stored.start_offset, min(end_offset, partition.log.written_offset))
         return end_offset if next(others, None) is None else stored.start_offset
 
     def _initial_offset(self, joined_epoch: int) -> int:
         """Return the offset at which a new group starts, according to `share.auto.offset.reset`.
 
-        `joined_epoch` is the leader epoch in which the first member joined. `latest` never skips records of later
-        epochs.
+        `joined_epoch` is the leader epoch in which the first member joined. Records of later epochs were written after
+        that join, so even `latest` does not skip them.
         """
         strategy, partition = self.records.settings.share_auto_offset_reset, self.partition
         if strategy == "latest":
@@ -452,7 +454,7 @@ class SharePartition:
     # Records that are not delivered again
 
     def _write_dead_letters(self) -> None:
-        """Write the next dead letters, and release the acknowledgements that no longer wait for any."""
+        """Write the next dead letters. Acknowledgements whose dead letters are all written can then be stored."""
         self.dead_letters.write(self.records, self._env.clock.monotonic_ms())
         failed, waiting, self._archiving = self.records.failed(), self._archiving, []
         for first, last, result in waiting:
@@ -464,7 +466,7 @@ class SharePartition:
                 self._archiving.append((first, last, result))
 
     def _report_exhausted(self) -> None:
-        """Count the records that reached the delivery limit, and warn once if they get no dead letters."""
+        """Count the records that reached the delivery limit. Warn once if there is no dead letter topic for them."""
         count, self.records.exhausted = self.records.exhausted, 0
         self._env.counters["exhausted"] += count
         if self.records.settings.dead_letter_topic:

@@ -1,10 +1,10 @@
-"""Generates the functions that map all names in a tenant's message.
+"""Generates the functions that translate the names in a message between a tenant's form and the stored form.
 
 The code is generated, like the codecs, because looping over the fields would take a fifth of the time of a small
 request.
 
-Changed structs are copied, because responses may be cached or share lists with the broker's state. The top-level
-message and its mapped lists are always copied, so that later steps may modify them.
+A struct is copied before it is changed, because responses may be cached or share lists with the broker's state. The
+top-level message and its mapped lists are always copied, so that later steps may modify them.
 """
 
 from __future__ import annotations
@@ -57,9 +57,10 @@ _LIST = """
 def message_mapper(
     message: type[Any], version: int, kinds: Mapping[str, FieldKind], *, inward: bool, above: str = ""
 ) -> MessageMapper | None:
-    """Generate the function that maps a message version's names, or return None if it has none to map.
+    """Generate the function that translates the names in one version of a message. Return None if it has no names.
 
-    `kinds` holds each field's mapping by path. `inward` maps the tenant's names to stored names, instead of back.
+    `kinds` holds each field's mapping by path. With `inward`, the tenant's names become stored names. Without it,
+    stored names become the tenant's names.
     """
     fields = schema_of(message).fields
     names: dict[str, Any] = {"Message": message}

@@ -35,8 +35,8 @@ GROUP_BYTES = 512 << 10
 _RECORD_OVERHEAD = 200  # a generous estimate of a record's headers, in bytes
 _FIRST_PAUSE_S = 0.005
 _LONGEST_PAUSE_S = 0.25
-# An interrupted transaction is retried at least this often, because indexing a long partition can use up the whole
-# timeout.
+# The minimum number of retries of an interrupted transaction, even after the timeout. Indexing a long partition can use
+# up the whole timeout before the first attempt.
 _RETRIES_MIN = 3
 
 T = TypeVar("T")
@@ -68,7 +68,7 @@ class _Caller:
     deadline: float
     size: int
     failures: int = 0
-    alone: bool = False  # whether to retry this request on its own, because its group was rejected
+    alone: bool = False  # whether to retry in a separate transaction, because a shared transaction failed
 
 
 class IntentWriter:
@@ -131,8 +131,8 @@ class IntentWriter:
 
     async def _write_group(self) -> None:
         """Validate the next group of waiting requests, and write them in one transaction."""
-        # Plan once before taking a turn: most conflicts need no transaction, and indexing a long partition should not
-        # hold up other processes.
+        # Validate the requests once before the transaction begins, because an open transaction blocks other writers.
+        # This finds most conflicts, and does the slow indexing of a long partition.
         if not (await self._plan()).accepted:
             return
         await self._transactions.begin()
@@ -204,8 +204,8 @@ class IntentWriter:
     def _failed(self, error: Exception) -> None:
         """Decide which requests to fail and which to retry after an error.
 
-        Retriable errors fail only requests that have timed out. After any other error, the group's requests are retried
-        one by one, to find the request that caused it.
+        After a retriable error, only the requests that have timed out fail. After any other error, the requests that
+        shared the transaction are retried one by one, to find the cause.
         """
         if isinstance(error, Unreachable | NotFound) or (isinstance(error, KafkaError) and error.code.retriable):
             now = asyncio.get_running_loop().time()

@@ -45,7 +45,7 @@ class Counting(StrEnum):
 
 
 def chosen_counting() -> Counting | None:
-    """Return the counting that MOLDAU_PROTOBUF_INDEXES selects, or None. Raise SchemaError if invalid."""
+    """Return the index numbering set by MOLDAU_PROTOBUF_INDEXES, or None. Raise SchemaError if it is invalid."""
     setting = os.environ.get(COUNTING_VARIABLE, "")
     try:
         return Counting(setting) if setting else None
@@ -127,7 +127,7 @@ class MessagePaths:
 
 
 def _counted(messages: Sequence[Any], counting: Counting) -> Sequence[Any]:
-    """Return the messages that take an index with this counting."""
+    """Return the nested messages that get an index. `counting` decides whether map entries are included."""
     return messages if counting is Counting.DESCRIPTOR else [inner for inner in messages if not inner.options.map_entry]
 
 

@@ -1,11 +1,11 @@
-"""Stores the values of count_distinct, quantile and collect in long sessions as separate store entries.
+"""Stores the values that a long session window collects for count_distinct, quantile and collect.
 
     "v" + id + place + element     the element's count; `place` (u16) is the aggregate's position in the row
     "x" + end + id                 marks a closed session, whose values are deleted when the horizon reaches `end`
 
-A short session keeps its values inside its partial aggregates, which are rewritten on every change. A session with more
-than 4 KiB of values writes only the new values, and the older ones can spill to disk. When two long sessions merge, the
-values of the smaller one are moved in one commit.
+A short session keeps its values inline, in one store entry that is rewritten on every change. A session with more than
+4 KiB of values is long, and has a store entry for each value. Only new values are then written, and older values can
+spill to disk. When two long sessions merge, the values of the smaller session are moved in one commit.
 """
 
 from __future__ import annotations
@@ -43,9 +43,9 @@ _decode_snapshot = msgspec.msgpack.Decoder(tuple[bytes, dict[str, Any]]).decode
 
 
 class LongSessions:
-    """Keeps the values of growing aggregates in the store once a session has too many to hold inline.
+    """Moves a session's values for count_distinct, quantile and collect to separate store entries if they are large.
 
-    `is_used` is true if the aggregation has a growing aggregate, or may have had one before a column was removed.
+    `is_used` is true if the aggregation has such a function. It is also true if a removed column may have had one.
     """
 
     def __init__(self, what: AggregationNode, parts: NumberedParts, store: KeyedStore, layout: ColumnLayout) -> None:
@@ -63,7 +63,10 @@ class LongSessions:
         self.is_used = bool(self._tallies) or None in layout.cells
 
     def join(self, session: Entry, members: Sequence[Entry]) -> None:
-        """Give a merged session the stored values of its members, by moving the smaller sets into the largest."""
+        """Combine the stored values of the sessions in `members`, which are being merged into `session`.
+
+        The smaller sets of values are moved into the largest set.
+        """
         for member in members:
             if member.values is not None and member.emitted == CLOSED:
                 self._store.delete(_CLOSED + time_key(member.time) + member.values.id)
@@ -139,7 +142,10 @@ class LongSessions:
         return deleted
 
     def _cells(self, session: Entry) -> list[Any]:
-        """Return a session's encoded cells in stored order, with empty cells for columns that were added later."""
+        """Return the encoded state of each aggregate of a session, in stored order.
+
+        An aggregate that was added after the session was stored gets an empty state.
+        """
         order, cells = self._parts.order, _decode_cells(session.parts)
         return _decode_cells(_encode(order.to_stored(order.from_stored(cells)))) if order.is_edited else cells
 

@@ -1,4 +1,6 @@
-"""Merges the states of single rows ("terms") into the JSON result of a window function. None is the empty state.
+"""Computes window functions by merging the states of rows. The state of a single row is called a "term".
+
+None is the empty state. The other states are:
 
     count                       the count
     sum, mean                   [count, exact sum]
@@ -51,7 +53,8 @@ class _Move(NamedTuple):
 class Fold(NamedTuple):
     """Describes how an aggregate merges states and turns a state into a JSON result.
 
-    `combine` is never called with None. `finish` is called with None only if `empty` is None.
+    `combine` merges two states, neither of which is None. `finish` computes the result of a state. `empty`, if set, is
+    used instead as the result of the empty state.
     """
 
     combine: Callable[[Any, Any], Any]
@@ -105,7 +108,7 @@ def term_builder(function: WindowFunction, value: ValueType) -> Callable[[bytes,
 def create_fold(function: WindowFunction, value: ValueType, failed: Callable[[Exception], None]) -> Fold:
     """Return the `Fold` that computes a window function.
 
-    If an accumulator's result fails, the fold calls `failed` and gives null.
+    If computing an accumulator's result raises an exception, `failed` is called and the result is null.
     """
     kind, aggregate, n = function.kind, function.aggregate, function.n
     assert aggregate is not None

@@ -4,8 +4,8 @@ Its `RowTimelines` use this key:
 
     key_prefix(new key) + original key    the row, for the times at which it has the new key
 
-As in `KeyedRows`, the row with the greatest original key wins. A backdated row, which is treated as valid before its
-own timestamp, is used only at times when no other row has the key.
+As in `KeyedRows`, the row with the greatest original key wins. The exception is a backdated row, which is treated as
+valid before its own timestamp. It wins only while no other row has the key.
 """
 
 from __future__ import annotations
@@ -51,7 +51,10 @@ class KeyedVersions(VersionsOperator):
                 self._results.add(key, *change)
 
     def _winners(self, entries: list[bytes], since: int) -> list[Version]:
-        """Return the timeline of the winning value from `since` on, given the rows' store keys in priority order."""
+        """Return which value a key has at each time from `since` on.
+
+        `entries` holds the store keys of the rows that share this key, in priority order.
+        """
         starting: dict[int, list[tuple[Priority, int, bytes]]] = {}
         for place, entry in enumerate(entries):
             for start, end, value in spans_between(self._rows.versions_from(entry, since), since, FOREVER):

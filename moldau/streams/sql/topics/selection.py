@@ -75,8 +75,8 @@ def selected_fields(
 class _Conversion:
     """Wraps a function that converts rows, to keep its code out of the program's fingerprint.
 
-    The fingerprint detects edits that require a state rebuild. It covers only the description in `columns`, so
-    upgrading Moldau does not trigger a rebuild.
+    The fingerprint detects edits that require a state rebuild. For this step, it covers only the text `columns`. A
+    Moldau upgrade that changes the function's code therefore triggers no rebuild.
     """
 
     columns: str

@@ -1,6 +1,7 @@
 """Detects migrations that change rows without change events, and columns that are renamed or dropped.
 
-For each captured table, the position stores its catalog *state*, and the *layout* (the columns) of its latest records.
+The connector's position (its source offset) stores two things for each captured table. The *state* is what the catalog
+says about the table. The *layout* lists the columns of the table's latest records.
 A check takes three steps:
 
 1. Read the catalog, and note the end of the log. This is called a *look*.
@@ -93,9 +94,9 @@ class _Entry(msgspec.Struct, omit_defaults=True):
     partitions: list[int] = []  # partitions that have produced records, but are not in `state` yet
     truncates: list[int] = []  # the transaction ids of streamed TRUNCATEs
     generated: list[str] = []  # the generated columns that a snapshot has sent, but the stream does not send
-    # The existing rows need no further snapshot, so the next catalog reading is stored without a comparison.
+    # If true, the existing rows need no further snapshot. The next catalog state is stored without a comparison.
     is_covered: bool = False
-    is_gone: bool = False  # the table is no longer captured, but copies may still have its rows
+    is_gone: bool = False  # the table is no longer captured, but sinks may still have its rows
 
 
 class _Stored(msgspec.Struct, omit_defaults=True):
@@ -177,9 +178,9 @@ class TableWatch:
 
     @property
     def holds_chunks(self) -> bool:
-        """Whether snapshot chunks must wait, because a new table's catalog state is not recorded yet.
+        """Whether an incremental snapshot must wait, because a new table's catalog state is not recorded yet.
 
-        Otherwise, changes from before a migration could replace newer rows in a chunk.
+        Without the wait, streamed changes from before a migration could replace newer rows of the snapshot.
         """
         return not self.is_settled and any(entry.is_covered for entry in self._entries.values())
 
@@ -201,7 +202,8 @@ class TableWatch:
     def _outdating(self, table: TableId) -> _Entry:
         """Return a table's entry for modification, and request a new reading of the catalog.
 
-        The table is removed from the pending reading, which is too old to be compared with the modified entry.
+        If an earlier reading still waits for `compare`, the table is removed from it. That reading is older than the
+        modified entry.
         """
         if self._look is not None:
             self._look.tables.pop(table, None)
@@ -256,7 +258,8 @@ class TableWatch:
         """
         absent = [table for table, entry in self._entries.items() if not entry.is_gone and table not in captured]
         for table in absent:
-            # The table's changes are being skipped, so it needs a snapshot if the lists select it again later.
+            # The settings now exclude this table, so its changes are skipped. It needs a snapshot if it is included
+            # again.
             if not self._settings.captures(table):
                 self.doubt(table, _RETURNED)
         if self._look is not None:
@@ -266,14 +269,15 @@ class TableWatch:
         tables: dict[TableId, Observation | None] = dict.fromkeys(absent)
         for table, observation in observed.items():
             entry = self._entries.get(table)
-            # Check the masks of a new table now, while the stored states still show whether it used to be a partition.
+            # A new table may be a detached partition, whose masked columns must stay masked. Check now, while the
+            # stored states still list it as a partition.
             if entry is None or entry.state is None:
                 self._require_hidden(table, Layout.of(observation.state.oid, observation.state.shape))
             if entry is not None and entry.checksum is not None:
                 self._restore(table, observation.state)
             if entry is not None and entry.state is not None and entry.state != observation.state:
-                # Record newly excluded columns immediately. Records lack them from now on, so a snapshot is needed even
-                # if the user includes them again before the comparison.
+                # Record newly excluded columns immediately. New records lack these columns, so including them again
+                # requires a snapshot, even before the next comparison.
                 names = {column.number: column.name for column in entry.state.shape.columns}
                 columns = observation.state.shape.columns
                 excluded = [c.number for c in columns if not c.is_selected and names.get(c.number) == c.name]
@@ -330,8 +334,8 @@ class TableWatch:
             for column in state.shape.columns:
                 if column.number > width and column.is_selected:
                     reason = reason or self._settings.history.added_column(table, column.name)
-            # Remember the TRUNCATEs that are newer than this catalog reading. The next comparison needs them to account
-            # for the table's new data file.
+            # Remember the TRUNCATEs that are newer than this catalog reading. A TRUNCATE gives the table a new data
+            # file, which the next comparison must not mistake for a migration.
             later = [xid for xid in entry.truncates if not is_older(xid, look.horizon)]
             layout = entry.layout or Layout.of(state.oid, state.shape)
             self._entries[table] = _Entry(table, state, layout=layout, truncates=later, generated=entry.generated)
@@ -350,14 +354,14 @@ class TableWatch:
         return stale
 
     def _had_namesake(self, table: TableId) -> bool:
-        """Return whether a table is new to the connector, although an earlier table may have had its name."""
+        """Return whether this is a new table that may reuse the name of a previously captured table."""
         return table not in self._entries and self._settings.history.had_namesake(table)
 
     def _await_key(self, table: TableId) -> None:
         """Warn that a table has lost its key, and postpone its snapshot.
 
-        A migration or pg_restore is usually about to add a key, which then causes the snapshot. Until then, copies
-        could not apply its rows.
+        A migration or pg_restore is usually about to add a key, which then causes the snapshot. Without a key, sinks
+        could not apply the snapshot's rows.
         """
         self._settings.history.doubts(table)
         self._settings.counts["skipped_rereads"] += 1
@@ -399,7 +403,7 @@ class TableWatch:
         )
 
     def _retire(self, table: TableId) -> None:
-        """Mark a table as no longer captured, and forget the oldest such tables beyond `moldau.former.tables.max`."""
+        """Mark a table as no longer captured. Only the last `moldau.former.tables.max` such tables are remembered."""
         entry = self._changing(table)
         self._uncaptured.report_gone(table, _oid(entry))
         del self._entries[table]  # reinsert the entry at the end, so that the oldest entries come first
@@ -430,8 +434,8 @@ class TableWatch:
         self.has_partitions(table, [oid])
         if oid not in self._entries[table].partitions:
             return
-        # A partition keeps its file if the transaction that created it also truncates it. The only sign is a second
-        # RELATION message.
+        # A TRUNCATE normally shows as a new data file. However, a partition keeps its file if it is created and
+        # truncated in the same transaction. The only sign is then a second RELATION message.
         if self._described.get(oid) == xid:
             self.doubt(table, "a partition may have been truncated in the transaction that created it")
         self._described[oid] = xid
@@ -464,7 +468,7 @@ class TableWatch:
         if present is not None:
             if is_visible and not is_repeated:
                 numbers = certain_numbers(len(names), earlier, previous, present)
-        elif previous is not None and len(previous.columns) == len(names):  # it was dropped since
+        elif previous is not None and len(previous.columns) == len(names):  # the table no longer exists
             numbers = [number for number, _ in previous.columns]
         is_guessed, numbers = numbers is None, numbers or guessed_numbers(names, previous, present)
         if (facts_then := _as_of(facts, dict(zip(numbers, names, strict=True)), previous, present)) is None:
@@ -484,7 +488,7 @@ class TableWatch:
         return facts_then._replace(unsent=generated)
 
     def generated(self, table: TableId) -> Collection[str]:
-        """Return the generated columns that all records of a table need, because its snapshot had them."""
+        """Return the generated columns to add to a table's streamed changes, so that they match its snapshot."""
         entry = self._entries.get(table)
         return entry.generated if entry is not None and self._settings.completes_changes else ()
 
@@ -558,7 +562,7 @@ class TableWatch:
                 self.doubt(table, REPLACED)
             elif [n for n in basis.key if n in sent] != layout.key and UNKNOWN not in (*basis.key, *layout.key):
                 self.doubt(table, NEW_KEY)
-        # Report a pending snapshot again, because a scan may have begun or finished since the last report.
+        # Report a pending snapshot again, because another snapshot may have begun or finished since the last report.
         self._announce_doubt(table)
         if previous is not None:
             self._report_columns(table, previous, layout, lsn)
@@ -588,8 +592,8 @@ class TableWatch:
         new_key = {name for number, name in layout.columns if number in layout.key}
         require_no_hidden_key(settings, table, sorted(new_key - old_key))
         state = self._entries[table].state
-        # Record the columns that are no longer selected. A rename can take a column out of the column lists, and a
-        # second rename can bring it back before the next comparison.
+        # Record the columns that are no longer captured. The next comparison could miss them: a column may be renamed
+        # to an excluded name, and then renamed back.
         if state is not None and state.oid == layout.oid:
             narrowed = with_exclusions(state, [number for number, name in layout.columns if not is_selected(name)])
             if narrowed != state:

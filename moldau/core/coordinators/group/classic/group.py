@@ -1,8 +1,9 @@
 """The state machine of one classic group: joins, rebalances, syncs and sessions.
 
-It holds two kinds of state. Persistent state (the last generation's members and assignments) changes only in `restore`,
-which replays a group metadata record, live and at recovery. Transient state (waiting requests, pending member ids, a
-rebalance in progress) changes when requests and timers are handled, and is lost when the shard is unloaded.
+It holds two kinds of state. Persistent state is the last generation's members and assignments. It changes only in
+`restore`, which applies a group metadata record, either just written or read during recovery. Transient state (waiting
+requests, pending member ids, a rebalance in progress) changes when requests and timers are handled. It is lost when the
+coordinator unloads the group.
 
     join ... join -> (all joined, or timeout) -> new generation -> sync by the leader -> record -> Stable
 """
@@ -165,7 +166,7 @@ class ClassicGroup:
     def _add(
         self, member_id: str, request: JoinParams, waiter: Waiter, now: ClockReading, out: CoordinatorResult
     ) -> None:
-        """Add a new member, and make its join wait for the rebalance that this starts."""
+        """Add a new member and start a rebalance. The member's JoinGroup response waits for that rebalance."""
         if not self.members:
             self.protocol_type = request.protocol_type
         member = ClassicGroupMember(
@@ -215,7 +216,8 @@ class ClassicGroup:
         if request.knows_skip_assignment:
             answer = self.joined(member.member_id, with_members=is_leader, skip_assignment=is_leader)
         else:
-            # A client that cannot skip the assignment must not think that it leads, so it gets the old leader id.
+            # An older client cannot be told to skip the assignment step. Report the previous leader id, so that the
+            # client does not act as the leader.
             answer = self.joined(member.member_id, with_members=False, leader=leader_before)
         out.reply(waiter, answer)
 
@@ -224,7 +226,8 @@ class ClassicGroup:
         if self.state is _EMPTY:
             return True
         if self.state is _PREPARING:
-            # Counting only waiting members lets an oversized group shrink: the last to rejoin are rejected.
+            # Count only the members that have already rejoined. An oversized group then shrinks, because the last
+            # members to rejoin are rejected.
             member = self.members.by_id.get(member_id)
             is_counted = member is not None and member.waiting_join is not None
             return is_counted or self.members.waiting_joins < self._config.max_size
@@ -484,7 +487,7 @@ class ClassicGroup:
             self._prepare_rebalance(now, out)
 
     def unload(self) -> list[Waiter]:
-        """Mark the group as dead because its shard is unloaded, and return the waiting requests."""
+        """Mark the group as dead because this broker no longer coordinates it. Return the waiting requests."""
         self._move(ClassicGroupState.DEAD)
         return self.members.waiters()
 

@@ -31,9 +31,9 @@ DELETED_TOPICS_MAX = 100
 def missing(group: ShareGroup, image: MetadataImage, topics: Iterable[bytes] | None = None) -> StartOffsets:
     """Return a start offset for each partition that has no share state yet.
 
-    `topics` defaults to the subscribed topics. A partition starts at 0 if it was added to one of the group's topics, or
-    if its topic was created after a member subscribed. This prevents `share.auto.offset.reset=latest` from skipping its
-    first records. All other partitions get UNSET.
+    `topics` defaults to the subscribed topics. A new partition starts at 0, so that `share.auto.offset.reset=latest`
+    does not skip its first records. A partition is new if it was added to one of the group's topics, or if its topic
+    was created after a member subscribed. All other partitions get UNSET.
     """
     initialized = group.initialized
     known_names = {topic.topic_name for topic in group.topics.initialized_topics}
@@ -114,8 +114,8 @@ def _write(
 ) -> None:
     """Store which partitions are initializing or initialized, and which topics are being deleted.
 
-    The share coordinators drop the state of a topic that no longer exists. Such a topic stays listed as initialized, so
-    that a new topic with the same name is read from offset 0.
+    A deleted topic stays listed as initialized, although the share coordinators drop its state. If a topic with the
+    same name is created later, it is then recognized as new and read from offset 0.
     """
     existing = image.topics_by_id
 
