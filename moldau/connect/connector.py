@@ -101,8 +101,8 @@ class Connector:
     def interrupt(self) -> None:
         """Cancel a call that is blocked, so that it raises an exception.
 
-        The worker calls it repeatedly while a task does not end after it was asked to stop. It is the only method that
-        is called from another thread.
+        If a task does not end after it was asked to stop, the worker calls this method repeatedly. It is the only
+        method that is called from another thread.
         """
 
 
@@ -178,20 +178,22 @@ class SourceConnector(Connector, ABC):
 
     gives_same_keys = False  # all batches are `SameKeyRecords`; this implies `prefers_bulk`
     prefers_bulk = False
-    loss_events: ClassVar[Mapping[str, str]] = {}  # the counters of input that is not stored, each with its cause
-    # Internal: what the source is waiting for. The task reports this text if it stays the same, or if `poll` hangs.
+    loss_events: ClassVar[Mapping[str, str]] = {}  # the counters that count lost input, each with the cause of the loss
+    # Internal: what the source is waiting for. The task reports this text if it stays the same for a while, or if
+    # `poll` hangs.
     wait_reason = ""
     began_without_input = False  # internal: no input matched the settings, which may be mistyped
     gives_log_keys = False  # a key names only a file or sender, so sinks must not use it as the record's id
     fixed_schemas = False  # set by the worker: a registry checks schemas, so they must not depend on the values
-    # Set by the worker if `split_topic` has a low size limit: the bytes available for a record's key and value.
+    # The most bytes for a record's key and value. The worker sets it if `split_topic` has a low size limit.
     record_bytes: int | None = None
     later_removed: Collection[str] = ()  # set by the worker: the fields that transforms drop or mask by name
     node: str | None = None  # set by the worker: the setting `node`, for sources that add it to their records
     share: Mapping[str, str] = {}
     divide_interval_s: float | None = None
-    # Set by the worker if no transform needs decoded records: the key and value converters. A source that can write
-    # their bytes faster by itself returns `EncodedRecords`, or `EncodedSameKeyRecords` if it `gives_same_keys`.
+    # The key and value converters. The worker sets them only if no transform needs decoded records. A source may then
+    # encode records itself, which can be faster. It returns them as `EncodedRecords`, or as `EncodedSameKeyRecords` if
+    # `gives_same_keys` is true.
     converters: tuple[Converter, Converter] | None = None
     resource: TaskResource | None = None  # set by the worker: what `open_resource` returned for this task
 
@@ -333,7 +335,7 @@ class SinkConnector(Connector, ABC):
 
     takes_rows = False  # whether the worker should pass batches as RowRecords when it can
     exact_numbers = False
-    reads_log_keys = False  # whether a log line must stay recognizable after this sink's transforms
+    reads_log_keys = False  # whether the sink must recognize log records, even after transforms
     stores_offsets = False
 
     # Set by the worker.
@@ -343,9 +345,10 @@ class SinkConnector(Connector, ABC):
     topic_ids: Mapping[str, str] = {}
     has_several_topics = False  # whether several topics are assigned, so that waiting for one would delay the others
     report_retry: Callable[[str], None] = staticmethod(lambda _why: None)  # reports an error that the sink retries
-    suspect_topics: Collection[str] = ()  # the topics that are retried after a failure, while the others wait
-    # The sink calls this if a stored offset has a different topic id. It raises if the topic was not really recreated,
-    # but still has its old records.
+    # The topics that are being retried after a failure; waiting for them would delay other topics.
+    suspect_topics: Collection[str] = ()
+    # The sink calls this if the topic's id differs from the id stored with an offset. That usually means a recreated
+    # topic. The call raises an error if the topic still has its old records.
     require_new_topic: Callable[[TopicPartition, int], None] = staticmethod(lambda _place, _offset: None)
 
     @property

@@ -1,7 +1,7 @@
 """Recognizes record keys that name only a log's file or sender, so that sinks do not use them as ids.
 
-Such a key is recognized either by the value's log fields or by the header `moldau.log`. Log sources add this header if
-they have transforms, or do not write the log fields.
+Such a key is recognized by the standard log fields in the record's value, or by the header `moldau.log`. A log source
+adds this header if the fields may be missing: if it does not write them, or if it has transforms.
 
 The header holds the key's CRC-32, so it no longer applies once the record gets a different key. Encoding the key as
 JSON or wrapping it in an object does not count as a change.
@@ -24,12 +24,12 @@ ORIGIN_FIELDS = ("file", "sender", "host")
 
 @lru_cache(4096)
 def log_header(key: str) -> tuple[str, bytes]:
-    """Return the header that marks `key` as the origin of a log line."""
+    """Return the header which says that `key` only names the file or sender of a log line."""
     return HEADER, b"%08x" % zlib.crc32(key.encode(errors="surrogatepass"))
 
 
 def has_origin_key(key: Any, value: Any) -> bool:
-    """Return whether `value` has the fields of a log record, and names `key` as its origin."""
+    """Return whether `value` is a log record whose file or sender equals `key`."""
     return type(key) is str and has_log_fields(value) and key in map(value.get, ORIGIN_FIELDS)
 
 

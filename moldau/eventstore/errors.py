@@ -58,15 +58,15 @@ class UnknownEvent(StoreError):
 
 
 class KeyMissing(StoreError):
-    """A key that personal fields need is not available, although its subject was not forgotten."""
+    """An encryption key for personal fields is missing, although it was not erased on purpose."""
 
 
 class KeysUnavailable(StoreError):
-    """The key database failed or did not respond. The call can be repeated."""
+    """The database of encryption keys failed or did not respond. The call can be repeated."""
 
 
 class SubjectForgotten(InvalidEvent):
-    """An event has a personal value of a subject that was forgotten. Nothing was appended."""
+    """An event has personal data of a subject (a person) whose data was erased. Nothing was appended."""
 
 
 class ForeignPosition(StoreError, ValueError):

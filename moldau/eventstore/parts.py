@@ -54,7 +54,7 @@ class StoreParts:
     async def reveal(self, events: Sequence[StoredEvent], subjects: set[str] | None = None) -> Sequence[StoredEvent]:
         """Decrypt or mask the personal fields of stored events, and warn about renamed fields.
 
-        The subjects whose values were revealed are added to `subjects`.
+        The subjects (the persons) whose data was decrypted are added to `subjects`.
         """
         if events:
             events = events if self.privacy is None else await self.privacy.reveal(events, subjects)
@@ -67,7 +67,7 @@ class StoreParts:
         return 0 if self.privacy is None else self.privacy.keyring.generation
 
     async def forgot_since(self, generation: int) -> bool:
-        """Return whether a subject may have been forgotten since the key cache had this `generation`."""
+        """Return whether personal data may have been erased since `self.generation` had the given value."""
         if self.privacy is None:
             return False
         await self.privacy.keyring.refresh()
@@ -96,7 +96,7 @@ class StoreParts:
         return parts
 
     async def decode(self, stored: StoredEvent, subjects: set[str]) -> list[Recorded]:
-        """Decrypt and decode one record. The subjects of its personal values are added to `subjects`."""
+        """Decrypt and decode one record. The persons whose data it holds are added to `subjects`."""
         (revealed,) = await self.reveal([stored], subjects)
         return self.recorded(revealed, self.position_after(stored.stream, stored.offset + 1))
 

@@ -1,7 +1,8 @@
 """Writes and reads the header `moldau.json.strings`, which names the JSON fields that hold a string.
 
-Captured tables write JSON columns as text, so `{"doc": "123"}` could mean the string "123" or the number 123. The
-header resolves this with a JSON array of field names. Records without such a field have no header.
+The capture connectors write a database's JSON columns as text, so `{"doc": "123"}` could mean the string "123" or the
+number 123. The header removes the doubt: it is a JSON array of the fields that really are strings. Records without such
+a field have no header.
 
 A string in a list, struct or map is named by a path, such as `/order/doc`. The path is a JSON Pointer that omits list
 indexes. The segment `*` matches every key.
@@ -108,7 +109,7 @@ def _has_string(text: bytes | msgspec.Raw, keys: Sequence[str]) -> bool:
     """
     first = chr(memoryview(text)[0])
     if not keys:
-        # This can also be true for a list of objects. Marking such a list is harmless.
+        # This can also be true for a list of objects. Naming such a list in the header is harmless.
         return first != "{" and b'"' in bytes(text)
     if first == "[":
         return any(_has_string(item, keys) for item in _ITEMS.decode(text))

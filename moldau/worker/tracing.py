@@ -60,7 +60,7 @@ class Tracer:
     def start(self, name: str, parents: Iterable[str | bytes | None], **attributes: str | int) -> Span:
         """Start a span for a batch whose records have the `traceparent` headers `parents`.
 
-        A single distinct header becomes the span's parent. Several become links.
+        If all these headers are equal, their span becomes the parent. Otherwise the new span links to their spans.
         """
         from opentelemetry import trace
 

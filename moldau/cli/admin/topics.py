@@ -192,7 +192,7 @@ def _config_overrides(
 ) -> dict[str, str | None]:
     """Return a topic's config overrides after `topic alter`.
 
-    The change is merged into the broker's response, because the broker may not have seen it yet.
+    The broker may not have seen the change yet, so the change is applied here to the configs that it reports.
     """
     known = {entry.name: entry.value for entry in cluster.topic_configs(name) if entry.own}
     return {key: value for key, value in {**known, **setting}.items() if key not in removing}

@@ -78,7 +78,7 @@ def _run(
     from moldau.cli.platform.state_dir import StateDirectory
     from moldau.cli.platform.wiring import wire
 
-    service_manager()  # removes systemd's variables from the environment, so that no part inherits them
+    service_manager()  # removes systemd's variables from the environment, so that no child inherits them
 
     def read() -> PlatformFile:
         """Read the platform file, with --set and --without applied."""
@@ -86,8 +86,8 @@ def _run(
         document = _default_document() if path is None else read_document(path)
         file = parse_platform(name, without_sections(name, document, without), overrides, os.environ)
         others = [section for section in without if not section.startswith("streams")]
-        # Remember the sections of stream programs that --without leaves out, because `moldau streams reset` needs their
-        # settings.
+        # Remember the settings of the stream programs that are excluded with --without, because `moldau streams reset`
+        # needs them.
         if len(others) < len(without):
             with suppress(ConfigError):
                 whole = parse_platform(name, without_sections(name, document, others), overrides, os.environ)

@@ -341,7 +341,7 @@ def _with_share_offsets(link: BrokerConnection, groups: Mapping[str, GroupDescri
     request = DescribeShareGroupOffsetsRequest([DescribeShareGroupOffsetsRequestGroup(name, None) for name in groups])
     try:
         response = link.ask(request, DescribeShareGroupOffsetsResponse)
-    except (Unreachable, UnsupportedApi) as error:  # keep the groups, because only a share coordinator may be down
+    except (Unreachable, UnsupportedApi) as error:  # keep the groups; the failure may affect only their offsets
         yield from (replace(group, offsets_problem=str(error)) for group in groups.values())
         return
     for group in response.groups:

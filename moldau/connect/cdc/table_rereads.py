@@ -1,14 +1,15 @@
 """Tracks each table's renamed columns and latest snapshot, and supplies the `moldau.` headers that report them.
 
 When a table is read again, its records get a *mark*: a header with the snapshot's id and state. The last mark also has
-the number of rows, so that a SQL sink can then delete the rows that the snapshot did not have. If there is no record
-that could have the mark, a *carrier* is sent, which is a record that changes nothing.
+the number of rows. A SQL sink can then delete the rows that were not in the snapshot from its *copy*, the table that it
+writes. If no record is available for the header, the connector sends a *carrier*, an extra record that changes no data.
 
 No mark is set if a sink must not delete rows. This is the case if the snapshot is filtered, if several tables share the
 topic, or if the user skips deletes or truncates.
 
-The state is stored in the position as `moldau_table_history`. A change takes effect with the next record that is built.
-Call the methods in stream order, and never for a part of the log that is being read a second time.
+The state is stored in the connector's source offset (its position), as `moldau_table_history`. A change takes effect
+with the next record that is built. Call the methods in the order of the database's log, and never for a part of that
+log that is being read a second time.
 """
 
 from __future__ import annotations
@@ -46,7 +47,9 @@ _SPARE_ENTRIES = 100  # how many entries may stay for tables that are no longer 
 
 
 class TableHeaders:
-    """The current headers of a table's records: `rows` for inserts and updates, `deletes`, and `reads` for snapshots.
+    """Holds the current headers for each kind of record of a table.
+
+    `rows` is for inserts and updates, `deletes` is for deletes, and `reads` is for snapshot rows.
 
     The object is updated in place, so read its attributes again for each use.
     """
@@ -65,15 +68,15 @@ class _Entry(msgspec.Struct, omit_defaults=True):
     renames: list[tuple[str, str | None, int | str]] = []
     mark: SnapshotMark | None = None
     rows: int = 0  # the number of records written since the running snapshot began
-    in_chunks: bool = False  # whether the mark belongs to an incremental snapshot
-    lacks_carrier: bool = False  # no record has said yet that the snapshot has finished
+    in_chunks: bool = False  # whether the snapshot is incremental
+    lacks_carrier: bool = False  # the snapshot has finished, but no record has reported that yet
     lacks_row: bool = False  # no record has shown the table's new columns yet
     is_repeated: bool = False  # the connector itself has asked for the current or next snapshot
-    is_awaited: bool = False  # a re-read is queued or running, and sinks can wait for its mark
-    # The topic has gained partitions. This is never reset, because a lagging sink may first learn of it from any later
-    # snapshot.
+    is_awaited: bool = False  # a new snapshot is queued or running, and sinks can wait for it
+    # The topic has gained partitions. The flag is never reset, so that every later snapshot reports it to sinks that
+    # lag.
     is_repartitioned: bool = False
-    # The topic has records from before the stored history began, so copies may have unknown columns.
+    # The topic has records that are older than this history, so the sinks' tables may have unknown columns.
     has_lost_past: bool = False
 
 
@@ -90,17 +93,17 @@ class TableHistory:
         self._entries: dict[TableId, _Entry] = {}
         self._headers: dict[TableId, TableHeaders] = {}
         self._tables: dict[str, TableId | None] = {}  # by topic
-        # The running snapshots, by the mark header of their records.
+        # The running snapshots, by the header that identifies the snapshot in its records.
         self._counted: dict[tuple[str, bytes], _Entry] = {}
         # The snapshots that end in this batch, each with the record to send if its table was empty.
         self._ended: list[tuple[_Entry, list[SourceRecord]]] = []
-        self._lacking: dict[TableId, None] = {}  # an ordered set of the tables that still need a carrier record
+        self._lacking: dict[TableId, None] = {}  # an ordered set; see `lacking_carriers`
         self._restored: list[_Entry] = []  # the entries whose `reads` headers are rebuilt after this batch
         self._warnings = LogLimiter(logger)
         self._position: Position | None = {}
         self._latest_id = 0
         self._is_taken_over = False  # whether the offset came from Debezium or an earlier release, without a history
-        # `initial_only` sends no carriers, because a carrier row is read by an incremental snapshot.
+        # Sending an extra row to deliver headers needs an incremental snapshot, so `initial_only` sends no such rows.
         self._sends_carriers = connector.rereads and connector.snapshot_mode != "initial_only"
         self._listing: dict[str, list[TableId]] = {}
         self._listing_due_s = 0.0
@@ -123,7 +126,10 @@ class TableHistory:
         return self._position
 
     def take_over(self) -> None:
-        """Record that the offset comes from Debezium or an earlier release, and warn of undetected migrations."""
+        """Record that the offset comes from Debezium or an earlier release.
+
+        Also warn that schema changes from before this start may go unnoticed.
+        """
         self._is_taken_over, self._position = True, None
         logger.warning(
             "%s continues from an offset of Debezium or of an earlier release, so it may not notice a migration or a "
@@ -149,7 +155,8 @@ class TableHistory:
     def _of_deletes(self, table: TableId) -> Headers:
         """Return the extra headers for a table's deletes.
 
-        If the connector re-reads tables after cascades, a header tells sinks so. Otherwise the result is empty.
+        If the connector reads tables again after foreign key cascades, the result is a header that tells sinks about
+        this. Otherwise the result is empty.
         """
         connector = self._connector
         is_reread = connector.rereads_cascades and not (connector.kept_operations or connector.reread_obstacle(table))
@@ -172,14 +179,14 @@ class TableHistory:
             self.altered(table)
 
     def lose_past(self, table: TableId) -> None:
-        """Record that copies of a table may have columns from an earlier run that the connector knows nothing about."""
+        """Record that the sinks' copies of a table may have unknown columns, left by an earlier run."""
         self._entry(table).has_lost_past, self._position = True, None
 
     def added_column(self, table: TableId, column: str) -> str | None:
-        """Return the reason to read a table again after a column without values was added, or None if there is none.
+        """Return why a table must be read again after an empty column was added, or None if it need not be.
 
-        Copies may still have old values in a column of that name. For example, a restore has undone a migration, and
-        the migration is now run again.
+        A sink's table may still have old values in a column of that name. For example, a database restore has removed
+        the column, and a migration now adds it again.
         """
         if table in self._entries and self._entries[table].has_lost_past:
             return f"copies may have values for its new column {column} from before the connector started anew"
@@ -194,7 +201,7 @@ class TableHistory:
     def had_namesake(self, table: TableId) -> bool:
         """Return whether a new table's topic already has records, which means that an earlier table had its name.
 
-        If so, also record that copies may have unknown columns.
+        If so, also record that the sinks' tables may have unknown columns.
         """
         connector = self._connector
         if self._shared_with(table) or not connector.destinations.has_records(connector.topic(*table)):
@@ -203,9 +210,7 @@ class TableHistory:
         return True
 
     def repartitioned(self, table: TableId) -> None:
-        """Record that a table's topic has gained partitions, so that the records of one row may be in two
-        partitions.
-        """
+        """Record that a table's topic has gained partitions. A row's records may now be in two partitions."""
         entry = self._entry(table)
         entry.is_repartitioned = True
         self._changed(entry)
@@ -253,8 +258,8 @@ class TableHistory:
     def doubts(self, table: TableId) -> None:
         """Record that a table will be read again, although the snapshot cannot be queued yet.
 
-        The table's next records may have a different key. A running snapshot must therefore stop counting them, and
-        sinks must wait for the next snapshot.
+        The table's next records may have a different key, so they must not be counted as rows of a snapshot that is
+        already running. Sinks must wait for the next snapshot instead.
         """
         if self._connector.reread_obstacle(table) is None:
             self._stop_counting(table)
@@ -262,8 +267,9 @@ class TableHistory:
                 self.awaits(table, is_awaited=True)
 
     def sends_row(self, table: TableId) -> None:
-        """Mark the table's snapshot row in this batch as a repeat, which is sent only to deliver headers or new
-        columns.
+        """Flag the table's snapshot row in this batch as repeated.
+
+        The row is sent again only to bring new headers or columns to the sinks.
         """
         self.needs_no_carrier(table)
         holder = self.headers(table)
@@ -273,8 +279,9 @@ class TableHistory:
     def truncated(self, events: Events, source: Source) -> list[SourceRecord]:
         """Return the records for a TRUNCATE.
 
-        By default, `skipped.operations` suppresses truncate events. A record that tells sinks that the table is empty
-        is then returned instead. If the user skips truncates explicitly, nothing is returned.
+        The result depends on `skipped.operations`. With its default, the result is a record whose header tells sinks
+        that the table is empty. If the user has listed truncates there, the result is empty. If truncates are not
+        skipped, the result is a truncate event.
         """
         connector = self._connector
         if "t" in connector.skipped_operations:
@@ -287,7 +294,7 @@ class TableHistory:
     def emptied(self, events: Events, source: Source, reason: str) -> list[SourceRecord]:
         """Return the records that tell sinks that a table is now empty.
 
-        If the settings do not allow removing rows from copies, warn and return no record.
+        If the settings do not allow sinks to remove rows, warn and return no record.
         """
         table = events.table
         if not self._connector.rereads:
@@ -430,7 +437,7 @@ class TableHistory:
         return self._entries.setdefault(table, _Entry(table))
 
     def _mark(self, table: TableId, state: SnapshotState, *, in_chunks: bool = False) -> SnapshotMark:
-        """Give a table a new snapshot mark with a new id, which its records have as a header from now on."""
+        """Start a new snapshot id for a table. From now on, a header of its records has this id and `state`."""
         # Base the id on the time, so that ids keep increasing even after the offsets are reset. Ids are unique across
         # tables.
         self._latest_id = max(time.time_ns() // 1_000_000, self._latest_id + 1)
@@ -459,7 +466,8 @@ class TableHistory:
         if entry.mark is not None:
             is_reading = entry.mark.state is SnapshotState.READING
             holder.rows = (*headers, entry.mark.header)
-            # During a snapshot, deletes get no mark. Sinks count the marked records, and transforms may drop deletes.
+            # During a snapshot, deletes get no snapshot header. Sinks count the records with that header, and the count
+            # would be wrong if a transform dropped the deletes.
             if not is_reading:
                 holder.deletes = holder.rows
             else:

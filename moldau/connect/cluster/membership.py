@@ -51,7 +51,7 @@ class Membership:
 
     `name` is this process's client id in the group. Names sort by start time, and the first member leads.
 
-    `topic_group` returns the group that last assigned the tasks of the config topic.
+    `topic_group` returns the id of the group that wrote the latest task assignment to the config topic.
     """
 
     def __init__(
@@ -72,8 +72,8 @@ class Membership:
         self._settings = settings
         self._on_change = on_change
         self._topic_group = topic_group
-        # How long a DescribeGroups response proves membership. It is less than the session timeout, because the last
-        # heartbeat may be one interval older than the response.
+        # For how long after a DescribeGroups response this worker can be sure that it is a member. This is less than
+        # the session timeout, because the last heartbeat may be one interval older than the response.
         self._lease_s = (settings.session_ms - settings.heartbeat_ms) / 1000
         self._member_until_s = -math.inf
         self._describing = threading.Lock()
@@ -150,7 +150,7 @@ class Membership:
         except errors.KafkaError as error:
             if error.code != ErrorCode.GROUP_AUTHORIZATION_FAILED:
                 raise
-            return  # the other group may just be this cluster's previous name
+            return  # the other group cannot be checked, and may just be this cluster's previous group.id
         if workers:
             self._member_until_s = -math.inf
             raise ConfigError(
@@ -218,7 +218,7 @@ class Membership:
                 "allow.auto.create.topics": False,
                 "session.timeout.ms": settings.session_ms,
                 "heartbeat.interval.ms": settings.heartbeat_ms,
-                # The consumer is not polled while a DescribeGroups request waits for an unresponsive broker.
+                # Allow long gaps between polls, because DescribeGroups may block this thread on an unresponsive broker.
                 "max.poll.interval.ms": max(settings.rebalance_ms, settings.session_ms),
                 "reconnect.backoff.max.ms": 1000,
             }

@@ -173,7 +173,7 @@ class Reader:
     def rest_as_text(self) -> str:
         """Consume the remaining data and return it as text, starting at the value that was read last.
 
-        The data is cut one byte above the size limit, so that oversized data is still rejected later.
+        Oversized data is truncated to the size limit plus one byte, so that a later size check still rejects it.
         """
         self._at = self._end
         return self._text(self._start, min(self._end, self._start + self._most + 1))

@@ -2,13 +2,13 @@
 
 The first matching rule decides which occurrence a log line means:
 
-1. If the line's envelope (such as a container runtime's) has a time in one of the two hours, that hour is used.
+1. If a container runtime or a similar wrapper has added a time in one of the two hours, that hour is used.
 2. If the second occurrence is more than five minutes in the future, the first is used.
 3. If the second occurrence is within a minute of now, and the line is not part of a backlog, the second is used.
-4. The first is used until the origin's times jump back by more than five minutes.
+4. The first is used until the times from the same file or sender jump back by more than five minutes.
 
-An origin is a file or a sender. The last rule is a guess that needs ordered lines, so it causes a warning. The file
-source stores that rule's state in its offsets.
+The last rule is a guess that needs ordered lines, so it causes a warning. The file source stores that rule's state in
+its offsets.
 """
 
 from __future__ import annotations
@@ -52,7 +52,8 @@ class RepeatedHours:
 
     def __init__(self) -> None:
         self.counts: Counter[str] = Counter()  # the caller may replace it with the task's counters
-        # The fields that name the line's origin, the time of reading, and the time of its envelope.
+        # The fields that name the line's file or sender, the time of reading, and any time that a wrapper such as a
+        # container runtime has added.
         self.line: tuple[Mapping[str, Any], int, int | None] | None = None
         self.count = 0  # the number of ambiguous times seen
         self.previous: dict[str, _Previous] = {}  # the last ambiguous time of each file or sender
@@ -60,12 +61,15 @@ class RepeatedHours:
         self._warned_ms = 0  # the log time of the last warning
 
     def last_of(self, own: Mapping[str, Any]) -> int | None:
-        """Return the last time chosen for the file or sender in `own`, or None. Pass it to `resume` after a restart."""
+        """Return the last time that was chosen for a file or sender, or None.
+
+        The fields in `own` name the file or sender. Pass the result to `resume` after a restart.
+        """
         previous = self.previous.get(_origin(own))
         return None if previous is None else previous.time_ms
 
     def resume(self, own: Mapping[str, Any], time_ms: int) -> None:
-        """Restore the last time that was chosen for the file or sender in `own` before a restart."""
+        """Restore a result of `last_of` after a restart. The fields in `own` name the file or sender."""
         self.previous[_origin(own)] = _Previous(time_ms, 0)
 
     def choose(self, first_ms: int, second_ms: int) -> int:
@@ -105,7 +109,7 @@ def _origin(own: Mapping[str, Any]) -> str:
 
 
 def _is_before_second(first_ms: int, second_ms: int, read_ms: int) -> bool:
-    """Return whether a line was read before the second occurrence of its local time, but not before the first."""
+    """Return whether a line was read between the two occurrences of its local time."""
     return first_ms <= read_ms + _DISORDER_MS < second_ms
 
 
@@ -113,7 +117,8 @@ def _is_second(first_ms: int, second_ms: int, read_ms: int, previous: _Previous 
     """Return whether an ambiguous local time means its second occurrence, judging by clock and line order."""
     if _is_before_second(first_ms, second_ms, read_ms):
         return False
-    # A backlog from the first hour can also match the current time, but its lines are read without a pause.
+    # A line that matches the clock was probably just written. It could also be an hour old and part of a backlog. A
+    # backlog is read without pauses, so require a pause before the line.
     if abs(read_ms - second_ms) <= _LIVE_MS and (previous is None or read_ms - previous.read_ms >= _PAUSE_MS):
         return True
     return previous is not None and first_ms < previous.time_ms - _DISORDER_MS <= second_ms

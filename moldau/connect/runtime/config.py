@@ -241,8 +241,8 @@ def validate_config(given: Mapping[str, str], worker: WorkerSettings) -> Connect
         redactor = worker.redactor(given, {})
         problems = {name: redactor.without_known(why) for name, why in bad.problems.items()}
         for name in problems.keys() & given.keys():
-            # Hide the whole quoted value, because the redactor misses a secret that is very short or only partly
-            # quoted.
+            # Hide the whole value wherever a message quotes it. The redactor would miss a very short secret, or a
+            # fragment of a secret.
             if config_providers.is_reference(given[name]) or hide_value(name, given[name]) != given[name]:
                 problems[name] = _QUOTED_VALUE.sub(f"Invalid value {HIDDEN}: ", problems[name])
         raise BadSettings(problems) from None

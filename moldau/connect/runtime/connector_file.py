@@ -82,9 +82,10 @@ class ConnectorFile:
         self.connectors = self._read(self.path).connectors
 
     def similar_files(self) -> list[tuple[Path, str]]:
-        """Find connector files that this worker may have used before one of its identifying values changed.
+        """Find connector files that this worker may have used before one of its settings changed.
 
-        Return the path and the differing value of each file that has connectors and is not in use.
+        The default file name is a hash of the values that identify the worker. For each file that differs in only one
+        of them, return its path and the difference. Skip files that have no connectors or are in use.
         """
         files = []
         for path in sorted(self.path.parent.glob("connectors-*.json")) if os.path.isdir(self.path.parent) else []:

@@ -73,7 +73,7 @@ class ClientsOutdated(MoldauError):
 
 
 class TopicHeld(MoldauError):
-    """A sink's run has failed on some of its topics. The next run starts at once, to write the other topics."""
+    """Raised when a sink has failed on some of its topics. The task restarts at once to write the other topics."""
 
 
 class WorkerTask:
@@ -100,7 +100,7 @@ class WorkerTask:
         self.is_draining = False  # true shortly before a stop; a sink must then write its whole buffer
         self.state = TaskState.UNASSIGNED
         self._trace = ""
-        self.stall: PipelineError | None = None  # why a call of the connector does not return
+        self.stall: PipelineError | None = None  # the error to report while a call of the connector hangs
         self.held = HeldTopics(copy(backoff))
         self.failure: BaseException | None = None
         self.restarts = 0
@@ -116,7 +116,7 @@ class WorkerTask:
         self.gauges: dict[str, float] = {}  # the connector's own gauges
         self.topics: set[str] = set()  # the topics that the task has written or read
         self.connector: Connector | None = None  # the current instance, for `interrupt`
-        self.resource: TaskResource | None = None  # a source's resource, which stays open across restarts
+        self.resource: TaskResource | None = None  # stays open across restarts, such as a source's listening socket
         self.redactor = Redactor(())  # removes the connector's secrets from its errors
         self.is_still_assigned: Callable[[], bool] | None = None  # set in a cluster; checks the config topic
         self._run = run
@@ -134,7 +134,7 @@ class WorkerTask:
 
     @property
     def trace(self) -> str:
-        """The reason why the task has failed or is waiting. After a restart, the last failure stays until recovery."""
+        """The reason why the task has failed or is waiting. A failure is shown until the task works again."""
         stall, held = self.stall, [failure.trace for failure in self.held.failures.values()][-RECENT_MAX:]
         return (stall and stall.message) or self._trace or "\n".join(held) or self._streak.note
 
@@ -174,7 +174,7 @@ class WorkerTask:
     # The methods below are called by the function `run`.
 
     def keep(self, resource: TaskResource) -> None:
-        """Keep a source's resource open until this task ends."""
+        """Keep a source's resource, such as a listening socket, open until this task ends."""
         resource.is_paused = lambda: self.is_paused
         self.resource = resource
         if self.stopping.is_requested:
@@ -188,11 +188,11 @@ class WorkerTask:
         vars(connector)["gauges"] = self.gauges
 
     def working(self, state: TaskState = TaskState.RUNNING) -> None:
-        """Set the state of a task that is working again, and clear its trace. Stop it if it was reassigned.
+        """Set the state of a task that works again, and clear its error. Stop the task if it was reassigned.
 
-        A source calls this after it has taken its transactional id and before it writes. A worker that wakes from a
-        freeze may have taken that id although the task now belongs to another worker, so the assignment is checked
-        here. If the task is reassigned after this check, its producer is fenced (KIP-618).
+        A source calls this after it has initialized its transactional producer, and before it writes. A worker that was
+        frozen may get this far with a task that now belongs to another worker, so the assignment is checked here. If
+        the task is reassigned after this check, its producer is fenced (KIP-618).
         """
         if state is TaskState.RUNNING and not self._keeps_running():
             return
@@ -210,7 +210,10 @@ class WorkerTask:
             self._trace, self.fatal_error = why, reported_error(why)
 
     def hold_back(self, topics: Set[str], error: BaseException) -> bool:
-        """Note that one of `topics` made a sink fail. Return whether to restart at once for the other topics."""
+        """Record that one of `topics` made a sink fail.
+
+        Return whether to restart at once, to write the other topics.
+        """
         names = " or ".join(sorted(topics)[:RECENT_MAX])
         why = f"topic {names} is held back: {self.redacted(error, summary)}"
         reported = replace(fatal_error(error, why), fatal=not isinstance(error, TopicUnavailable))
@@ -285,7 +288,8 @@ class WorkerTask:
     def redacted(self, error: BaseException, describe: Callable[[BaseException], str]) -> str:
         """Return `describe(error)` with secrets hidden.
 
-        In BadSettings only known secrets are hidden, because a message such as `password: missing` looks like a secret.
+        For BadSettings, only the known secret values are hidden. A search by pattern would also hide the word "missing"
+        in `password: missing`.
         """
         text = describe(error)
         return self.redactor.without_known(text) if isinstance(error, BadSettings) else self.redactor(text)

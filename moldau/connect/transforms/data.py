@@ -60,21 +60,24 @@ def require_items(settings: Mapping[str, Any], *names: str) -> None:
 
 
 def is_captured(schema: Schema) -> bool:
-    """Return whether a struct is a change event or its row, in which a null means SQL's NULL."""
+    """Return whether a struct is a change data capture event or row. A null in such a struct means SQL's NULL."""
     return (schema.name or "").endswith((".Value", ".Envelope"))
 
 
 def _defaults(of_captured: bool, schema: Schema) -> list[tuple[str, Any]]:
-    """Return the names and defaults of a struct's fields. A captured row has defaults only with `of_captured`."""
+    """Return the names and defaults of a struct's fields.
+
+    For a row from change data capture, return nothing unless `of_captured` is true.
+    """
     if is_captured(schema) and not of_captured:
         return []
     return [(name, field.default) for name, field in schema.fields.items() if field.default is not None]
 
 
 class StructReader:
-    """Copies the fields of structs, with defaults for nulls if `replaces_nulls`.
+    """Copies the fields of structs. If `replaces_nulls` is true, each null is replaced by the field's default.
 
-    A captured row keeps its nulls, unless `in_captured_rows` is true too.
+    A row from change data capture keeps its nulls, unless `in_captured_rows` is true too.
     """
 
     def __init__(self, replaces_nulls: bool, *, in_captured_rows: bool = True) -> None:
@@ -106,7 +109,10 @@ class ReadsStructs(Transform):
         self.read_struct = StructReader(self.replaces_nulls, in_captured_rows=self._replaces_captured_nulls).read
 
     def replaces_nulls_in(self, struct: Schema) -> bool:
-        """Return whether nulls in this struct become defaults. For captured rows, this must be set explicitly."""
+        """Return whether nulls in this struct are replaced by defaults.
+
+        In rows from change data capture, they are replaced only if the user has enabled that explicitly.
+        """
         return self._replaces_captured_nulls if is_captured(struct) else self.replaces_nulls
 
 

@@ -1,4 +1,4 @@
-"""Notices that a captured table has renamed a column which a transform's settings name."""
+"""Detects that a transform's settings name a column that has been renamed in the source database."""
 
 from __future__ import annotations
 
@@ -19,9 +19,10 @@ _CACHED_HEADERS = 1000
 
 
 class RenamedFields:
-    """Detects that a column which a step names has been renamed in the source table.
+    """Detects that a transform's settings name a column that has been renamed in the source table.
 
-    A step that masks or removes fields then rejects the record, because a leak cannot be undone. Other steps warn.
+    A transform that masks or removes fields then rejects the record, because the column's values would leak under the
+    new name. Other transforms only warn.
     """
 
     def __init__(self, step: Step) -> None:
@@ -30,9 +31,9 @@ class RenamedFields:
         self._warnings = LogLimiter(logger)
 
     def check(self, record: Record) -> None:
-        """Check a record, before the step gets it, for a renamed column that the step knows only by its old name.
+        """Check a transform's input record for a column that the transform knows only by its old name.
 
-        Raise TransformFailed if the step removes data, and otherwise log a warning.
+        If there is one, raise TransformFailed if the transform removes data, and otherwise log a warning.
         """
         step = self._step
         if not self._names or (header := dict(record.headers).get(RENAMES_HEADER)) is None:

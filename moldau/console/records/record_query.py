@@ -120,7 +120,7 @@ def _decode(context: PageContext, topic: str, reader: BulkReader) -> Decode | No
     def forget_replaced_topic() -> None:
         """Drop the topic's cached schemas if its id has changed.
 
-        The name of a shared topic may now refer to the topic of a different tenant, which has different schemas.
+        The name may now refer to a topic that a different tenant has shared, and that topic has different schemas.
         """
         if topic_ids.get(topic) != (topic_id := reader.topic_id(topic)):
             decoder.forget(topic)

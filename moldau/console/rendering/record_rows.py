@@ -16,7 +16,11 @@ CELL_SHOWN = 100
 
 
 class RecordRow(NamedTuple):
-    """A record's row in the record list. `cells` has each extra column's path, text or HTML, and filter literal."""
+    """A record's row in the record list.
+
+    `cells` has three items for each extra column: the field's path, its text or HTML, and its value as a literal for
+    filters.
+    """
 
     record: DisplayRecord
     key: str

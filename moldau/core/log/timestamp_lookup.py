@@ -73,7 +73,8 @@ def find_max_timestamp(log: LogReader, upto: int) -> TimestampAndOffset | None:
 def timestamp_at_offset(log: LogReader, offset: int) -> int | None:
     """Return the first timestamp of the batch at or after `offset`, or None.
 
-    Closed segments are not kept open. Raise OSError or CorruptData if the log cannot be read.
+    A segment file that is opened for the lookup is closed again. Raise OSError or CorruptData if the log cannot be
+    read.
     """
     first = log.segments.index(log.segment_of(offset))
     for segment in log.segments[first:]:

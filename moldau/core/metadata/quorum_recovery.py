@@ -43,7 +43,8 @@ def recovered_image(image: MetadataImage, voters: Iterable[int] = ()) -> Metadat
 def _with_reserved_node_ids(image: MetadataImage, voters: Iterable[int]) -> dict[str, str]:
     """Return the cluster-wide configs with a range of node ids reserved.
 
-    `serve --join` then skips ids that may belong to nodes which the surviving node does not know.
+    The old quorum may have had nodes that the surviving node does not know. `serve --join` skips the reserved range, so
+    that it does not reuse their ids.
     """
     defaults = image.config(ResourceType.BROKER, CLUSTER_DEFAULT)
     stored = defaults.get(MAX_ID, "")
@@ -74,7 +75,7 @@ def _without_leader(partition: PartitionImage) -> PartitionImage:
     )
     if len(partition.replicas) == 1:
         return leaderless
-    # Also store the complete replicas as the last known ELR. Unlike the ELR, that list survives a crash of these
-    # brokers and does not need the ELR feature.
+    # Also store the replicas that have all committed records as the "last known ELR". Unlike the ELR itself, that list
+    # survives a crash of these brokers and does not need the ELR feature.
     complete = complete_replicas(partition)
     return leaderless._replace(isr=(), eligible=tuple(sorted(complete)), last_known_eligible=complete)

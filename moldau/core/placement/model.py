@@ -36,7 +36,7 @@ class Broker(Struct, frozen=True, array_like=True):
 
 
 class Mobility(IntEnum):
-    """The goals for which a partition may move. Each level includes the lower levels."""
+    """The reasons for which the planner may move a partition. Each level includes the lower levels."""
 
     NONE = 0  # never moves, but counts towards the load of its brokers
     REQUIRED = 1  # may move off a broker that is leaving or gone, or to reach its replication factor
@@ -65,9 +65,9 @@ class Partition(Struct, frozen=True, array_like=True):
 class Tolerances(Struct, frozen=True):
     """How much imbalance the planner accepts.
 
-    `load` is a broker's allowed distance from the mean, as a fraction of the mean. A distance of `min_bytes` is always
-    allowed; for traffic, that is `min_bytes` per ten seconds. Without `evens_out`, only the goals up to DISK are
-    pursued.
+    `load` is how far a broker may be from the mean, as a fraction of the mean. A difference of `min_bytes` in size, or
+    of `min_bytes` per ten seconds in traffic, is always allowed. If `evens_out` is false, the goals with a lower
+    priority than `Goal.DISK` are ignored.
     """
 
     disk: float = 0.8

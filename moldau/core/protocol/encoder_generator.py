@@ -195,7 +195,8 @@ class EncoderSource:
         if len(spare) + bool(tagged) < 2:
             self._fields(plain, tagged, source)
             return
-        # Several fields are nearly always empty. A separate branch for that case packs them with their neighbours.
+        # Several fields are nearly always empty. Emit a fast branch for that case, which writes them in the same struct
+        # call as the adjacent fields.
         conditions = [self._spare_condition(field, f"{source}.{field.name}") for field in spare]
         conditions += [f"not ({self._differs(field, f'{source}.{field.name}')})" for field in tagged]
         before = list(self.pending)
@@ -269,7 +270,7 @@ class EncoderSource:
         """Emit code that writes the tagged fields that differ from their defaults."""
         conditions = [self._differs(field, f"{source}.{field.name}") for field in tagged]
         values = self._local("some")
-        # Usually no tag is set. The zero count is then packed with the preceding fields.
+        # Usually no tag is set. The tag count of 0 is then written in the same struct call as the preceding fields.
         before = list(self.pending)
         self._write(f"if {' or '.join(f'({condition})' for condition in conditions)}:")
         self.depth += 1

@@ -71,10 +71,10 @@ class QuorumDriver(QuorumReplica):
     # --- start -------------------------------------------------------------------------------------------------------
 
     def load(self, machine: StateMachine) -> None:
-        """Load the stored state, and replay into `machine` what is known to be committed.
+        """Load the stored state, and replay the entries that are known to be committed into `machine`.
 
-        That is the newest snapshot, and for a sole voter also the whole log. Raise StorageError if the directory is
-        unusable. Errors of the state machine propagate.
+        These are the entries of the newest snapshot. If this node is the only voter, the whole log is committed too.
+        Raise StorageError if the directory is unusable. Errors of the state machine propagate.
         """
         self._machine = machine
         self._load_self_formatted()
@@ -145,7 +145,7 @@ class QuorumDriver(QuorumReplica):
         return self._snapshot_generator.due
 
     def request_snapshot(self) -> None:
-        """Make a snapshot due, however little was appended."""
+        """Request a snapshot, even if little was appended since the last one."""
         self._snapshot_generator.requested = True
 
     def take_snapshot(self, id: SnapshotId, values: Iterator[bytes], timestamp_ms: int) -> None:
@@ -253,7 +253,7 @@ class QuorumDriver(QuorumReplica):
         self._set_timer()
 
     def _execute(self, ready: RaftActions) -> None:
-        """Perform Raft's actions in the required order: store the vote, open the epoch, commit, and send."""
+        """Perform Raft's actions in order: store the vote, write a new leader's first batch, commit, and send."""
         if ready.election is not None:
             self.host.files.make_directory(self._directory)
             self.host.files.write_file(f"{self._directory}/{quorum_state.FILE}", quorum_state.encode(ready.election))
@@ -373,7 +373,7 @@ class QuorumDriver(QuorumReplica):
             raise StorageError(f"{self._directory}: cannot append to the metadata log: {outcome.message}")
 
     def _open_again(self, epoch: int) -> None:
-        """Retry opening the epoch as the only voter."""
+        """Try again to write the first batch of this node's epoch, if it is the only voter."""
         progress = self.raft.progress
         if epoch == self.epoch and progress is not None and self.log.end_offset <= progress.epoch_start:
             try:
@@ -451,7 +451,10 @@ class QuorumDriver(QuorumReplica):
     # --- loading -----------------------------------------------------------------------------------------------------
 
     def _load_self_formatted(self) -> None:
-        """Read whether this node formatted its own directory. Raise StorageError if another cluster has claimed it."""
+        """Read whether this node formatted its own directory.
+
+        Raise StorageError if the file also records that another cluster counts this node as a member.
+        """
         path = f"{self._directory}/{self_formatted.FILE}"
         try:
             self.self_formatted = self.host.files.exists(path)
@@ -506,7 +509,7 @@ class QuorumDriver(QuorumReplica):
         return not self.voters.is_alone(self.me) or (recovery is not None and recovery.epoch == id.epoch)
 
     def _note_snapshot(self, id: SnapshotId, content: bytes) -> None:
-        """Read the voters and the latest recovery from a snapshot's first batch."""
+        """Read the voters, and the record of the latest quorum recovery, from a snapshot's first batch."""
         header = next(_entries_of(id, content), None)
         if header is not None:
             record_voters(self.history, header, id.offset - 1)

@@ -10,9 +10,9 @@ from moldau.core.base.options import LONG_MAX, Option
 
 ALL = ("*",)
 
-# Unused rate is saved up for at most this long, and may then be spent at once. A throttled follower gets its response
-# only after half a second (replica.fetch.wait.max.ms). Without this credit, it could get at most one response per half
-# second, whatever the rate.
+# Unused bandwidth is saved up for at most this long, and may then be spent at once. This is needed because a throttled
+# fetch waits half a second (replica.fetch.wait.max.ms). Without the saved credit, a follower would get only one
+# response per half second, however high the rate is.
 CREDIT_MS = 1000
 LEADER_RATE, FOLLOWER_RATE = "leader.replication.throttled.rate", "follower.replication.throttled.rate"
 

@@ -9,7 +9,7 @@ time. By default, it is a temporary file. If it has a path, several processes ma
     faults       stream -> its first record with a wrong version or partition; later records are not indexed
     trimmed      topic id, stream -> its last version before the log start offset
 
-SQLite's `user_version` counts the times that a partition was removed because its log had lost records.
+SQLite's `user_version` counts how often a partition was cleared from the index because its log had lost records.
 """
 
 from __future__ import annotations
@@ -96,7 +96,7 @@ class StreamIndex:
             return position, row and Anchor.of(self.select(StreamQuery(*row))[0])
 
     def clear(self, partition: int) -> None:
-        """Remove a partition whose log has lost records."""
+        """Remove a partition from the index, because its log has lost records."""
         run = self._database.execute
         run("BEGIN IMMEDIATE")
         with self._database:
@@ -117,7 +117,7 @@ class StreamIndex:
         """Add a fetched page to the index, skipping events that another process has already added.
 
         With `partition_of`, a record in the wrong partition marks its stream as corrupt. `history` is the value of
-        `self.history` before the fetch. If that has changed, the page is ignored.
+        `self.history` before the fetch. If it has changed, the log has lost records since, and the page is ignored.
         """
         run = self._database.execute
         if self._offsets(partition) == (page.next_offset, page.start_offset):
@@ -143,7 +143,7 @@ class StreamIndex:
             run("INSERT OR REPLACE INTO positions VALUES (?, ?, ?)", values)
 
     def _continuing(self, events: list[StoredEvent], partition_of: Callable[[str], int] | None) -> list[StoredEvent]:
-        """Return the events that have their stream's next version. Mark streams with a wrong one as corrupt.
+        """Return the events that have their stream's next version. Any other version marks the stream as corrupt.
 
         Exact duplicates are skipped, because mirrors deliver at least once.
         """

@@ -1,8 +1,8 @@
 """Implements the event log on a topic: creates the topic, fetches from it, and selects a reader and a writer.
 
 Moldau brokers check stream versions and answer queries for single streams. For Apache Kafka, `logs.kafka` does both in
-the client. Each kind of broker has its own writer class. If a writer finds a leader of the wrong kind, the write is
-repeated with the other writer.
+the client. There is one writer class for Moldau and one for Kafka. If a partition's leader turns out to be the other
+kind of broker, the write is repeated with the other writer.
 
 The topic must keep all its events. It is therefore created with unlimited retention, and a compacted topic is rejected
 on Apache Kafka.
@@ -95,7 +95,8 @@ class TopicLog:
         )
         self._streams = BrokerStreams(self, self._topic, connection, self._losses, index)
         self._is_checked = True  # whether the brokers check versions
-        # Set on an auxiliary topic if the store's main topic has no version checks. An empty topic does not show that.
+        # Whether the store was migrated from Kafka, and so has no version checks. It is set for auxiliary topics,
+        # because they may be empty and then show no sign of their origin.
         self._came_from_kafka = False
         self._kafka: KafkaStreams | None = None
         self._watch: VersionWatch | None = None

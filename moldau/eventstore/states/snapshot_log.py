@@ -1,8 +1,8 @@
-"""Stores snapshots in the topic `TOPIC-snapshots`, with one stream for each event stream and kind of state.
+"""Stores snapshots of the states of event streams in the topic `TOPIC-snapshots`.
 
-A snapshot is a single record. Its key starts with a digest of the snapshots' name and version, the state's type, the
-events' personal fields and the topic's id. If any of these changes, the old snapshots are no longer read, and retention
-deletes them.
+The snapshots of one kind of state for one event stream form a stream of their own. Each snapshot is a single record.
+Its key starts with a digest of the snapshots' name and version, the state's type, the events' personal fields and the
+topic's id. If any of these changes, the old snapshots are no longer read, and retention deletes them.
 """
 
 from __future__ import annotations
@@ -112,7 +112,8 @@ class SnapshotLog:
     async def restore(self, settings: Snapshots, snapshot: Snapshot | None) -> Restored | None:
         """Decrypt and decode a snapshot, or return None if it is unusable.
 
-        It is unusable if a subject was forgotten, if the event types' fields have changed, or if it does not decode.
+        It is unusable if personal data in it was erased, if the event types' fields have changed, or if it does not
+        decode.
         """
         if snapshot is None:
             return None

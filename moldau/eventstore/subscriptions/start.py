@@ -1,7 +1,7 @@
-"""Decides where a partition's new owner starts, from the group's offset and the checkpoints in `TOPIC-parked`.
+"""Decides where a subscription resumes a partition, from the group's offset and the stored checkpoints.
 
-The last checkpoint is used if the group's offset is missing, or is ahead of the checkpoints. An offset that an operator
-has set takes precedence.
+The checkpoints are in `TOPIC-parked`. The last one is used if the group's offset is missing, or is ahead of it. An
+offset that an operator has set takes precedence.
 
 If the checkpoint depends on lost records, the run raises `EventsLost`. With `skip_deleted`, it continues from the last
 checkpoint before the loss.
@@ -55,8 +55,8 @@ async def find_start(run: RunContext, partition: int, owner: Owner | None, check
                 raise _needs_reset(run, partition, loss)
             offset = min(offset, checkpoint.recovery_offset)
     elif offset > known and not is_reset and not is_foreign and not is_trimmed:
-        # The committed offset is ahead of the last checkpoint, so records of parked events may be lost too. Go back to
-        # the checkpoint.
+        # The committed offset is ahead of the last checkpoint, so a later checkpoint was lost. Failed (parked) events
+        # are recorded in the same topic, and may be lost too. Go back to the last checkpoint.
         loss = f"the checkpoint for offset {offset} of partition {partition} is lost"
         offset = known if checkpoint is None else checkpoint.recovery_offset
     if loss:

@@ -1,8 +1,11 @@
-"""Deletes a stream by appending a permanent marker, and an entry in the partition's list of deleted streams.
+"""Deletes an event stream by appending two records: a marker and an entry in a list of deleted streams.
 
-The marker names the stream's event types, so that a view can tell whether it is affected. The entry holds up to 54 kB
-of checksums of the stream's events, so that readers can verify their positions after the log cleaner has removed those
-events.
+The marker stays in the stream forever. It names the stream's event types, so that a projection can tell whether it is
+affected.
+
+Each partition has one list of deleted streams. An entry holds up to 54 kB of checksums of the stream's events. A reader
+detects data loss by checking the last event that it read, and uses these checksums once the log cleaner has removed
+that event.
 """
 
 from __future__ import annotations

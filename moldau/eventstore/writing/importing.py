@@ -132,7 +132,7 @@ async def _encode(parts: StoreParts, past: PastEvent) -> _Encoded:
 
 
 def _members(metadata: bytes) -> dict[str, msgspec.Raw]:
-    """Parse an event's metadata, without the random value that marks an import."""
+    """Parse an event's metadata, leaving out the random `moldau.import` value."""
     members = msgspec.json.decode(metadata or b"{}", type=dict[str, msgspec.Raw])
     members.pop(IMPORT_KEY, None)
     return members

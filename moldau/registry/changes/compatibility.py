@@ -67,7 +67,8 @@ def _differences(
 def _reserved_field_violations(schema: ParsedSchema, metadata: Any, before: Any) -> list[str]:
     """Return a message for each violation of the reserved field names.
 
-    A field must not use a reserved name. A name that the previous metadata, `before`, reserved must stay reserved.
+    A field must not use a reserved name. `before` is the previous version's metadata, and all names that are reserved
+    there must stay reserved.
     """
     names = data_contracts.reserved_names(metadata)
     lost, taken = sorted(data_contracts.reserved_names(before) - names), sorted(names.intersection(schema.fields))

@@ -1,8 +1,8 @@
 """Handles requests that change the config or mode of a subject, a context or the whole registry.
 
 A `scope` is a subject, a context such as `:.name:`, or None for the whole registry. A subject inherits each setting
-except `alias` from its context, and then from the global config. A decision holds the records to append and the
-response to send.
+except `alias` from its context, and then from the global config. Each handler returns a `RegistryDecision`: the records
+to append and the response to send.
 """
 
 from __future__ import annotations

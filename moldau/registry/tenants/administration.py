@@ -40,7 +40,7 @@ def usage(directory: TenantDirectory, asked: RegistryRequest) -> Any:
 
 
 def purge_deleted(directory: TenantDirectory, writes: WriteHandlers, asked: RegistryRequest) -> Any:
-    """Handle `DELETE /tenants/NAME`: delete a batch of the records that deleted tenants of this name left behind.
+    """Handle `DELETE /tenants/NAME`: remove a batch of records that belong to a deleted tenant of this name.
 
     The client repeats the request until `remaining` in the response is 0.
     """

@@ -44,9 +44,11 @@ class Tenant:
     """A virtual cluster. It is immutable, so a change replaces it in the metadata image.
 
     `id` serves as its cluster id, and distinguishes it from earlier tenants with the same name. `admins` holds
-    principals without the tenant's prefix. `shares` has the topics that other tenants share with this tenant, as stored
-    names by alias. `external_logins` allows PLAIN, OAuth and certificate logins, whose credentials may be left over
-    from an earlier tenant.
+    principals without the tenant's prefix. `shares` has the topics that other tenants share with this tenant. It maps
+    the name that this tenant uses to the stored name.
+
+    `external_logins` allows PLAIN, OAuth and certificate logins. This is a separate choice because such credentials are
+    managed outside the cluster, and may be left over from an earlier tenant with the same name.
     """
 
     name: str

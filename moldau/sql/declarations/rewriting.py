@@ -1,7 +1,7 @@
 """Rewrites the streaming features in a SQL statement into plain DuckDB SQL.
 
-The features are window calls, hidden columns, aggregates in event order, and ASOF joins with keyed tables. A statement
-without these features reaches DuckDB unchanged.
+The features are calls such as `tumble`, hidden columns, aggregates that depend on event-time order, and ASOF joins with
+tables that have a primary key. A statement without these features reaches DuckDB unchanged.
 """
 
 from __future__ import annotations
@@ -86,7 +86,10 @@ class Rewriter:
         return True
 
     def _join_versions(self, join: exp.Join, number: int) -> bool:
-        """Make an ASOF JOIN with a keyed table read all row versions. Return whether the join was changed."""
+        """Make an ASOF JOIN read all past versions of the rows, if the joined table has a primary key.
+
+        Return whether the join was changed.
+        """
         right = join.this
         if (path := self._path_to_keyed_table(right)) is None:
             return False
@@ -106,7 +109,10 @@ class Rewriter:
         return True
 
     def _replace(self, table: exp.Table) -> bool:
-        """Replace a window call, or a table whose hidden columns are used. Return whether it was replaced."""
+        """Replace a FROM item with plain SQL if it is a window call, or if its hidden columns are used.
+
+        Return whether it was replaced.
+        """
         if table.parent_select is None:
             return False
         name, (text, added) = table.alias or _name(table), self._source(table, table)
@@ -159,7 +165,7 @@ class Rewriter:
         return self._tables.get(source.name.lower()) if is_name and _cte(source.name, at) is None else None
 
     def _path_to_keyed_table(self, node: exp.Expr) -> tuple[StoredTable, list[exp.Select | Sequence[str]]] | None:
-        """Trace `node` through views and subqueries that only filter and project, down to a keyed table.
+        """Follow `node` down to a table with a primary key, through views and subqueries that only filter and project.
 
         Return that table with the SELECTs and column renamings on the way, innermost first. Return None for any other
         source.

@@ -61,7 +61,7 @@ class InferredColumns:
     def learn(
         self, values: Sequence[Any], columns: Collection[str], texts: Callable[[], list[Any]]
     ) -> dict[str, list[Any]]:
-        """Add columns for new fields, widen the types of `columns` to fit, and return the cells by column.
+        """Add columns for new fields, widen the types of `columns` to fit, and return the values by column.
 
         `texts` returns the original text of the values. A text column uses it, so that a line that happens to be valid
         JSON is not reformatted.

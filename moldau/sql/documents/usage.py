@@ -63,7 +63,7 @@ class FieldUsage:
             yield from self.type_warnings(field, shape.item, prefix)
 
     def name_warnings(self, sql_names: Mapping[str, str], prefix: str = "") -> Iterator[str]:
-        """Yield a warning if the query uses a field's own name, but the field's column had to be renamed."""
+        """Yield a warning if the query names a field whose column had to be given a different name."""
         for field, name in sql_names.items():
             if field and field != name and self.names(field) and not self.names(name):
                 yield f"the field {prefix}{field} is in the column {prefix}{name}, because another column has its name"
@@ -71,8 +71,8 @@ class FieldUsage:
     def may_mistake_for_row(self, table: str) -> bool:
         """Return whether a query with LIMIT uses the table's name as a column.
 
-        If no such column is known yet, DuckDB takes the name as the whole row. The LIMIT could then end the scan before
-        the field is found.
+        Columns are discovered during the scan. Until a field with the table's name is found, DuckDB takes that name to
+        mean the whole row. A LIMIT could end the scan before the field is found.
         """
         sources = rf"""(\b(from|join)\s+"?|\b(tumble|hop|session)\s*\(\s*"?|'){re.escape(table.lower())}(?!\w)"""
         return "limit" in self._text and FieldUsage(re.sub(sources, " ", self._text)).names(table, after='(?!"?[.])')

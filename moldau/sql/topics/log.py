@@ -1,4 +1,4 @@
-"""Fetches the committed records of a topic, up to the offsets of its snapshot."""
+"""Fetches the committed records of a topic, up to the end offsets that were fixed for the query."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ _LONG_SCAN_RECORDS = 50_000
 # Queries shorter than this get no compaction warning, because rolling and cleaning a segment takes time.
 _COMPACTION_MIN_S = 2.0
 _CHUNKS_AHEAD = 2
-# Keeps responses, which can be twice this size, below the 8 MB up to which the allocator reuses memory.
+# A response can be twice this size. It should stay below 8 MB, because the allocator does not reuse larger blocks.
 _FETCH_BYTES = 3 << 20
 _CHUNK_RECORDS = 65_536  # bounds the memory for batches that compress well
 # Sizes for limiting a chunk's memory. A batch does not state its decompressed size, so the estimates are generous.
@@ -130,7 +130,7 @@ class TopicLog:
                 )
 
     def _warn_of_open_transactions(self, ranges: Mapping[int, range]) -> None:
-        """Warn if a transaction that hid records at the start of the query is still open."""
+        """Warn if the query misses records because of a transaction that has been open since the query started."""
         partitions = [partition for partition in self._snapshot.with_open_transaction if partition in ranges]
         ends = self._offsets(partitions, LATEST) if partitions else {}
         if blocked := [partition for partition, end in ends.items() if end <= self.ranges[partition].stop]:

@@ -32,8 +32,8 @@ _Tails = Mapping[PartitionKey, TransactionTail]
 class TopicSnapshot:
     """The offset ranges of a topic that a query reads.
 
-    `ranges` lacks the partitions that were offline. `skipped` has the first offset of each transaction to leave out, by
-    partition and producer id. `may_be_torn` means that the ranges may include only a part of a transaction.
+    `ranges` lacks the partitions that were offline. `skipped` has the transactions to leave out: their first offsets,
+    by partition and producer id. `may_be_torn` means that the ranges may include only a part of a transaction.
     """
 
     topic_id: bytes
@@ -48,7 +48,7 @@ class TopicSnapshot:
 def take_snapshots(
     connection: Connection, name: str, may_use: Callable[[str], bool], limits: Limits, report: ScanReport
 ) -> dict[str, TopicSnapshot]:
-    """Return the snapshots of the topic `name`, and of the other readable topics that the query may use."""
+    """Return the offset ranges to read from the topic `name`, and from other readable topics that the query may use."""
     with BrokerPool(connection) as brokers:
         [requested] = topic_metadata(brokers, [name]).topics
         if requested.error_code in (*UNKNOWN_TOPIC, ErrorCode.INVALID_TOPIC_EXCEPTION):
@@ -83,7 +83,8 @@ class _Partitions:
 
     def snapshots(self) -> dict[str, TopicSnapshot]:
         """Determine the offset range of every partition, and return the snapshots by topic name."""
-        # List these offsets first, so that records written meanwhile are not mistaken for an open transaction.
+        # An end offset below `written` is reported as an open transaction. So list `written` first: if it were listed
+        # last, any new record would have that effect.
         starts, written = self._offsets(EARLIEST), self._offsets(LATEST)
         tails = self._tails()
         self._wait_for_skipped(tails)
@@ -136,7 +137,7 @@ class _Partitions:
                 time.sleep(_POLL_S)
 
     def _wait_for_skipped(self, tails: _Tails) -> None:
-        """Wait for the open transactions that precede committed records which the query must read.
+        """Wait for the open transactions that block the query from reading later, committed records.
 
         Brokers do not return those records until the open transactions end. After the timeout, the query reads a
         blocked partition only up to its last stable offset.
@@ -160,7 +161,7 @@ class _Partitions:
         return {key: offset for key, (offset, _) in listed.items()}
 
     def _fetch(self, tails: _Tails) -> Iterator[tuple[PartitionKey, PartitionData]]:
-        """Fetch from each tail's position, and yield the successful responses.
+        """Fetch each partition's next batches, and yield the successful responses.
 
         BulkReader is not used, because it drops transaction markers.
         """

@@ -1,4 +1,4 @@
-"""Numba kernels that group rows without hashing, and find each group's extreme.
+"""Numba kernels that group rows without hashing, and find each group's minimum or maximum.
 
 They use unsigned indexes, which spares Numba the test for a negative index.
 """
@@ -16,11 +16,15 @@ _STEPS_PER_ROW, _FIRST_STEPS = 4, 256
 
 @scanner
 def number_by_slots(leads: Any, others: Any, slots: Any, earlier: Any, firsts: Any, numbers: Any) -> int:
-    """Group rows by using their first key column, `leads`, as an index into the zeroed array `slots`.
+    """Give each row a group number, by using its first key column as an array index.
 
-    Fill `firsts` and `numbers` as in `Groups`. Return the number of groups, or -1 if too many groups share a lead.
-    `others` has a row for each further key column. Groups with the same lead form a linked list that starts in `slots`
-    and continues in `earlier`. A link is a group number plus 1.
+    `leads` is the first key column, and `others` holds the other key columns. `numbers` receives each row's group, and
+    `firsts` receives each group's first row. Return the number of groups, or -1 if too many groups have the same value
+    in `leads`.
+
+    Groups with the same value in `leads` form a linked list. `slots[value]` links to the newest group, and
+    `earlier[group]` to the group before it. A link is a group number plus 1, and `slots` must be all zeros at the
+    start.
     """
     count = steps = 0
     for row in range(len(leads)):

@@ -1,6 +1,6 @@
 """Computes integer expressions in NumPy, if the ranges of their operands rule out an overflow.
 
-Otherwise polars computes them, with a query and in 128 bits. That costs several times as much.
+Otherwise a polars query computes them in 128 bits, which takes several times as long.
 """
 
 from __future__ import annotations

@@ -40,7 +40,7 @@ class ComparedProgram(Protocol):
 class FieldEdits:
     """Extends a `Comparison` with the differences caused by edited fields.
 
-    `dropped` has the new `StoredStage.dropped_fields` of each processor.
+    `dropped` maps each processor to the new value of its `StoredStage.dropped_fields`.
     """
 
     def __init__(self, comparison: ComparedProgram, fields: FieldUse, storage: ProgramStorage) -> None:
@@ -62,8 +62,8 @@ class FieldEdits:
     def lacking(self, cleared: set[Step], *, are_rebuilt: bool) -> dict[str, dict[str, bool]]:
         """Return the fields that each stage's rows may lack, to be stored as `Manifest.lacking`.
 
-        If `are_rebuilt` is true, the steps in `cleared` were rebuilt and lack nothing. Otherwise the user has accepted
-        their missing fields with `--keep-state`.
+        `cleared` has the steps whose differences the user has dealt with. If `are_rebuilt` is true, they were rebuilt
+        and lack nothing. Otherwise the user has accepted their missing fields with `--keep-state`.
         """
         lacking = dict(self._lacking)
         for step in filter(lacking.get, cleared):
@@ -72,7 +72,7 @@ class FieldEdits:
         return {step.label: fields for step, fields in lacking.items() if fields}
 
     def _ignore_unused_fields(self) -> None:
-        """Copy the current fingerprints into the stored manifest wherever only unused fields have changed."""
+        """Ignore edits that change only unused fields, by copying the new fingerprints into the stored manifest."""
         graph, stored = self._graph, self._stored
         for step in (step for step in graph.stages if step.label in stored.stages):
             old, new = stored.stages[step.label], self._current.stages[step.label]
@@ -91,7 +91,7 @@ class FieldEdits:
     def _skips_records(self, ends: list[Step]) -> bool:
         """Return whether a source before these steps skips unreadable records.
 
-        In that case, even the type of an unused field decides which records are processed.
+        If so, even an unused field matters: changing its type can change which records are readable.
         """
         return any(isinstance(step.what, SourceNode) and step.what.tolerant for step in self._graph.before(ends))
 
@@ -116,7 +116,7 @@ class FieldEdits:
         remembered = [] if only_waits else self._graph.remembered_inputs(step)
         inputs = zip(self._graph.inputs[step], new.rows, strict=True)
         held = {ANY_FIELD}.union(*(row for sent, row in inputs if sent in remembered)) if remembered else set()
-        # An old version that still runs may send records without the new fields at any time.
+        # If the old version of the program is still running, it may send more records without the new fields.
         all_matter = lacking.keys() <= held or (gained and self._storage.is_running())
         if all_matter or self._comparison.has_waiting_records(stage):
             return lacking
@@ -141,7 +141,7 @@ class FieldEdits:
         return MIXED if self._lacking[step] else difference
 
     def _of_stored_state(self, processor: OperatorPlan, other: Difference | None) -> Difference | None:
-        """Return a difference if an edited processor would lose stored values, combined with `other`."""
+        """Return the difference `other`, extended by any stored values that an edited processor would lose."""
         name = processor.step.label
         if (old := self._stored.stages.get(name)) is None:
             return None

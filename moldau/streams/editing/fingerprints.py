@@ -1,4 +1,4 @@
-"""Computes the fingerprints with which edits of a program are detected, and builds its manifest.
+"""Computes the fingerprints (hashes) that reveal edits of a program, and builds the manifest that stores them.
 
 Each step has two fingerprints, which also cover its upstream steps:
 
@@ -90,7 +90,10 @@ class ProgramFingerprints:
         return _digest([logic(sink) for sinks in self.graph.sinks.values() for sink in sinks])
 
     def is_same(self, stage: Stage, old: StoredStage, names: Mapping[str, str]) -> bool:
-        """Return whether a stage computes the same as the stored stage `old`, given these stored step names."""
+        """Return whether a stage computes the same as the stored stage `old`.
+
+        `names` maps the current names of steps to the names under which their state is stored.
+        """
         step = stage.step
         if old.shape.partition(_PLACE)[:2] != _shape(stage).partition(_PLACE)[:2] or old.lacks(_stored_fields(step)):
             return False
@@ -150,7 +153,7 @@ def program_manifest(graph: ProgramGraph, program: ProgramFingerprints | None = 
 
 
 class _Fingerprints:
-    """Computes fingerprints, with the stored step names in `names`.
+    """Computes fingerprints. `names` maps the names of steps to the names under which their state is stored.
 
     If `used` is given, only the fields that it names are included.
     """
@@ -198,7 +201,8 @@ class _Fingerprints:
             return step.label
         if any(map(is_updated, inputs)):
             return _digest([self._own(step, _IGNORED | _LOGIC_ONLY), *map(self.meaning, inputs)])
-        # The name is enough: the step retracts the rows that it has stored, whichever code computed them.
+        # Use only the step's name. The step retracts the rows that it has stored, so downstream state stays valid even
+        # if its code changes.
         return self._names.get(step.label, step.label)
 
     def _own(self, step: Step, ignored: frozenset[str]) -> str:
@@ -211,7 +215,8 @@ class _Fingerprints:
         kind, text = placeholder.groups()
         if kind == "name":
             return self._names.get(text, text)
-        # The reader's stored name is not known yet. Derive it from the stored name of its helper step, READER-final.
+        # The placeholder stands for the step that reads from a helper step named STEP-final. Only the helper's stored
+        # name is known so far, so remove the suffix from that.
         if kind == "reader":
             return self._names.get(text, text).rpartition("-final")[0]
         if self._used is None or (cls := self._program.classes.get(text)) is None:

@@ -47,8 +47,8 @@ def with_removals(batch: ColumnBatch, step: Step) -> ColumnBatch:
     is_alone = _IS_OLD & ~pl.all_horizontal(_IS_INSERT.shift(-1, fill_value=False), *is_same_row)
     if not frame.select(is_alone.any()).item():
         return batch
-    # A row may have several items. All old items come first, so look for any later insert instead of only at the next
-    # record.
+    # `flat_map` and `explode` turn one row into several records. An update then has all the old records before the new
+    # ones, so look for any later insert, not only at the next record.
     if not step.is_table:
         frame = frame.with_row_index("\0index")
         last_insert = pl.when(_IS_INSERT).then("\0index").max().over(identity)
@@ -61,7 +61,7 @@ def with_removals(batch: ColumnBatch, step: Step) -> ColumnBatch:
 def for_topics(batch: ColumnBatch, step: Step) -> ColumnBatch:
     """Return the records to write to a topic: new values and removals.
 
-    If a row was expanded into several items, their removal becomes a single tombstone.
+    If `flat_map` or `explode` has turned a row into several records, removing the row gives only one tombstone.
     """
     if CHANGE not in batch.frame.columns:
         return batch
@@ -80,13 +80,12 @@ def without_old_values(batch: ColumnBatch) -> ColumnBatch:
 def without_unread_updates(batch: ColumnBatch, receiver: Step) -> ColumnBatch:
     """Drop the updates that change only a row's metadata, unless `receiver` or a later step reads metadata.
 
-    The column SAME_VALUE marks such updates. The column is removed at the step from which they must be treated as
-    ordinary updates.
+    The column SAME_VALUE flags such updates. If `receiver` must treat them as ordinary updates, that column is removed.
     """
     frame, read, read_later = batch.frame, metadata_read(receiver), metadata_read_after(receiver)
     if not read and not read_later:
         return batch.having(frame.filter(~pl.col(SAME_VALUE)).drop(SAME_VALUE))
-    if read == {EVERYTHING}:  # keep the mark if possible, so that `mapped_records` can drop unchanged results
+    if read == {EVERYTHING}:  # keep SAME_VALUE if possible, so that `mapped_records` can drop unchanged results
         keeps_mark = not read_later and receiver.previous is not None and receiver.previous.is_table
     else:
         keeps_mark = not read and not isinstance(receiver.what, InputNode)
@@ -94,7 +93,7 @@ def without_unread_updates(batch: ColumnBatch, receiver: Step) -> ColumnBatch:
 
 
 def with_row_keys(batch: ColumnBatch) -> ColumnBatch:
-    """Append each record's key to its ROW_KEY, which identifies the row after a step has changed the key."""
+    """Append each record's key to the column ROW_KEY, so that rows can be identified after their keys change."""
     key = pl.col(KEY).fill_null(b"")
     if ROW_KEY in batch.frame.columns:
         key = pl.col(ROW_KEY).fill_null(b"") + pl.lit(b"\0") + key

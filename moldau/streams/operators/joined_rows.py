@@ -2,9 +2,9 @@
 
     time + digest of the key and the left value     msgpack: the results that have not been retracted
 
-The join before this operator passes on every retraction, even without a match, and adds the column LEFT. A result is
-kept until it is final or older than the join's history period. A retraction that arrives after that is counted as
-`expired`.
+The preceding join adds the left value as the column LEFT. It passes on every retraction, even if the table has no
+matching row. A result is kept until it is final or older than the join's history period. A retraction that arrives
+after that is counted as `expired`.
 """
 
 from __future__ import annotations

@@ -1,12 +1,14 @@
 """Joins a stream with a computed table as of each record's time. Results are not corrected afterwards.
 
-A record waits in a `RowQueue` for two conditions. The table must include everything that its topics held when the
-record was fetched. The streams that the table aggregates must have passed the record's time, be idle, or have ended.
+A record waits in a `RowQueue` until two conditions hold:
 
-The table's rows are stored in `RowTimelines` if they arrive as spans of time, and otherwise in a `RowHistory`. The
-store has one more key:
+1. The table has processed everything that its input topics held when the record was fetched.
+2. Each stream that the table aggregates has passed the record's time, is idle, or has ended.
 
-    "t"    for a table without event time: the time of the latest version from each sender's partition, in msgpack
+If each row version arrives with a start and an end time, the rows are stored in `RowTimelines`. Otherwise they are
+stored in a `RowHistory`. The store has one more key:
+
+    "t"    for a table without event time: the time of the latest row version from each upstream partition, in msgpack
 """
 
 from __future__ import annotations
@@ -40,7 +42,7 @@ _TIMES_KEY = b"t"
 class TableLookupOperator:
     """Holds stream records until a table has caught up, and then joins them with its rows as of their times."""
 
-    _ticks_per_ms = 1  # the unit of the versions' times
+    _ticks_per_ms = 1  # the resolution of the times of row versions
 
     def __init__(self, node: TableLookupNode, context: OperatorContext) -> None:
         self._node = node
@@ -58,14 +60,15 @@ class TableLookupOperator:
         # For each batch of waiting records: its record count, and the end offsets that the table must reach first. The
         # offsets are empty if they are not known yet.
         self._awaited: deque[tuple[int, Offsets]] = deque([(len(self._waiting), {})] if len(self._waiting) else [])
-        # Keys whose row was removed, with the end offsets at that moment. Lookups of these keys wait until the offsets
-        # are reached, because another sender may still deliver a replacement row.
+        # Keys whose row was removed, with the end offsets at that moment. Lookups of these keys wait until the table
+        # has reached those offsets, because another upstream task may still deliver a replacement row.
         self._removed: deque[tuple[Offsets, set[bytes]]] = deque()
         self._unsorted = 0  # the number of records at the front of the queue that may be joined out of order
 
     def finish_replay(self) -> None:
-        """Allow the waiting records to be joined out of order, because a replay queues old records behind
-        newer ones.
+        """Allow the waiting records to be joined out of order.
+
+        This is needed after a replay, which adds old records to the queue behind newer ones.
         """
         self._unsorted = len(self._waiting)
         self._awaited = deque([(self._unsorted, dict(self._context.source_ends))] if self._unsorted else [])
@@ -118,7 +121,7 @@ class TableLookupOperator:
             self._removed.append((dict(self._context.source_ends), removed))
 
     def _stamped(self, frame: pl.DataFrame, partition: int, sender: TimeProgress) -> pl.DataFrame:
-        """Stamp table rows that have no event time with the time that their sender's input has reached."""
+        """Give a time to table rows that have no event time: the time that the upstream task has reached."""
         time = max(self._times.get(partition, UNKNOWN), sender.shown if sender.idle else sender.closing)
         self._times[partition] = time
         self._context.store.put(_TIMES_KEY, msgspec.msgpack.encode(self._times))
@@ -177,17 +180,17 @@ class TableLookupOperator:
         `frame` holds the first records of the waiting queue.
         """
         times = np.minimum(frame[TIME].to_numpy(), frame[STREAM_TIME].to_numpy())
-        # If the history is half full, stop waiting for idle partitions. In a long replay, the history would otherwise
-        # overflow before the end offsets are reached.
+        # If the history of row versions is half full, stop waiting for idle partitions. In a long replay, it would
+        # otherwise overflow before the end offsets are reached.
         is_full = not table.idle and 2 * self._rows.prunable > self._node.history_rows
         has_passed: npt.NDArray[np.bool_] = times < (table.closing if is_full else table.shown)
-        # Trust idleness only after the end offsets are reached. Before that, more records may be on their way.
+        # An input counts as idle only once its end offsets are reached. Before that, more records may be on their way.
         count = self._count_reached(offsets, self._table.tracked_topics)
         has_passed[:count] |= table.idle or table.ended or times[:count] < table.closing
         return has_passed
 
     def _count_reached(self, offsets: Offsets, topics: Collection[str]) -> int:
-        """Return the number of leading waiting records whose awaited offsets in `topics` have been reached."""
+        """Count the records at the front of the queue for which the table has read `topics` far enough."""
         reached = takewhile(lambda awaited: has_reached(offsets, awaited[1], topics), self._awaited)
         return sum(rows for rows, _ in reached)
 

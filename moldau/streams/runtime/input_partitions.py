@@ -24,7 +24,10 @@ _QUIET_S = 5.0  # the interval between checks while no records arrive, or after 
 
 
 def keyed_topics(plan: ExecutionPlan) -> list[str]:
-    """Return the input topics that feed state without a repartition, so their partition count must not change."""
+    """Return the input topics whose partition count must not change.
+
+    Their records reach a stateful step without being repartitioned.
+    """
     topics = [table.source for table in plan.tables.values() if not table.repartition]
     for join in plan.joins.values():
         if join.table in plan.inputs:  # false for a global table
@@ -44,7 +47,7 @@ class PartitionWatch:
         self._has_failed = False
 
     def check(self, *, has_records: bool) -> None:
-        """Raise KafkaError if an input topic has gained partitions. The error restarts the session."""
+        """Raise KafkaError if an input topic has gained partitions. The error restarts all tasks."""
         if not (has_records and self._has_state and not self._has_failed) and time.monotonic() < self._due_s:
             return
         self._due_s = time.monotonic() + _QUIET_S
@@ -65,9 +68,10 @@ class PartitionWatch:
 
 
 def more_partitions(topics: list[str]) -> KafkaError:
-    """Return the error that restarts the session after these topics have gained partitions.
+    """Return the error that restarts all tasks after these topics have gained partitions.
 
-    All tasks must restart, because they send the partition count to later tasks, which wait for that many senders.
+    Each task tells the downstream tasks how many input partitions they must wait for, so every task needs the new
+    count.
     """
     return KafkaError(
         ErrorCode.REBALANCE_IN_PROGRESS, f"{', '.join(topics)} has more partitions now: restarting the session"

@@ -40,7 +40,8 @@ _STOP_S = 30  # how long a stopping child may take for its last commit and snaps
 _RESTART_WAIT_S = 1.0
 _STABLE_S = 60.0  # a child that ran this long has started successfully
 _QUICK_DEATHS_MAX = 5
-# With --once, wait this long if this pool does not own all partitions. Then assume that other instances own the rest.
+# With --once, how long to wait for partitions that are not assigned to this pool. After that, other instances of the
+# program are assumed to own them.
 _OTHER_INSTANCES_S = 10.0
 
 
@@ -52,7 +53,7 @@ class ChildSpec:
     http: str
     security: ListenerSecurity
     once: bool
-    pem_files: Mapping[str, str]  # the file from which each inline certificate setting is reloaded
+    pem_files: Mapping[str, str]  # by setting: the file from which its PEM text is reloaded
 
 
 @dataclass(frozen=True, slots=True)

@@ -33,18 +33,19 @@ def fingerprint(topic: str | None, key: object, value: object) -> int:
 
 
 def with_headers(record: int, headers: Headers | None) -> int:
-    """Combine a record's fingerprint with the total size of its headers.
+    """Combine a record's hash with the total size of its headers.
 
-    The plain fingerprint omits headers, because delivery reports lack them. Only their size is used, because a value
-    such as a trace id changes when the work is repeated.
+    The hash `record` does not cover headers, because delivery reports lack them. The headers' contents are not used,
+    because a value such as a trace id changes when the record is produced again.
     """
     return hash((record, sum(len(name) + len(value or b"") for name, value in headers or ())))
 
 
 class RejectedRecords:
-    """Remembers the records that the broker has rejected, across the sessions of a process.
+    """Remembers the records that the broker has rejected, even when the process restarts its clients.
 
-    `suspects` were in a rejected batch, and `rejected` failed when sent alone. `findings` grows with each new entry.
+    `suspects` has the records of rejected batches. `rejected` has the records that also failed when sent alone.
+    `findings` counts the new entries.
     """
 
     def __init__(self) -> None:
@@ -66,10 +67,10 @@ class RejectedRecords:
         self._watched_commits = _WATCHED_COMMITS
 
     def use_batch_settings(self, settings: dict[str, int]) -> None:
-        """Set the batch settings for the next session, and forget the suspected records if they have changed.
+        """Set the batch settings for the next producers. If the settings are new, clear `suspects`.
 
-        Smaller batches may be accepted. Sending all records of an oversized batch one by one would take too long for a
-        transaction.
+        The suspected records may be accepted in smaller batches. As suspects they would be sent one by one, which takes
+        too long for a transaction.
         """
         if settings != self.batch_settings:
             self.suspects.clear()  # any invalid records will be rejected and found again
@@ -80,7 +81,7 @@ class RejectedRecords:
         self.oversized.committed()
 
     def delivered(self, error: KafkaError | None, message: Message) -> None:
-        """Handle a delivery report. A record whose batch was permanently rejected becomes a suspect."""
+        """Handle a delivery report. If the record's batch was permanently rejected, add the record to `suspects`."""
         if error is not None and error.code() in PERMANENT:
             self._last = error
             if error.code() == KafkaError.MSG_SIZE_TOO_LARGE:

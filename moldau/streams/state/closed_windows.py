@@ -29,9 +29,10 @@ class ClosingCursor(NamedTuple):
 
 
 class ClosedWindows:
-    """Tracks which windows are final, revisable or expired.
+    """Tracks which windows are final, can still be corrected (`revisable`), or have lost their state (`expired`).
 
-    A window is identified by its start. Every source partition has passed the windows before `final_before`.
+    A window is identified by its start. The windows before `final_before` are final, because event time has passed them
+    in every source partition.
     """
 
     def __init__(self, group: Grouping) -> None:

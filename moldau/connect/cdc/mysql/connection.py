@@ -31,8 +31,8 @@ _SESSION = (
     "SET time_zone = '+00:00', sql_mode = '', completion_type = NO_CHAIN, autocommit = 1, wait_timeout = 2147483,"
     " net_write_timeout = 86400, net_read_timeout = 86400, lock_wait_timeout = 86400,"
     " sql_select_limit = 18446744073709551615, max_join_size = 18446744073709551615, sql_big_selects = 1,"
-    # By default, ORDER BY compares only the start of long keys, and could then disagree with a cursor's WHERE
-    # condition. The server requires a sort buffer that holds at least 15 such keys.
+    # By default, ORDER BY compares only the start of long keys. It could then disagree with the WHERE condition by
+    # which a snapshot resumes. The server requires a sort buffer that holds at least 15 such keys.
     " max_sort_length = 16384, sort_buffer_size = 4194304"
     " /*M! , max_statement_time = 0, idle_transaction_timeout = 0, idle_readonly_transaction_timeout = 0,"
     " idle_write_transaction_timeout = 0 */"

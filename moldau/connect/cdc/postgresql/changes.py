@@ -43,8 +43,8 @@ from moldau.core.base.errors import ConfigError
 
 logger = logging.getLogger("moldau.connect")
 
-# How many streamed transaction ids to remember. This exceeds the number of commits that can be streamed but not yet
-# visible to queries.
+# How many transaction ids to remember. A commit can appear in the stream before queries can see it, and this number is
+# larger than the number of such commits.
 _RECENT_TRANSACTIONS = 2048
 _ROUTES_UPDATED_SINCE = 150000
 _KEY_NOT_LOGGED = "its replica identity lacked columns of its key"
@@ -82,7 +82,8 @@ class ChangeDecoder:
         # reopened whenever a catalog change is found.
         self.has_stale_routes = context.connection.info.server_version < _ROUTES_UPDATED_SINCE
         self._tables: dict[int, CapturedTable | None] = {}
-        self._described: dict[int, pgoutput.Relation] = {}  # the tables to prepare at their next change
+        # The RELATION messages to apply at their table's next change.
+        self._described: dict[int, pgoutput.Relation] = {}
         self._last_described = 0
         self._generated: dict[int, GeneratedColumns] = {}
         self._fetched: list[GeneratedColumns] = []  # the fetchers that hold generated values for the current batch
@@ -269,14 +270,14 @@ class ChangeDecoder:
     def _describe(self, relation: pgoutput.Relation) -> None:
         """Remember a RELATION message until the table's next change.
 
-        For a partition that is published under its root, the stream describes the root and then the partition. The
-        changes name only the root.
+        If a partition is published under its parent's name, the server sends a RELATION message for the parent and then
+        one for the partition. The changes name only the parent.
         """
         self._described[relation.oid], self._tables[relation.oid] = relation, None
         self._last_described = relation.oid
 
     def _prepare(self, oid: int, lsn: int, *, is_repeated: bool, partition: int) -> None:
-        """Build a table's decoder from its latest RELATION message and the catalog, and check it for migrations.
+        """Build a table's decoder from its latest RELATION message and the catalog, and check for schema changes.
 
         Call this at the first change after that message. `partition` is the oid of the table or partition that has the
         changed row.
@@ -445,7 +446,7 @@ class ChangeDecoder:
         """Schedule a snapshot of a table, because an update may have changed a key without logging the old key."""
         if table.logs_key_now:
             self._context.watch.doubt(table.id, _KEY_NOT_LOGGED)
-        # No snapshot is needed if the user skips deletes, because copies are then meant to keep the row with the old
+        # No snapshot is needed if the user skips deletes, because the sinks are then meant to keep the row with the old
         # key.
         elif "d" not in self._settings.kept_operations:
             self.hidden_keys.waiting.add(table.id)
@@ -470,7 +471,10 @@ class ChangeDecoder:
         return []
 
     def _overtake_chunk(self, table: CapturedTable, old: RawRow | None, new: RawRow | None) -> None:
-        """Drop or update a changed row in the waiting snapshot chunk, so that the chunk sends no outdated value."""
+        """Drop or update a changed row among the snapshot rows that were read but not yet sent.
+
+        Otherwise the incremental snapshot would send an outdated value.
+        """
         places, chunk_table = table.places(self.chunks.identity), self.chunks.table
         if places is None or chunk_table is None or chunk_table.names != table.names:
             self.incremental.discard_chunk()

@@ -91,9 +91,10 @@ class FileFinder:
         return self.owner_of(family) or (family if family.endswith((".log", ".txt", ".out", ".err")) else path)
 
     def owner_of(self, path: str) -> str | None:
-        """Return the log that is rotated into the folder of the nonexistent file `path`, or None.
+        """Return the real path of a log that was rotated into another folder, or None.
 
-        For example, if app.log is rotated to old/app.log.1, the owner of old/app.log is app.log.
+        For example, app.log is rotated to old/app.log.1. That name suggests a log old/app.log, which does not exist.
+        For the `path` old/app.log, the result is app.log.
         """
         folder, name = os.path.split(path)
         above = os.path.join(os.path.dirname(folder), name)
@@ -105,7 +106,8 @@ class FileFinder:
 
     def find(self, is_wanted: Callable[[str], bool] | None = None) -> Iterator[tuple[str, FileStat]]:
         """Yield the path and stat of each selected file. `is_wanted` filters only the explicitly named files."""
-        # Yield a log before its rotated files, because content that two files share is assigned to the first of them.
+        # Yield a log before its rotated files. If two files have the same content, the first one counts as the
+        # original.
         for path in filter(is_wanted, self.selection.named):
             yield from self._regular(path)
         walked = [path for folder in self.selection.folders for path in self._walk(folder, 0)]
@@ -181,6 +183,6 @@ class FileFinder:
         if stat.kind != "file":
             self.left_out[path] = "not a regular file"
         elif path.endswith(COMPRESSED_NAMES):
-            self.left_out[path] = _COMPRESSED  # a compressed file is read only if a rotation search finds it
+            self.left_out[path] = _COMPRESSED  # read only if it turns out to be a rotated file of a followed log
         else:
             yield path, stat

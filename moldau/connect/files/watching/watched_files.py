@@ -25,7 +25,7 @@ MAX_WATCHES = 32_768
 
 
 class Changes(NamedTuple):
-    """The paths that have changed. `folders` lists the changed folders again, each with a trailing slash."""
+    """The paths that have changed. `folders` has the folders among them, each with a trailing slash."""
 
     paths: set[str]
     folders: tuple[str, ...]

@@ -1,4 +1,4 @@
-"""Restores the types and exact values of captured records from their headers, for a SQL sink.
+"""Restores the types and exact values of change data capture records from their headers, for a SQL sink.
 
 `type_headers.py` writes the headers. They are applied before the transforms run, except as `late_types.py` describes.
 Types that do not match the record are ignored, because a program may have changed its fields.
@@ -53,13 +53,15 @@ class RestoredTypes:
     def __init__(self, key_converter: Converter, value_converter: Converter, chain: Chain, key_fields: Sequence[str]):
         self._converters = {"key": key_converter, "value": value_converter}
         self._has_chain = bool(chain)
-        # Before the header existed, HoistField or a single key column stored JSON as text. That must keep working.
+        # A sink with HoistField or a single key column has always stored JSON as text. Keep it as text for such sinks,
+        # even if the header gives its fields.
         hoists = [step.transform for step in chain.steps if isinstance(step.transform, HoistField)]
         self._hoisted = {"key" if hoist.on_key else "value" for hoist in hoists}
         is_whole_key = len(key_fields) == 1 and not any(step.transform.on_key for step in chain.steps)
         self._key_column = key_fields[0] if is_whole_key else None
         self._restorers = lru_cache(_HEADERS_CACHED)(self._new_restorers)
-        self._captured_topics: set[str] = set()  # remembered, because a tombstone does not show whether it was captured
+        # The topics that have had change events. A tombstone alone does not show whether it is from such a topic.
+        self._captured_topics: set[str] = set()
 
     def restore_all(self, records: list[SinkRecord]) -> list[SinkRecord]:
         """Return the records with their types restored. Raise ConversionFailed if a header is damaged."""
@@ -91,7 +93,8 @@ class RestoredTypes:
         if CAPTURE_HEADER in headers or names_connector(record.value):
             self._captured_topics.add(record.topic)
             record = self._with_key_fields(record)
-            # Add the header, because the transforms may remove the envelope that identifies a captured record.
+            # Add the header, because the transforms may remove the Debezium envelope by which a change event is
+            # recognized.
             if self._has_chain and CAPTURE_HEADER not in headers:
                 connector = str(record.value["source"]["connector"]).encode()
                 record = structs.replace(record, headers=(*record.headers, (CAPTURE_HEADER, connector)))
@@ -171,8 +174,8 @@ def _with_entries(
 def _located(path: _Path, schema: Schema | None) -> tuple[_Path, Schema]:
     """Follow a path through a schema, and return the path and the schema at its end.
 
-    In the returned path, a name that the converter has scrubbed has its scrubbed form. Raise LookupError if the path
-    does not exist.
+    If the converter has renamed a field because of `scrub.invalid.names`, the returned path has the new name. Raise
+    LookupError if the path does not exist.
     """
     steps: _Path = []
     for step in path if schema is not None else ():

@@ -105,8 +105,8 @@ class SinkDelivery:
     def _write_before_failure(self, records: Sequence[SinkRecord], sources: Sequence[Message]) -> None:
         """Write the records that precede a bad record, before the task fails.
 
-        The target then has the same contents wherever the batch began. This is done only for a sink that stores its own
-        offsets, because other sinks would write the records again at each restart.
+        The target's contents then do not depend on how the records were batched. This is done only for a sink that
+        stores its own offsets, because other sinks would write the records again at each restart.
         """
         if records and self._sink.stores_offsets and not self.unsent:
             self._send(_Batch(records, sources, {}))

@@ -60,8 +60,8 @@ class SqlSource(SqlSourceSettings, SourceConnector):
         self._positions = positions
         self._reached: dict[TableName, Position] = {}  # the positions of the batches that were returned
         self._warnings = LogLimiter(logger)
-        # The tables that cannot be polled, with their fingerprint and the error. A table is tried again when its
-        # fingerprint changes.
+        # The tables that cannot be polled, each with a fingerprint of its definition and the error. A table is tried
+        # again when its definition changes.
         self._unusable: dict[TableName, tuple[object, ValueError]] = {}
         self._failures = 0
         self._due_s = time.monotonic()
@@ -165,7 +165,7 @@ class SqlSource(SqlSourceSettings, SourceConnector):
                 yield None
 
     def _report_inexact(self, name: TableName, poller: TablePoller) -> None:
-        """Count the times that a poller could not represent exactly, and warn once for each column."""
+        """Count the time values that a poller has truncated or found ambiguous, and warn once for each column."""
         for (counter, column), count in poller.inexact.items():
             self.counts[counter] += count
             problem = _INEXACT_TIMES[counter].format(MICROSECONDS if self.fixed_schemas else MICROSECONDS_TEXT)
@@ -203,7 +203,7 @@ class SqlSource(SqlSourceSettings, SourceConnector):
     def _is_readable(self, name: TableName) -> bool:
         """Return whether the table can be polled with these settings.
 
-        For example, a partitioned table may lack the key that its partitions have.
+        For example, a partitioned table may be unusable because only its partitions have a primary key.
         """
         assert self._database is not None
         if (table := self._database.find(name)) is None:

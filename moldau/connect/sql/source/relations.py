@@ -19,7 +19,8 @@ from moldau.connect.sql.values import column_type
 
 QUERY_PARTITION: Partition = {"query": "query"}  # as in Confluent's source
 _SAMPLE_ROWS = 1000
-# Finds the tables that the user's query has read, including tables behind views, from the locks that it still holds.
+# Finds the tables that the user's query has read, by listing the locks that are still held. This includes the tables
+# behind views.
 _LOCKED_TABLES = """
 SELECT DISTINCT nspname, relname FROM pg_locks JOIN pg_class ON relation = pg_class.oid
 JOIN pg_namespace ON relnamespace = pg_namespace.oid

@@ -1,4 +1,4 @@
-"""Removes the remaining copies of a value that a transform has removed from a log record.
+"""Removes a value from the rest of a log record, after a transform has removed it from one field.
 
 `DropFields`, `Redact`, `MaskField$Value`, `ReplaceField$Value` and Python functions use this package.
 

@@ -1,8 +1,8 @@
-"""Masks the words at each cut of a line that Docker has split and whose pieces could not be joined.
+"""Masks the words at the ends of a partial log line.
 
-Docker cuts anywhere, and a piece may have to be stored before the next is sent. Half of an address matches no pattern.
-In a record with the field `partial_last`, the word and the groups of digits at each cut are therefore always masked,
-together with whatever was parsed from them.
+Docker splits long lines at any character, and one piece may have to be stored before the next arrives. Half of an email
+address matches no pattern, and would leak. In a record with the field `partial_last`, the word and any groups of digits
+next to each split are therefore always masked. Values that were parsed from them are masked too.
 """
 
 from __future__ import annotations

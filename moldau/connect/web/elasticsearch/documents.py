@@ -1,7 +1,8 @@
 """Turns records into Elasticsearch bulk actions: a document with an index, an id and possibly a version.
 
-By default the id is the record's key. Records without a key, log records and data streams get ids from their offsets
-instead. A keyed document has the offset as its version, which requires that each key stays in its partition.
+By default the id is the record's key. The id is made from the offset instead if the record has no key, is a log line,
+or goes to a data stream. If the id is the key, the offset serves as the document's version. Each key must therefore
+stay in its partition.
 
 A document's time comes from its field `@timestamp` or `timestamp`, or else from the Kafka record. It never comes from
 the clock, so a retry reaches the same index.
@@ -69,7 +70,7 @@ class Documents:
         self.id_ends: Mapping[str, str] = {}  # by topic: the suffix for document ids that are made from offsets
 
     def use_topic_ids(self, topic_ids: Mapping[str, str]) -> None:
-        """Add the topic's id to document ids that come from offsets, if the settings ask for that.
+        """Make offset-based document ids include the topic's id, if the settings ask for that.
 
         A recreated topic repeats its offsets, and its records must not replace the old documents.
         """
@@ -242,7 +243,7 @@ def _version(record: SinkRecord, header: str) -> int:
 
 
 def _for_mapping(value: Any, schema: Schema | None, compact: bool, *, is_root: bool = True) -> Any:
-    """Convert the dates and maps in a value to the form that the index mapping for its schema expects."""
+    """Convert the dates and maps in a value to the form that Elasticsearch's index mapping expects."""
     if schema is None or value is None:
         return value
 

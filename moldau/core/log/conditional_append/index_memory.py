@@ -1,4 +1,4 @@
-"""Keeps the stream indexes of a broker within their shared memory budget.
+"""Keeps a broker's indexes of event streams within their shared memory budget.
 
 Half of `moldau.append.index.memory.bytes` is for new entries in memtables, and half is for cached pages of the index
 files. The footers of the files stay in memory outside the budget, at about 130 bytes per 4,096 entries.
@@ -13,7 +13,7 @@ from typing import Protocol
 from moldau.core.base.options import MIB
 
 MEMORY_BYTES = 128 * MIB
-ENTRY_MEMORY = 256  # bytes per memtable entry, if no other entry shares its name
+ENTRY_MEMORY = 256  # bytes per memtable entry, including its own copy of the stream's name
 PAGE_MEMORY = 13_000  # bytes per parsed page of a full section
 
 

@@ -31,10 +31,12 @@ class StreamLocation(NamedTuple):
     The records may not be written or committed yet. Serve them only once `held` is false and the high watermark is past
     `last_offset`. Aborted records are never included.
 
-    `version` is 0 and `last_offset` is -1 if the key is unknown. `ranges` has one item for each batch that contains
-    requested versions, in the requested order. The first and last range may have more versions than requested, and the
-    oldest range may have records below the log start offset. `found` is the version and offset of the key's last record
-    with the requested id. If the stream is deleted or all its records are trimmed, `ranges` is empty.
+    `version` is 0 and `last_offset` is -1 if the key is unknown. `found` is the version and offset of the key's last
+    record with the requested id.
+
+    `ranges` has one item for each batch that contains requested versions, in the requested order. The first and last
+    range may have more versions than requested. The oldest range may have records below the log start offset. If the
+    stream is deleted, or all its records are below that offset, `ranges` is empty.
     """
 
     version: int

@@ -13,6 +13,9 @@
 
 Only cluster.json and manifest.json ever change. Any other object becomes part of the log only when a manifest lists its
 folder.
+
+All paths are below a configured key prefix, which one cluster owns at a time. In a *takeover*, an operator gives the
+prefix to another cluster. The *generation* is a number that rises with each takeover.
 """
 
 from __future__ import annotations
@@ -41,12 +44,18 @@ PRODUCERS = "producers.snapshot"
 
 
 class Claim(msgspec.Struct, frozen=True):
-    """The owner of the prefix. `generation` rises at each takeover; `replaces` is the token of the previous claim.
+    """The content of cluster.json, which names the one cluster that may write below the bucket's key prefix.
 
-    `key_checks` has a wrapped test key for each master key that was used, so that a node can verify its copy of the
-    master key. `confirmed` means that the owner's active controller has seen the claim, which shows that the store is
-    shared between nodes. `stamp` is the time at which that controller last wrote the claim. A cluster that runs on an
-    old disk snapshot detects this by finding a stamp that it did not write.
+    `generation` rises each time that a cluster takes the prefix over. `replaces` is the previous claim's `token`.
+
+    `key_checks` has an encrypted test key for each master key that was used. A node decrypts it to verify its master
+    key.
+
+    `confirmed` means that the cluster's active controller has seen this file, which shows that the nodes share the
+    object store.
+
+    `stamp` is the time at which that controller last wrote the file. A cluster that finds a stamp that it did not write
+    knows that it was started from an old disk snapshot.
     """
 
     cluster_id: str
@@ -59,16 +68,18 @@ class Claim(msgspec.Struct, frozen=True):
 
     @property
     def token(self) -> str:
-        """The value that an operator must configure to take the prefix over."""
+        """The value that an operator must configure so that another cluster can take over these remote logs."""
         return f"{self.cluster_id}.{self.generation}"
 
 
 class RemoteSegment(msgspec.Struct, frozen=True, gc=False):
     """An uploaded segment, with the records at the offsets [base_offset, end_offset).
 
-    `anchor` is a checksum that identifies the last batch, or 0 if it is unknown. `producers_of` is the id of the topic
-    whose producer state is stored, if any. `key` is the wrapped data key, or empty without encryption. If a transaction
-    of this segment ends in a later segment, `marker_end` and `marker_anchor` identify the last such marker.
+    `anchor` is a checksum that identifies the last batch, or 0 if it is unknown. If producer state is stored with the
+    segment, `producers_of` is the id of its topic. `key` is the encrypted data key, or empty without encryption.
+
+    Transactions of this segment may end in later segments. `marker_end` and `marker_anchor` then identify the last of
+    their commit or abort markers.
     """
 
     name: str
@@ -86,9 +97,10 @@ class RemoteSegment(msgspec.Struct, frozen=True, gc=False):
 
 
 class RemoteRun(msgspec.Struct, frozen=True):
-    """A file of the stream index, for the offsets from `base_offset` to before `end_offset`.
+    """An uploaded file of the index of event streams, for the offsets [base_offset, end_offset).
 
-    It may lack entries below `floor`. `checksums` has the CRC-32C of each piece, and `key` is the wrapped data key.
+    It may lack entries for offsets below `floor`. The file is uploaded in pieces, and `checksums` has the CRC-32C of
+    each. `key` is the encrypted data key.
     """
 
     name: str
@@ -101,7 +113,10 @@ class RemoteRun(msgspec.Struct, frozen=True):
 
 
 class IndexCopy(msgspec.Struct, frozen=True):
-    """An uploaded stream index, as consecutive files from offset 0, with the leader epoch of its last record."""
+    """An uploaded index of event streams.
+
+    Its files cover consecutive offsets from 0. The leader epoch of the last indexed record is stored too.
+    """
 
     topic_id: str
     leader_epoch: int
@@ -117,8 +132,10 @@ class Manifest(msgspec.Struct, frozen=True):
 
     `generation` and `leader_epoch` identify the manifest's writer. `epochs` has each leader epoch with its start
     offset. `kept` names folders that are not part of the log, but stay until the topic is deleted. `stream_indexes` are
-    ordered by end offset, and may share files. `used_by` is set to the topic id once the log has committed a record, so
-    that a lost log is noticed even before its first upload.
+    ordered by end offset, and may share files.
+
+    `used_by` is set to the topic id once the partition has committed a record. If the local log is then lost before its
+    first upload, this field shows that the partition was not empty.
     """
 
     topic: str
@@ -133,7 +150,9 @@ class Manifest(msgspec.Struct, frozen=True):
     kept: tuple[str, ...] = ()
     stream_indexes: tuple[IndexCopy, ...] = ()
     tenant: str = ""  # the owner of the topic
-    tiered_at: int = 0  # the log end offset when tiering began; uploads wait until earlier deletions are cleaned
+    # The log end offset when tiering began. If an event stream was deleted before this offset, uploads wait until the
+    # log cleaner has removed its events.
+    tiered_at: int = 0
     used_by: str = ""
 
     @property

@@ -12,7 +12,7 @@ from moldau.core.base.files import Files
 from moldau.core.base.options import KIB, LONG_MAX, MIB
 from moldau.core.protocol.batch import CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM, MAGIC
 
-HEAD = struct.Struct(">qiibI")  # the fields before the CRC-covered part, which the broker rewrites
+HEAD = struct.Struct(">qiibI")  # the fields before the CRC-covered part; the broker rewrites them
 PREFIX = struct.Struct(">qi")
 
 CODEC_LAST: Final = 4

@@ -62,7 +62,7 @@ class RecordRules(NamedTuple):
     versioned: bool = False  # the result is a `BatchWithClaims`
 
 
-# The usual rules of a conditional topic: only the versions are checked.
+# The usual rules of a topic with conditional append: only the stream versions are checked.
 VERSIONS_ONLY = RecordRules(versioned=True)
 
 
@@ -126,7 +126,7 @@ def validate_records(
 
 
 def validate_small_batch(batch: bytes, count_max: int) -> BatchWithClaims | None:
-    """Quickly validate a small, uncompressed batch of a conditional topic, and attach its version claims.
+    """Quickly validate a small, uncompressed batch for conditional append, and attach its stream versions.
 
     Return None if the batch needs the full `validate_records`.
     """
@@ -142,7 +142,7 @@ def validate_small_batch(batch: bytes, count_max: int) -> BatchWithClaims | None
 
 
 def _with_claims(batch: bytes, data: bytes, count: int) -> bytes | Refusal:
-    """Return the batch with the version claims of its decompressed records `data`, or a Refusal."""
+    """Return the batch together with the stream versions in its decompressed records `data`, or a Refusal."""
     try:
         claims = read_claims(data, count)
     except (CorruptData, IndexError):

@@ -3,7 +3,8 @@
     job     head size (uint32) | batch size (uint32) | head: JSON | the batch
     result  head size (uint32) | batch size (uint32) | head: JSON, `null` if accepted | the batch to store
 
-For a conditional topic, the result's head holds the version claims. Results arrive in the order of the jobs.
+For a topic with conditional append, the result's head holds the stream versions that the records claim. Results arrive
+in the order of the jobs.
 """
 
 from __future__ import annotations

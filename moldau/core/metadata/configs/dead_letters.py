@@ -84,11 +84,12 @@ class DeadLetterPolicy(NamedTuple):
     def target_problem(self, group_id: str, name: str, prefix: str = "") -> str | None:
         """Return why a group cannot use a topic for its dead letters, or None if it can.
 
-        `name` is the topic's name within the group's tenant. The messages use the full name, which is translated in
-        responses to a tenant.
+        `name` is the topic's name as the group's tenant sees it. The messages use the full name; the tenant's prefix is
+        removed later, in responses to the tenant.
 
-        `prefix` is the required start of the name. Pass it only when validating a new setting. A stored name may lack
-        the prefix: when a tenant is deleted and its topics are kept, the tenant's name is put in front.
+        `prefix` is the configured start of all dead-letter topic names. Pass it only when validating a new setting. A
+        stored name may start differently, because deleting a tenant while keeping its topics puts the tenant's name in
+        front.
         """
         tenant = owner_of(self.image.tenants, group_id)
         stored = name if tenant is None else tenant.prefix + name

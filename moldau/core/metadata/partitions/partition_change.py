@@ -3,9 +3,9 @@
 The rules are those of Kafka's PartitionChangeBuilder. A leader comes from the ISR, or from the ELR if the ISR is empty.
 An unclean election can lose records, so the topic's config or an operator must allow it.
 
-Moldau adds one rule. A new leader is elected at once only if it is in the ISR and the partition still has a leader to
-take over from. In all other cases the candidate may have lost records in a crash, so the partition stays leaderless
-until `log_comparison` chooses the leader.
+Moldau adds one rule. A replica is elected at once only if it is in the ISR and replaces a current leader. Any other
+candidate may have lost records in a crash. The partition then stays leaderless until `log_comparison` has compared the
+replicas' logs and chosen a leader.
 """
 
 from __future__ import annotations
@@ -77,8 +77,8 @@ def election_rules(image: MetadataImage, topic: TopicImage, settings: TopicConfi
 class LeaderCandidates(NamedTuple):
     """Decides which brokers may lead: they must be live, and the replica's directory must be online.
 
-    Broker `without` is excluded because it is being fenced. Broker `also` is included because it is being unfenced. The
-    image does not show these changes yet.
+    The field `without` names a broker that is being fenced, and so may not lead. The field `also` names a broker that
+    is being unfenced, and so may lead. The metadata image does not show these changes yet.
     """
 
     image: MetadataImage
@@ -154,7 +154,7 @@ def build_partition_change(
     if completed is not None:
         replicas, in_sync = completed
         adding = removing = ()
-    elif adding:  # use the same minimum as the partition's leader
+    elif adding:  # during a reassignment, cap the minimum ISR size as the partition's leader does
         rules = rules._replace(min_in_sync=min(rules.min_in_sync, old.min_isr_cap))
     eligible = _eligible(old, replicas, in_sync, target, rules)
 
@@ -241,7 +241,7 @@ def _eligible(
     A replica that leaves the ISR stays eligible while the ISR is below the minimum, because nothing is committed then.
     """
     if not rules.keeps_eligible:
-        return old.eligible  # ELR is disabled, but a list from when it was enabled is still used for one last election.
+        return old.eligible  # ELR is disabled now, but the existing list is still used for one last election.
     if len(in_sync) >= rules.min_in_sync:
         return ()
     complete = {*old.eligible, *old.isr, *target.complete}

@@ -90,8 +90,8 @@ def _details(
     """Return the details to store with a reassignment: its reason, start time and brokers.
 
     `given` comes from the balancer, and is None for an operator's move. An operator's move is normally pinned, which
-    means that the balancer does not undo it. It is not pinned if it only adds replicas, or only takes replicas off
-    cordoned or stopped brokers.
+    means that the balancer does not undo it. Two kinds of move are not pinned: moves that only add replicas, and moves
+    that only take replicas off cordoned or stopped brokers.
     """
     before = list(state.original or state.replicas)
     if given is None:
@@ -177,7 +177,7 @@ def _cancel(
 def decide_unregistration(
     image: MetadataImage, broker_id: int, own_id: int, settings: TopicConfigLookup = default_settings
 ) -> Decision[Refusal | None]:
-    """Unregister a broker. It loses its leaderships, and leaves every ISR of which it is not the last member."""
+    """Unregister a broker. It loses its leaderships, and leaves every ISR that has another member."""
     broker = image.brokers.get(broker_id)
     if broker is None:
         text = f"Broker ID {broker_id} is not currently registered"

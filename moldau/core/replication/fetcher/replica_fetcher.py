@@ -1,8 +1,8 @@
-"""The replica fetcher for one leader: one Fetch after another, for all partitions that are followed there.
+"""Replicates all partitions that this broker follows from one leader, with one Fetch request after another.
 
-The next request is sent once the last response is written (page-cache topics) or synced (`synced` topics). So a fetch
-offset covers only records that this broker cannot lose, and at most one response is in memory. Each durability has its
-own fetcher, so that page-cache topics do not wait for syncs.
+The next request is sent once the records of the last response are written, or synced for topics with
+`moldau.durability=synced`. So a fetch offset covers only records that this broker cannot lose, and at most one response
+is in memory. The two kinds of topics have separate fetchers, so that `page-cache` topics do not wait for syncs.
 
 The leader may hold a request for half a second. If partitions are added meanwhile, a second request is sent at once. A
 Moldau leader then answers the first request immediately.
@@ -124,7 +124,7 @@ class ReplicaFetcher:
             self.maybe_fetch()
 
     def repeat(self, follower: Follower) -> None:
-        """Send a partition's offsets again with the next request, because the leader's copy may be stale."""
+        """Send a partition's offsets again with the next request, because the leader may have stale values."""
         key = _key(follower)
         if key in self._positions:
             self._asked.want(key)
@@ -315,5 +315,8 @@ def _key(follower: Follower) -> Key:
 
 
 def _position_of(follower: Follower) -> tuple[int, int, int]:
-    """Return the values whose change requires resending the partition in an incremental fetch."""
+    """Return a follower's end offset, start offset and leader epoch.
+
+    An incremental fetch must send the partition again when any of them changes.
+    """
     return follower.log.end_offset, follower.log.earliest_offset, follower.leader_epoch

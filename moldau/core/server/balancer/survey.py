@@ -27,7 +27,7 @@ from moldau.core.protocol.messages.broker_heartbeat import BrokerLoadReport
 from moldau.core.server.balancer.plan_job import PlanJob
 from moldau.security.tenants.tenant import owner_of
 
-PARTITIONS_PER_SLICE = 500  # scanning one slice takes about two milliseconds
+PARTITIONS_PER_SLICE = 500  # The scan pauses after this many partitions, which take about two milliseconds.
 
 
 @dataclass(slots=True)
@@ -58,7 +58,7 @@ class Survey:
     _chunks: list[bytes] = field(default_factory=list)
 
     def scan(self) -> Iterator[None]:
-        """Read all partitions, and yield after each slice."""
+        """Read all partitions, and yield regularly so that the event loop can run."""
         config = self.config
         excluded, internal = _matcher(config.excluded_topics), _matcher(config.internal_topics)
         own_topics = {report.own_topic for report in self.reports.values()}

@@ -58,7 +58,7 @@ class RequestContext(ClientIdentity):
         self.forwarded = False  # the request came in an Envelope from another broker
         self.token_login = False  # the forwarded principal used a delegation token
         self.denials: list[Denial] | None = None  # collected for the current request if denials are audited
-        self.writable: WritableTopics | None = None  # maintained by the Produce guard
+        self.writable: WritableTopics | None = None  # maintained by the ACL check of Produce
         self._client: ClientMeters | None = None  # cache for `client`
         self.on_closed: Callable[[], None] | None = None  # called when the connection closes
         self.hang_up: Callable[[str], None] = do_nothing  # closes the connection, given a reason

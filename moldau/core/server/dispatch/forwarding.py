@@ -49,8 +49,8 @@ _VERSION = struct.Struct(">h")
 def install_forwarding(table: DispatchTable) -> None:
     """Wrap the handlers of the APIs that are forwarded to the active controller.
 
-    Call this after adding the ACL guards and the audit log. A forwarded request then skips them here, and passes
-    through them on the controller.
+    Call this after the ACL checks and auditing have been added to the handlers. A forwarded request is then checked and
+    audited only on the controller.
     """
     for key, api in table.apis.items():
         if api.forwarded and key not in PARTLY_FORWARDED:

@@ -89,7 +89,10 @@ def _format_marker(config: BrokerConfig) -> str:
 
 
 def _write_format_marker(config: BrokerConfig, files: Files, cluster_id: str) -> None:
-    """Record on another disk that this node has data, so that a lost disk is not formatted unnoticed."""
+    """Write a marker file on another disk, which records that this node has data.
+
+    If the data disk is lost, the marker keeps the node from silently formatting an empty directory.
+    """
     path = _format_marker(config)
     try:
         if config.format_marker_dir and not files.exists(path):
@@ -115,7 +118,7 @@ def warn_about_missing_log_dirs(image: MetadataImage, node_id: int) -> None:
 def _open(directory: LogDirectory, problem: str, *, needed: bool) -> None:
     """Open a log directory, or mark it offline if it has a problem.
 
-    A failure to open is raised instead if the directory is `needed`, or is in use by another process.
+    If the directory is `needed`, or another process is using it, raise the error instead.
     """
     if not problem:
         try:

@@ -45,7 +45,7 @@ SMALL_BYTES = 2048  # the maximum size of a "small" Produce request
 UNTIMED = 63
 NS_PER_PERCENT = 10_000_000  # one percent of a second
 LOG_INTERVAL_MS = 10_000  # each limit is logged at most once in this time
-# Wait this long before warning of unknown remote sizes, because leaders need time to read manifests after a start.
+# Wait this long before warning that sizes in remote storage are unknown. After a start, leaders need time to read them.
 UNSIZED_GRACE_MS = 5000
 BURST_S = 2  # a burst of logins or controller requests may use this many seconds of the allowed rate
 # A tenant with a request limit gets this many requests per loop iteration, divided among its connections.
@@ -117,9 +117,9 @@ class TenantAccount:
         burst_ms = max(1000, 2 * config.usage_interval_ms)  # other brokers report a whole interval's usage at once
         self.produced, self.fetched, self.request_time = (SharedRate(burst_ms) for _ in range(3))
         self.connections = 0
-        self.untimed = 0  # how many more small Produce requests may skip `begin` without reaching a limit
+        self.untimed = 0  # how many more small Produce requests may skip the limit check in `begin`
         self._granted = 0  # the value from which `untimed` counts down
-        self.weight = 1  # how many requests the current request's time stands for
+        self.weight = 1  # the current request's time counts this many times, to cover untimed requests
         self.usage = TenantUsage()  # as of the last measurement
         # Called when a rejection is logged, with the limit and its number of rejections so far.
         self.on_logged: Callable[[LimitReached, int], None] = lambda *_: None
@@ -215,7 +215,7 @@ class TenantAccount:
     # -- rates
 
     def begin(self, key: int, size: int) -> int:
-        """Count a request of `size` bytes before it is handled, and return its throttle time so far."""
+        """Count a request of `size` bytes before it is handled, and return the throttle time that is already due."""
         time, self.weight = self.request_time, 1
         wait_ms = 0 if time.used <= time.free_until else self.throttle(time, MAX_REQUEST)
         if key != PRODUCE:
@@ -240,9 +240,10 @@ class TenantAccount:
         return max(wait_ms, self.throttle(produced, MAX_PRODUCE))
 
     def count_timed(self, size: int, spent_ns: int) -> None:
-        """Count a small Produce request that skipped `begin` and measured its own time.
+        """Count the size and the measured time of a small Produce request that skipped `begin`.
 
-        The request is excluded from the weight of the next timed request, so that it is not counted twice.
+        The time of such requests is normally estimated from the next timed request. This request is left out of that
+        estimate, so that it is not counted twice.
         """
         self.untimed -= 1
         self._granted -= 1
@@ -349,7 +350,7 @@ class TenantAccount:
     def _storage_problem(self) -> LimitReached | None:
         """Return the violation if the tenant has reached a storage limit, and None otherwise.
 
-        Storage is measured again only if the bytes produced since the last check could have filled it.
+        Storage is measured again only if the bytes produced since the last check could have reached the limit.
         """
         limit = self.tenant.limits.storage_bytes
         if limit is None or self._storage_refusal is not None or self.produced.used < self._storage_free_until:
@@ -425,9 +426,9 @@ class TenantAccount:
         return wait_ms
 
     def _log_unsized(self, now_ms: int) -> None:
-        """Warn when unread manifests keep the remote storage limit from being fully enforced.
+        """Warn if the remote storage limit cannot be enforced, because some partitions' remote sizes are unknown.
 
-        Producers must be able to continue while the store is down, so partitions of unknown size are not counted.
+        Such partitions are not counted, because producers must be able to continue while the object store is down.
         """
         limit, unsized = self.tenant.limits.remote_storage_bytes, self._held.unsized_partitions
         if limit is None or not unsized:

@@ -1,4 +1,4 @@
-"""Tracks the producer ids that a tenant has recently been issued, or has written with, on one broker.
+"""Tracks a tenant's recent producer ids on one broker: the ids issued to it, and the ids in its batches.
 
 Both are counted, because a client can invent ids that were never issued.
 """

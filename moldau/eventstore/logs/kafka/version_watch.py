@@ -17,7 +17,7 @@ logger = logging.getLogger("moldau.eventstore")
 
 
 class VersionWatch:
-    """Logs an error for each page that has a record with an unexpected stream version.
+    """Logs an error for each fetched page of events that has an unexpected stream version.
 
     It raises no exception, because detection depends on the offset at which the reader started. The same record would
     stop one run but not the next.

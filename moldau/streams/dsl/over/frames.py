@@ -47,9 +47,9 @@ class Frame:
 class Reach(NamedTuple):
     """How far window functions read from the current row, in one direction.
 
-    There are three limits: a number of `rows`, a number of `groups` of peers, and a `distance` in the sort key. A row
-    is within reach if any limit includes it. Peers are rows that are equal in the sort order. `groups` is 0 if only the
-    current row's peers are read, and -1 if even they are not.
+    There are three limits, and a row is within reach if any of them includes it. `rows` counts rows. `distance` is a
+    difference in the sort key. `groups` counts groups of peers, which are rows that are equal in the sort order. 0
+    means only the current row's group, and -1 means no group.
     """
 
     rows: int = 0
@@ -83,5 +83,5 @@ class Bounds(NamedTuple):
             return Reach(rows=int(offset), groups=0 if self.exclude in ("ties", "group") else -1)
         if self.unit == "groups":
             return Reach(groups=int(offset))
-        # Use twice a float offset as a safety margin. Rounding can move the bound, but never by more than the offset.
+        # Double a float offset, as a safety margin. Rounding can move the bound, but never by more than the offset.
         return Reach(groups=0, distance=2 * offset if isinstance(offset, float) else offset)

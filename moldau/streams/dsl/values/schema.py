@@ -70,7 +70,7 @@ class ValueType:
 
     @property
     def is_nested(self) -> bool:
-        """Whether any field may be mutable, or have a type that a column cannot restore exactly."""
+        """Whether any field may be mutable, or may not survive a round trip through a data frame."""
         return self.schema.is_open or bool(self.union) or not all(kind.is_exact for kind in self.schema.values())
 
     @property
@@ -197,8 +197,8 @@ def column_name(field: str, value: ValueType) -> str:
 def struct_type(name: str, fields: Sequence[ValueField], **options: Any) -> ValueType:
     """Generate a Struct class with these fields, and return its `ValueType`.
 
-    The fields' defaults are not defaults of the Struct. They appear only in the registry schemas that are derived from
-    it, so that adding a field is a compatible change.
+    The Struct's constructor does not use the fields' defaults. They appear only in the registry schemas that are
+    derived from the Struct, so that adding a field is a compatible change.
     """
     stated = {shapes.SCHEMA_DEFAULTS: {field.name: field.default for field in fields}}
     names = {field.name: field.encode_name for field in fields}

@@ -26,7 +26,7 @@ from moldau.streams.engine.topic_formats import TopicFormats
 
 
 class AppendedRows(PlainRecords):
-    """Converts the records of a SQL table without a primary key, and rejects retractions and revisions."""
+    """Converts the records of a SQL table without a primary key, and rejects corrections of earlier results."""
 
     def convert(self, records: RecordColumns, reject: Reject) -> ConvertedRecords:
         if not (corrections := _with_header(records, RETRACTION) | _with_header(records, REVISION)):

@@ -41,7 +41,7 @@ from moldau.streams.runtime.queries.queried_tables import KEY_COLUMN, column_nam
 RECORD_KEY = f"{RECORD_MARK}key"
 _GROUP = "group by "  # prefix for grouping fields, because a reduce's result may use the same names
 _ANYTHING = f"{RECORD_MARK}anything"
-# Headers have an unknown origin, because change capture copies field values into them.
+# Headers may come from any field, because the capture connectors copy field values into them.
 _HEADERS = f"{RECORD_MARK}header"
 
 
@@ -62,8 +62,8 @@ def table_origins(graph: ProgramGraph, table: Step) -> dict[str, ColumnOrigin]:
 def column_origin(graph: ProgramGraph, table: Step, field: str) -> ColumnOrigin:
     """Trace one field of a table, or its RECORD_KEY, back to the fields of the input topics.
 
-    The origin is unknown after a `map` function, unless that function is marked with `keeps_fields`. A marked function
-    never copies one field's value into another existing field.
+    A field cannot be traced through a `map` function, unless the function is marked with `keeps_fields`. That promises
+    that the function never copies one field's value into another existing field.
     """
     origin, pending, seen = ColumnOrigin(), [(table, field)], set[tuple[Step, str]]()
     while pending:
@@ -151,8 +151,8 @@ def _input_fields(step: Step, name: str, inputs: list[ValueType]) -> Iterable[st
     known = [field for value in inputs for field in value.schema]
     if name in known or (len(inputs) == 1 and inputs[0].schema.is_open):
         return [name]
-    # The field is new. Either it is an input field with a join's prefix, or it replaces an input field, like the item
-    # of an exploded list.
+    # No input field has this name. A join may have added a prefix to an input field. Or the field replaces an input
+    # field, as an item replaces its list in `explode`.
     renamed = [field for field in known if name.endswith(field) or (len(inputs) == 1 and not _has(step.value, field))]
     return renamed if renamed and not step.value.schema.is_open else [_ANYTHING]
 

@@ -23,7 +23,7 @@ class QueryResult:
     """
 
     def __init__(self, relation: Relation, columns: Mapping[str, str], translation: Translation) -> None:
-        """Add the steps that key the rows and select the output. `columns` maps each column to its field."""
+        """Add the steps that set the record keys and select the output. `columns` maps each column to its field."""
         # Enums and intervals are written as plain text, so keys and queries must use that text too.
         texts = {
             name: exp.cast(field(name), "TEXT")

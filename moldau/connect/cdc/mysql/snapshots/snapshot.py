@@ -1,13 +1,14 @@
-"""Takes the initial snapshot of MySQL: all tables in one consistent view, each in the order of its key.
+"""Takes the initial snapshot of MySQL, reading each table in the order of its key.
 
-An offset during the snapshot has a binlog position and a cursor. The topics then have all rows before the cursor, as
-they were at that position.
+All tables are read in one *view*: a transaction that sees the database as it was at one binlog position. During the
+snapshot, the connector's offset has that position and a *cursor*, which is the last key that was read. The topics then
+have all rows up to the cursor, as they were at that position.
 
 After a crash, a new view is opened. First the binlog is read up to the new view's position, skipping the changes of
 rows after the cursor. Then the view is read from the cursor on. In this way no row is sent twice, and no change of a
 row that was already sent is lost.
 
-The snapshot also continues in a new view if it blocks a migration, or if a table was altered after the view began.
+The snapshot also continues in a new view if it blocks a schema change, or if a table was altered after the view began.
 """
 
 from __future__ import annotations
@@ -64,10 +65,10 @@ class _Row(NamedTuple):
 
 
 class Snapshot:
-    """Reads the captured tables in one consistent view, starting from a stored progress."""
+    """Reads the captured tables in one transaction (a consistent view), starting from the stored progress."""
 
     def __init__(self, settings: BinlogSettings, server: Server, catalog: Catalog, progress: Progress) -> None:
-        """Open a consistent view, and list the tables that remain to be read."""
+        """Begin the snapshot's transaction, and list the tables that remain to be read."""
         self._settings = settings
         self._server = server
         self._catalog = catalog
@@ -79,8 +80,8 @@ class Snapshot:
         self.place = Place("", 0)
         if not settings.previewing:
             self.place = begin_snapshot(settings, server, self._connection, catalog.captured)
-        # List the tables after opening the view, so that none is missed. A table created in between is either empty in
-        # the view, or its read fails and causes a new view.
+        # List the tables after the transaction has begun, so that none is missed. A table created in between either
+        # looks empty, or its read fails and the snapshot continues in a new transaction.
         tables = [table for table in catalog.captured() if settings.snapshots(table) and table not in self._done]
         self._tables = sorted(tables, key=lambda table: table != progress.table)
         self._partial = catalog.describe(progress.table) if progress.table else None
@@ -101,8 +102,8 @@ class Snapshot:
     def filter(self, table: Table) -> IsRead | None:
         """Return a function that tells whether the snapshot has already sent a row of this table.
 
-        While the stream catches up with the view, it writes only the changes of such rows. Return None if it must write
-        all changes of the table.
+        When a snapshot resumes, the binlog is first read up to the snapshot's new position. Only changes of rows that
+        were already sent are written then. Return None if all changes of the table must be written.
         """
         settings, progress = self._settings, self.progress
         if table.id in self._done or not settings.snapshots(table.id) or settings.snapshot_select(table.id):
@@ -112,8 +113,8 @@ class Snapshot:
         after = progress.after
         if after is None or self._partial is None or table.key != progress.key:
             return None
-        # Two definitions are needed: the binlog's gives the positions of the key's cells, and the catalog's gives their
-        # collations.
+        # Two definitions of the table are needed. The binlog has the positions of the key's columns, and the catalog
+        # has their collations.
         logged, current = KeyOrder(table, progress.key), KeyOrder(self._partial, progress.key)
 
         def is_read(cells: Sequence[Any]) -> bool:
@@ -147,7 +148,10 @@ class Snapshot:
         return records
 
     def _give_way(self, error: pymysql.MySQLError) -> None:
-        """Close the view and request a new one if a migration has caused the error. Raise any other error."""
+        """If a schema change has caused the error, end the snapshot's transaction and request a new one.
+
+        Raise any other error.
+        """
         if self._watch.yielded is not None:
             why = f"another session waits for {self._watch.yielded}"
         elif code_of(error) == _NEWER_THAN_VIEW and not self._settings.previewing:
@@ -160,10 +164,10 @@ class Snapshot:
         self.close()
 
     def _begin_tables(self, last: CapturedTable | None) -> list[SourceRecord]:
-        """Record the start of each opened table up to `last`, and return the records that must precede its rows.
+        """Record that the snapshot of the table `last` begins, and return the records that must precede its rows.
 
-        The tables before `last` are empty, so their end is recorded too. If `last` is None, all opened tables are
-        empty.
+        Tables that were queried before `last` and had no rows are recorded as begun and ended. If `last` is None, that
+        applies to all queried tables that are not recorded yet.
         """
         settings, records = self._settings, []
         while self._opened:
@@ -215,7 +219,7 @@ class Snapshot:
             self._settings.gauges["snapshot_tables"] = len(self._tables) - number
             if self._lock(table_id) and (table := self._catalog.describe(table_id)) is not None:
                 yield from self._table_rows(table)
-            if not self._server.is_mariadb:  # MariaDB keeps metadata locks until the view ends
+            if not self._server.is_mariadb:  # MariaDB keeps metadata locks until the transaction ends
                 self._watch.tables.clear()
                 self._connection.rows("ROLLBACK TO SAVEPOINT unlocked")
         self._settings.gauges["snapshot_tables"] = 0
@@ -232,7 +236,7 @@ class Snapshot:
         return True
 
     def _table_rows(self, table: Table) -> Iterator[_Row]:
-        """Yield a table's rows in key order, after the stored cursor if the table is partly read."""
+        """Yield a table's rows in key order. If the table is partly read, start after the last key that was read."""
         origin, present = quoted(*table.id), {column.name for column in table.columns}
         if select := self._settings.snapshot_select(table.id):
             origin = f"({select}\n) AS selected"
@@ -252,7 +256,10 @@ class Snapshot:
 
 
 def _key_types(table: Table, names: tuple[str, ...]) -> str:
-    """Return a text that describes how a key's columns sort. A stored cursor is invalid once this text changes."""
+    """Return a text that describes how a key's columns sort.
+
+    If this text changes, a snapshot cannot resume after its stored key.
+    """
     key = [table.columns[at] for at in table.indexes(names)]
     return ";".join(
         " ".join((column.name, column.type, column.collation or "", *column.members)).strip() for column in key

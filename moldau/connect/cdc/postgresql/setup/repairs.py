@@ -1,7 +1,7 @@
-"""Builds the statements that remove tables from a publication, if being published makes them reject writes.
+"""Builds the statements that remove tables without a key from a publication.
 
-This happens to a published table that is created without a key, or loses its key. No table can be removed from a
-publication FOR ALL TABLES, so such a publication is replaced by one with a list. No change is lost by that.
+PostgreSQL rejects updates and deletes in a published table that has no key. No table can be removed from a publication
+FOR ALL TABLES, so such a publication is replaced by one that lists its tables. The replacement loses no changes.
 """
 
 from __future__ import annotations
@@ -45,8 +45,8 @@ def replacement(
     """Return the statements that replace a publication FOR ALL TABLES by a list of `members`, with the same options.
 
     The statements must run in one transaction, so that a publication of this name exists at every point in the log. The
-    publication's comment records the replaced version, from which the connector later sees that its tables were
-    published without a gap.
+    new publication's comment names the version of the old one. From that comment, the connector later knows that its
+    tables were published without a gap.
     """
     [(version, via_root, has_generated, operations)] = connection.execute(_DEFINITION, [settings.publication])
     options = [f"publish = '{operations}'"]

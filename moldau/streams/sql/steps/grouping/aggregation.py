@@ -95,7 +95,7 @@ def _aggregated(
     grouped = stream.group_by(**by).with_nulls() if by else stream.group_all(initial_row=window is None)
     if window is not None:
         grace, time = (timedelta(0), "processing") if window.by_clock else (source.grace, "event")
-        # Closed windows need not be kept here, because queries read a separate copy that the view stores.
+        # Closed windows need not be kept here. The materialized view stores its own copy of them for queries.
         keep = None if isinstance(window.window, Session) else timedelta(0)
         grouped = grouped.window(window.window, grace, keep, time=time)
     aggregates = dict(sorted(columns.aggregates.items())) or {translation.new_field("rows", BIGINT): dsl.count()}

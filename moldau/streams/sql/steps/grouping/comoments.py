@@ -42,7 +42,7 @@ class Comoment:
         return self.merge(state, _sums_of(value, -1))
 
     def merge(self, state: ProductSums, other: ProductSums) -> ProductSums:
-        """Add two states, after scaling both to the finer of their units."""
+        """Add two sets of fixed-point sums, after scaling both to the higher precision."""
         fine, coarse = (state, other) if state.bits >= other.bits else (other, state)
         shift = fine.bits - coarse.bits
         return ProductSums(

@@ -82,8 +82,8 @@ def _partition(node: Over, columns: WindowColumns) -> list[str]:
 def _window(partition: Sequence[str], source: Relation) -> Tumbling | None:
     """Return a tumbling window that contains all rows of each SQL partition, or None if there is none.
 
-    If the rows are window results and PARTITION BY has one of their time fields, all rows of a partition have the same
-    timestamp. The window is then one millisecond long.
+    If the rows come from a windowed aggregation and PARTITION BY names one of its time fields, all rows of a partition
+    have the same timestamp. The returned window is then one millisecond long.
     """
     sizes_ms = [source.windows[name].size_ms for name in partition if name in source.windows]
     sizes_ms = sizes_ms or [1 for name in partition if name in source.times and source.changes is Changes.CORRECTIONS]
@@ -94,8 +94,8 @@ def _follows_time(node: Over, functions: Collection[WindowFunction], source: Rel
     """Return whether the window functions can be computed in event-time order, as the watermark advances."""
     if not node.order or any(map(looks_ahead, functions)):
         return False
-    # Event-time order bounds the state, but drops late records. A rank limit already bounds the state. So with a limit,
-    # use event-time order only if the input is append-only and declares a grace period.
+    # Event-time order bounds the state, but drops late records. A top-N query has bounded state anyway. It therefore
+    # uses event-time order only if its input is append-only and declares a grace period.
     if node.limit is not None and not (source.grace and source.changes is Changes.NONE):
         return False
     value, is_descending, _ = node.order[0]
@@ -116,8 +116,9 @@ def _growth(node: Over, functions: Collection[WindowFunction], *, keeps_few: boo
 def _key(node: Over, partition: Sequence[str], needed: set[str], relation: Relation) -> tuple[str, ...] | None:
     """Return the fields that identify a row after an OVER step, or None if rows may repeat.
 
-    A top-1 by `row_number` is keyed by its partition. A top-N is keyed by partition and row number, if the query uses
-    the number or the rows have no key. All other rows keep their key.
+    For a top-1 by `row_number`, these are the PARTITION BY fields. For a top-N, they are the PARTITION BY fields and
+    the row number, provided that the query uses that number or the input has no key. In all other cases, the input's
+    key is kept.
     """
     if node.limit is None or node.calls[node.limit[0]].name != "row_number":
         return relation.key
