@@ -124,7 +124,7 @@ class MemberDescription:
 
     @property
     def anchor(self) -> str:
-        """The anchor topic that the member's client id names, or an empty string.
+        """The topic by which a stream program divides its work, from the member's client id, or an empty string.
 
         The group of a stream program with several inputs assigns only one topic, the anchor. A member reads the same
         partition numbers of the other inputs.
@@ -134,13 +134,13 @@ class MemberDescription:
 
     @property
     def label(self) -> str:
-        """The client id for display, without the anchor topic that a stream program adds to it."""
+        """The client id for display, without the `+anchor=TOPIC` that a stream program adds to it."""
         return self.client_id.replace(f"{ANCHOR_MARK}{self.anchor}@", "@").removesuffix("@")
 
     def reads(self, topic: str, partition: int) -> bool:
         """Return whether the member reads a partition of one of its group's topics.
 
-        A stream program is assigned only its anchor topic, and reads the same partition numbers of all its inputs.
+        A stream program is assigned only one of its input topics, and reads the same partition numbers of the others.
         """
         return (self.anchor or topic, partition) in self.assignment
 

@@ -170,7 +170,8 @@ def _aligned(cells: Sequence[str], widths: Sequence[int], right: Sequence[bool])
 def _json(value: object, **options: Any) -> str:
     """Encode a value as JSON, writing each Decimal as a number.
 
-    The encoder has no hook for numbers, so a Decimal is written as a marked string whose quotes are then removed.
+    The encoder has no hook for numbers. So a Decimal is first written as a string with a marker, and the marker and the
+    quotes are removed afterwards.
     """
     mark = os.urandom(16).hex()
     text = json.dumps(value, default=lambda number: f"{mark}{Decimal.__str__(number)}{mark}", **options)

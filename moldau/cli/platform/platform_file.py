@@ -1,7 +1,7 @@
 """Reads a platform file, resolves references such as `${env:NAME}`, and applies `--set` and `--without`.
 
-The file has one section for each part that `moldau up` runs. This module checks only the file's structure. Each part
-checks its own section, in its own process.
+The file has one section for each part, such as the broker or a stream program, that `moldau up` runs. This module
+checks only the file's structure. Each part checks its own section, in its own process.
 """
 
 from __future__ import annotations
@@ -89,9 +89,9 @@ class SupervisorConfig:
 
 @dataclass(frozen=True, slots=True)
 class PartSection:
-    """The section of one part, such as `broker` or `streams.errors`.
+    """One section of a platform file, such as `[broker]` or `[streams.errors]`.
 
-    Only a service has a command and an environment.
+    Only a `[services.NAME]` section has a command and an environment.
     """
 
     kind: PartKind
@@ -290,7 +290,7 @@ def _registry_url(name: str, tables: dict[str, Any]) -> str:
 
 
 def _sections(name: str, tables: Mapping[str, Any]) -> Iterator[PartSection]:
-    """Yield the section of each part in the platform file."""
+    """Yield the sections of the platform file that describe something to run, such as the broker."""
     for kind in PartKind:
         if kind in tables and kind not in _NAMED:
             yield PartSection(kind, kind.value, texts(_table(name, kind, tables[kind]), f"{name}: {kind}"))

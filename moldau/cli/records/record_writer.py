@@ -85,7 +85,8 @@ class InvalidLine(ValueError):
 class InputLineParser:
     """Parses input lines into records. Line numbers in errors continue across calls.
 
-    If a record's bytes are copied from a topic other than `topic`, `origins` may add headers that name that source.
+    Records may be copied unchanged from a topic other than `topic`. `origins` may then add headers that name the
+    original topic.
     """
 
     def __init__(self, shape: ProduceOptions, topic: str = "", origins: OriginMarker | None = None) -> None:
@@ -425,7 +426,7 @@ def _content(item: dict[str, Any], name: str, encoder: InputEncoder | None = Non
     """Return the encoded bytes of the field `name` or `name`_base64 of a JSON record, or None for null."""
     if f"{name}_base64" in item:
         data = b64decode(item[f"{name}_base64"], validate=True)
-        # Base64 data is sent unchanged, except with a schema: all data for a schema must be checked against it.
+        # Base64 data is sent unchanged, unless a schema is given. The data must then be checked against that schema.
         return _encoded(data, name, encoder) if encoder and encoder.has_schema else data
     text = item.get(name)
     if text is None:

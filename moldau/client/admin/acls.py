@@ -1,6 +1,6 @@
 """Describe, create and delete ACLs. Rejections are raised as KafkaError.
 
-This module uses our own codec because confluent-kafka does not know every resource type.
+This module encodes its requests itself, because confluent-kafka does not know every resource type.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """The admin client with which commands and workers manage topics and groups. It returns plain values.
 
-Most requests go through confluent-kafka's AdminClient. Our own codec is used where AdminClient lacks an API or a field,
-or may crash (see `coordinator_client`). Every call blocks for at most the connection's `timeout_s`, and retries while a
-coordinator is loading or moving. Rejections are raised as KafkaException, or as KafkaError by our codec. A missing
-resource raises NotFound.
+Most requests go through confluent-kafka's AdminClient. Moldau's own protocol client is used where AdminClient lacks an
+API or a field, or may crash (see `coordinator_client`). Every call blocks for at most the connection's `timeout_s`, and
+retries while a coordinator is loading or moving. A rejection raises KafkaException from AdminClient, or KafkaError from
+Moldau's client. A missing resource raises NotFound.
 """
 
 from __future__ import annotations
@@ -223,7 +223,7 @@ class Admin:
     def _default_factor(self, name: str) -> int:
         """Return the cluster's default replication factor, or -1 if it is unknown or the cluster is small.
 
-        A dry run of CreateTopics reports the factor without needing a cluster ACL. It is sent with our own codec
+        A dry run of CreateTopics reports the factor without needing a cluster ACL. It is sent with Moldau's own client,
         because librdkafka hides the result.
         """
         if len(self.description().brokers) <= PREFERRED:
@@ -231,8 +231,8 @@ class Admin:
         request = CreateTopicsRequest([CreatableTopic(name, 1, BROKER_DEFAULT)], int(self._timeout_s * 1000), True)
         try:
             return ask_cluster(self._connection, request, CreateTopicsResponse).topics[0].replication_factor
-        # Ignore the error, because our codec may not support the login mechanism. Any other problem is reported when
-        # the topic is created.
+        # Ignore the error, because Moldau's own client may not support the login mechanism. Any other problem is
+        # reported when the topic is created.
         except MoldauError:
             return BROKER_DEFAULT
 
@@ -358,18 +358,18 @@ class Admin:
 
     @property
     def reads_share_groups(self) -> bool:
-        """Whether share groups can be read. They need our own codec, which does not support every login."""
+        """Whether share groups can be read. That needs Moldau's own client, which lacks some login mechanisms."""
         return can_log_in(self._connection.settings)
 
     def share_groups(self) -> list[GroupDescription] | None:
-        """Return all share groups without their members, or None if our codec does not support the login."""
+        """Return all share groups without their members, or None if the login mechanism is not supported."""
         if not self.reads_share_groups:
             return None
         with BrokerPool(self._connection) as brokers:
             return group_admin.share_groups(brokers)
 
     def share_group(self, name: str) -> GroupDescription | None:
-        """Return a share group with its offsets, or None if it is missing or our codec cannot log in."""
+        """Return a share group with its offsets, or None if it is missing or the login mechanism is not supported."""
         if not self.reads_share_groups:
             return None
         with BrokerPool(self._connection) as brokers:

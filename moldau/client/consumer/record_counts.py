@@ -194,7 +194,7 @@ class RecordMeter:
     ) -> dict[MeterKey, int]:
         """Record the current offsets, and return a running total of records for each key.
 
-        The total is the number of records between the first offset that was seen for the key and its current offset.
+        A key's total counts the records from the offset in its first call up to its current offset.
         """
         scans = {
             name: RangeScan(name[1], before, before)

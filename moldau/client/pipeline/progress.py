@@ -87,6 +87,6 @@ def connector_progress(activity: ConnectorActivity) -> PartProgress:
 
 
 def parked_events(count: int, command: str) -> str:
-    """Return a message about parked events that points to `command`, or an empty string if there are none."""
+    """Return a message that `count` events were set aside, with the `command` to run. Return "" for 0 events."""
     subject = "1 event is" if count == 1 else f"{count} events are"
     return f"{subject} parked; see `moldau eventstore {command} --help`" if count else ""

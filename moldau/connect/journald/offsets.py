@@ -12,7 +12,8 @@ journalctl's order.
 3. `complete` if no more entries can come, or the time since which the file has been missing, or nothing.
 4. The time of the last entry that was read, in hexadecimal microseconds.
 
-`last` is optional. It lists the last cursor of each other series of files, separated by commas.
+`last` is optional. Files with the same sequence id form a series, and `cursor` belongs to one series. `last` has the
+last cursor of every other series, separated by commas.
 
 `runtime` is optional. It has `NAME:BOOT:MONOTONIC_TIME:HASH` for each flush of the runtime journal, separated by
 commas. Each element identifies the last entry that was read from the runtime journal. HASH is optional. NAME is the

@@ -52,12 +52,12 @@ _MONGODB_LEVELS = {"F": CRITICAL, "E": ERROR, "W": WARNING, "I": INFO} | {
 
 ALL_LEVELS = (*_LEVELS, *_OTHER_LEVELS)
 _LEVEL_NAMES = frozenset(ALL_LEVELS)
-# The values of these fields are also in a common field. Earlier releases removed them.
+# These fields repeat the value of `timestamp`, `severity` or `message`. Earlier releases removed them.
 REPEATED_FIELDS = frozenset((*_TIMES, *_LEVELS, *_MESSAGES)) - COMMON
-# The common field for each name.
+# Maps each name to the field that it supplies: `timestamp`, `severity` or `message`.
 SOURCE_OF = {name: names[0] for names in (_TIMES, _LEVELS, _MESSAGES) for name in names}
 _ALL_MESSAGES = (*_MESSAGES, *_OTHER_MESSAGES)
-_DOUBTFUL_TIMES = ("t", "date")  # in data, these often are not the time of the line
+_DOUBTFUL_TIMES = ("t", "date")  # these fields often hold application data, not the time of the line
 _YEAR_2001_MS = 10**12  # a number that gives an earlier time is more likely a duration or an id
 _NEAR_MS = 14 * 60_000  # less than the smallest difference between two time zones
 _FINER_THAN_MS = re.compile(r"[0-9]{12}(?:[0-9]{3}|[0-9]?[.,])|[^.]*+\.[0-9]{4}|[^,]*+,[0-9]{4}")
@@ -70,8 +70,8 @@ class CommonFields:
 
     `time_field` and `level_field` override the usual field names, and `read_time` overrides the usual time formats.
 
-    `later_removed` names the fields that transforms will remove. Such a field stays in the record even if it supplies
-    the message, so that the transform can also remove its copy from `message`.
+    `later_removed` names the fields that transforms will remove. Such a field stays in the record even if its value
+    becomes the `message`. The transform needs the field in order to remove the same value from `message`.
     """
 
     def __init__(
@@ -136,8 +136,8 @@ class CommonFields:
     def _may_replace(self, event_ms: int, name: str, text: str, timestamp: int) -> bool:
         """Return whether a time field is reliable enough to override the time that the sender gave the event.
 
-        The sender's time may be only the time of reading. The field wins if its name is unambiguous, and it either has
-        a zone or is close to the sender's time.
+        The sender's time may only say when the sender read the line. A field with an ambiguous name, such as `date`,
+        never overrides it. Any other field does if it has a time zone or is close to the sender's time.
         """
         return name not in self._doubtful_times and (abs(timestamp - event_ms) <= _NEAR_MS or has_zone(text))
 

@@ -1,10 +1,10 @@
 r"""Parses log records with regular expressions and grok patterns, in Python's or Onigmo's syntax.
 
 Onigmo is the syntax of Logstash and Fluent Bit. The same pattern can mean different things in the two syntaxes, so it
-may be compiled twice. Each compiled form is called a reading.
+may be compiled once for each.
 
-- The Python reading is tried on a record's first line, and on all lines only as a last resort.
-- The Onigmo reading is searched for anywhere in the whole record.
+- The Python version is tried on a record's first line, and on all lines only as a last resort.
+- The Onigmo version may match anywhere in the whole record.
 
 If both match, the Python result is normally used. The Onigmo result is used if the pattern has `(?m)`, or if that
 result only adds text from later lines.
@@ -96,8 +96,9 @@ class Expression:
     def in_first_line(self, text: str, first_line: str) -> _Capture | None:
         """Match a record's first line in Python's syntax, and return the fields and the match, or None.
 
-        Onigmo's match of the whole text is preferred if it only extends the fields, or if the pattern has `(?m)`. A
-        pattern that was not compiled for Python always uses Onigmo's match.
+        The pattern may also match the whole text in Onigmo's syntax. That match is preferred if its fields only add
+        text from later lines, or if the pattern has `(?m)`. A pattern that was not compiled for Python always uses
+        Onigmo's match.
         """
         if self.python is None:
             return self.onigmo and self.onigmo.capture(text)

@@ -39,7 +39,7 @@ def renamed(fields: dict[str, Any], taken: Container[str]) -> dict[str, Any]:
 
 
 def set_aside(fields: dict[str, Any], name: str) -> None:
-    """Copy a field to an unused name with an underscore, so that a new value can take its original name."""
+    """Save a field's value under an unused name, such as `NAME_`, so that the field can be overwritten."""
     free = f"{name}_"
     while free in fields:  # append a number, because adding underscores would take cubic time for many fields
         free += str(len(fields))

@@ -1,4 +1,4 @@
-"""Manages the connectors that run in this process alone, and their tasks.
+"""Manages the connectors, and their tasks, that run in this process and are not distributed over a cluster.
 
 Connectors from configuration files last as long as the process. They run on this worker even if it is in a cluster.
 Connectors from the REST API are stored in a `ConnectorFile`, or in a cluster by `moldau.connect.cluster`. Offsets are
@@ -306,8 +306,9 @@ class ConnectWorker:
     def _start(self, running: WorkerConnector, division: Division | None = None) -> None:
         """Start a connector's tasks, unless the connector is stopped or the worker is closed.
 
-        A source that divides its work starts only task 0, which then starts the other tasks. If the source cannot be
-        queried, that task fails and restarts, and no REST request is blocked.
+        Some sources divide their work among several tasks. Only task 0 is then started here. That task queries the
+        source system, divides the work and starts the other tasks. So an unavailable source system blocks no REST
+        request: task 0 just fails and restarts.
         """
         if self._closed or running.state is TaskState.STOPPED:
             return
@@ -318,7 +319,10 @@ class ConnectWorker:
             task.start()
 
     def _task(self, running: WorkerConnector, index: int, division: Division | None = None) -> WorkerTask:
-        """Create a task without starting it. If the work is not divided yet, the task divides it when it runs."""
+        """Create a task without starting it.
+
+        If a source's work is not yet divided among tasks, this task divides it.
+        """
 
         def prepare(task: WorkerTask, config: ConnectorConfig) -> None:
             if running.division is None and divides(config):
@@ -349,7 +353,7 @@ class ConnectWorker:
                 threading.Thread(target=self._keep_divided, args=(running, division), name=name, daemon=True).start()
 
     def _keep_divided(self, running: WorkerConnector, division: Division) -> None:
-        """Divide a source's work again at intervals, and restart its tasks if the shares change.
+        """Periodically divide a source's work among its tasks, and restart the tasks if the result changes.
 
         Return as soon as `division` is no longer the connector's current division.
         """

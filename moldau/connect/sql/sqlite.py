@@ -132,7 +132,7 @@ class SQLite(Database):
         1970.
         """
         del column
-        # Text is compared literally, so use the column's own spelling of the last time that was read.
+        # SQLite compares text character by character, so the time must be in the column's own format.
         text = _utc(at)
         is_read = sa.and_(sa.func.typeof(time) == "text", sa.func.julianday(time) <= sa.func.julianday(text))
         query = sa.select(sa.func.max(time)).select_from(self.clause(table.name)).where(is_read)

@@ -26,7 +26,7 @@ COLUMNS = ("id", "address", "rack", "leads", "replicas", "behind", "bytes")
 def rows_of(snapshot: ClusterSnapshot, copies: Copies) -> list[dict[str, Any]]:
     """Return a table row for every broker, even if it is down.
 
-    The new replicas in `copies` do not count as out of sync.
+    `copies` has the replicas that reassignments are still adding. They do not count as out of sync.
     """
     leads: Counter[int] = Counter()
     replicas: Counter[int] = Counter()

@@ -56,7 +56,7 @@ class QuorumFetcher:
 
     def __init__(self, quorum: QuorumReplica) -> None:
         self._quorum = quorum
-        self._round = 0  # rises with each role change; responses of older rounds are ignored
+        self._round = 0  # counts role changes, so that responses to requests from an earlier role can be ignored
         self._busy = False  # a request is in flight, a snapshot is being written, or a backoff runs
         self._failures = 0  # the number of consecutive failed requests
         self._snapshot: _SnapshotDownload | None = None
@@ -65,7 +65,7 @@ class QuorumFetcher:
         self._join_warning_due_ms: int | None = None  # None unless this controller is asking to become a voter
         self._join_problem = ""  # the leader's last reason for not adding this controller as a voter
         self._warnings = LogLimiter(log)
-        self._verified = False  # the leader's log has this replica's committed records
+        self._verified = False  # whether the leader's log is known to have this replica's committed records
         self._anchor: CommittedBatch | None = None  # the batch being fetched for comparison with the leader's log
         self._sent_ms = LONG_AGO_MS  # when the last request was sent
         self._watermark = -1  # the leader's high watermark in the last response
@@ -296,7 +296,7 @@ class QuorumFetcher:
             quorum.adopt_leader_watermark(partition.high_watermark)
 
     def _truncate(self, epoch: int, end_offset: int) -> None:
-        """Truncate to where this log diverges from the leader's, in which `epoch` ends at `end_offset`."""
+        """Truncate this log at the point where it diverges. In the leader's log, `epoch` ends at `end_offset`."""
         quorum = self._quorum
         local = quorum.log
         known, end = local.leader_epochs.end_offset_for(epoch, local.end_offset)

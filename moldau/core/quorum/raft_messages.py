@@ -46,10 +46,11 @@ class QuorumLeadership(NamedTuple):
     def as_reported_to(self, asker: int, led: int = -1) -> QuorumLeadership:
         """Return the epoch and leader to report to the node `asker`.
 
-        In two cases the leader is reported as unknown, because an Apache Kafka node would crash otherwise. The first
-        case is that the leader's endpoints are unknown. The second is that `asker` is itself the leader, since it may
-        have lost its disk or resigned. The second case does not apply if `asker` says that it led this epoch; `led` is
-        then that epoch.
+        In two cases the leader is reported as unknown, because an Apache Kafka node would crash otherwise:
+
+        - The leader's endpoints are unknown.
+        - The leader is `asker` itself, which may have lost its disk or resigned since. This case does not apply if the
+          request shows that `asker` knows it led the epoch. Pass that epoch as `led`.
         """
         is_known = self.endpoints and (asker != self.leader_id or led == self.epoch)
         return self if is_known else QuorumLeadership(self.epoch, -1)

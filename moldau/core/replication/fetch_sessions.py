@@ -38,7 +38,7 @@ _BY_SIZE = attrgetter("size", "id")
 
 class SessionWaiter(Protocol):
     def moved(self, part: SessionPartition) -> None:
-        """Handle a possible change of what `part` can read. `part` has stopped watching its partition."""
+        """React to a possible change in one partition. `part` is no longer registered for notifications."""
 
     def replaced(self) -> None:
         """End this wait, because a later request of the same session has arrived."""
@@ -94,7 +94,7 @@ class FetchSession:
     tenant: str = ""  # the tenant whose share of the cache the session uses, if any
     follower: int = -1  # the follower's broker id, or -1 for a consumer
     follower_epoch: int = -1  # the broker epoch in its last request
-    alone: int = 0  # how many responses in a row waited for a second record in vain
+    alone: int = 0  # how many responses in a row were delayed for more records, but got none
     epoch: int = 1  # the epoch that the next request must have
     evictable: bool = False
     timer_due_ms: int = 0  # when its timer fires; 0 if there is none
@@ -128,7 +128,9 @@ class FetchSession:
                 else:
                     part.asked = asked
                     due[part] = None
-                    if self.follower >= 0:  # resend the high watermark: the follower ignores the response in flight
+                    # Resend the high watermark, because the follower ignores any earlier response that is still in
+                    # flight.
+                    if self.follower >= 0:
                         part.high_watermark = -1
         for gone in forgotten:
             name = gone.topic_id if by_id else gone.topic
@@ -318,7 +320,7 @@ class FetchSessionCache:
         self._use(session, now_ms)
 
     def invalidate_offsets(self, follower: int, topics: list[FetchTopic]) -> None:
-        """Invalidate the offsets in a follower's sessions, after it fetched `topics` outside of them.
+        """Mark the offsets in a follower's sessions as unprocessed, after it fetched `topics` separately.
 
         That other request may have been delayed, and so may have given the leader stale offsets. The follower does not
         resend unchanged offsets within a session, so the offsets stored in the session must be processed again.
@@ -352,7 +354,10 @@ class FetchSessionCache:
         return True
 
     def _fits_share(self, tenant: str, slots: int, more: int, now_ms: int) -> bool:
-        """Evict a tenant's stale sessions, and return whether `slots` sessions and `more` bytes fit its share."""
+        """Return whether a tenant's limits leave room for `slots` sessions and `more` bytes.
+
+        Evict its stale sessions as needed.
+        """
         sessions = self._of_tenants.get(tenant, set())
         for stale in [session for session in sessions if now_ms - session.used_ms > EVICTION_MS]:
             self._evict(stale)

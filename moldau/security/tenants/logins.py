@@ -34,7 +34,8 @@ def login_problem(tenants: Mapping[str, Tenant], principal: str, named: str | No
 def deleted_tenant_problem(tenants: Mapping[str, Tenant], deleted: Collection[str], principal: str) -> str:
     """Return a rejection message if the principal belonged to a deleted tenant, and otherwise "".
 
-    That tenant's clients may still be running, and would reconnect to the real cluster with the rights of `User:*`.
+    That tenant's clients may still be running. They would reconnect as users without a tenant, and get the rights of
+    `User:*` on the whole cluster.
     """
     name, separator, _ = principal.partition(":")[2].partition(USER_SEPARATOR)
     if not separator or name in tenants or name not in deleted:

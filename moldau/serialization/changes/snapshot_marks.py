@@ -18,7 +18,8 @@ has no header while the table is being read.
 table's records. It differs from the record's topic if a stream program has passed the header on.
 
 `carrier` is true if the record exists only to carry the header. If that record is a tombstone, `source` names its
-table. `deletes` says how the record's stream represents deletes: 1 as events, 2 as tombstones, and by default as both.
+table. `deletes` says how deleted rows are represented: 1 means delete events, and 2 means tombstones. The default is
+both.
 """
 
 from __future__ import annotations
@@ -90,7 +91,7 @@ class SnapshotMark(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def find_mark(headers: Iterable[tuple[str, bytes | None]]) -> SnapshotMark | None:
-    """Return the snapshot mark in a record's headers, or None if it is missing or invalid."""
+    """Return the decoded header `moldau.snapshot`, or None if it is missing or invalid."""
     for name, content in headers:
         if name == SNAPSHOT_HEADER:
             return _decode(content)
@@ -98,16 +99,19 @@ def find_mark(headers: Iterable[tuple[str, bytes | None]]) -> SnapshotMark | Non
 
 
 def with_deletes(headers: Iterable[tuple[str, bytes | None]], forms: Deletes) -> list[tuple[str, bytes | None]]:
-    """Return the headers with the snapshot mark's `deletes` set to `forms`.
+    """Return the headers, with the field `deletes` of the header `moldau.snapshot` set to `forms`.
 
-    If `forms` is empty, the mark gets the state `kept`, which forbids sinks to delete rows.
+    If `forms` is empty, that header gets the state `kept`, which tells sinks not to delete rows.
     """
     return [(name, _with_deletes(content, forms) if name == SNAPSHOT_HEADER else content) for name, content in headers]
 
 
 @lru_cache(_CACHED_MARKS)
 def _with_deletes(content: bytes | None, forms: Deletes) -> bytes | None:
-    """Return an encoded snapshot mark with `deletes` set to `forms`. If `forms` is empty, return a `kept` mark."""
+    """Return an encoded `moldau.snapshot` header with `deletes` set to `forms`.
+
+    If `forms` is empty, the header gets the state `kept`, which tells sinks not to delete rows.
+    """
     if (mark := _decode(content)) is None:
         return content
     changed = structs.replace(mark, deletes=forms) if forms else SnapshotMark(mark.id, mark.topic, SnapshotState.KEPT)

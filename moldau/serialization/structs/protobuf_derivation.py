@@ -31,7 +31,8 @@ _IMPORTS = {
 _INTEGERS = [
     Field.Type.Value(f"TYPE_{kind}{bits}") for bits in (64, 32) for kind in ("INT", "UINT", "SINT", "FIXED", "SFIXED")
 ]
-# The Protobuf types that suit each Python type. A new field gets the first type. An existing field keeps any of them.
+# The Protobuf types that suit each Python type. A new field gets the first type. An existing field keeps its type if
+# that type is listed.
 _TYPES: dict[type, tuple[int | str, ...]] = {
     mi.BoolType: (Field.TYPE_BOOL, ".google.protobuf.BoolValue"),
     mi.IntType: (*_INTEGERS, _TIMESTAMP, ".google.protobuf.Int64Value", ".google.protobuf.Int32Value"),

@@ -49,8 +49,8 @@ class StructRegistry:
         self._by_topic: dict[str, StructRegistry] = {}
         self._now_s = now_s
         self._schemas: dict[int | str, CachedSchema] = {}
-        # Schemas that come from the original topic of a copied record. They are never evicted, because readers cache
-        # them by id.
+        # If a record was copied from another topic, its schema may have to be looked up for that topic. Such schemas
+        # are never evicted, because readers cache them by id.
         self._of_origins: dict[int | str, CachedSchema] = {}
         self._unknown: dict[int | str, tuple[str, float]] = {}  # for each unknown id: the error message and its time
         self._read_types: set[str] = set()
@@ -122,8 +122,8 @@ class StructRegistry:
             except RegistryUnavailable as error:
                 if self.cache.problem:
                     raise
-                # The registry is up, but this id needs a second check after a delay. Continue, so that all ids share
-                # one delay.
+                # The registry is up, but this id must be requested again after a delay. Try the other ids first, so
+                # that their delays run at the same time.
                 failure = error
         if failure is not None:
             raise failure

@@ -34,7 +34,7 @@ class MaterializedNode(OperatorNode):
         return f"the current rows by their {'keys' if self.is_keyed else 'content'}"
 
     def awaits_table(self, input: int, step: Step) -> bool:  # noqa: ARG002
-        """Return whether a later step waits for this step's input table, so that its progress must be tracked."""
+        """Return whether the input table's progress must be tracked, because a later step waits for it."""
         return is_awaited(step)
 
     def __str__(self) -> str:

@@ -21,11 +21,11 @@ from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, TimeProgress, com
 
 
 def incomplete_until(step: Step, time: int, closed: int, scope: RebuildScope) -> Iterator[tuple[Step, int]]:
-    """Yield `step` and each rebuilt step after it, paired with the time until which its results are incomplete.
+    """Yield (step, time) for `step` and each rebuilt step after it. Results up to that time are incomplete.
 
-    Results are incomplete if some of their input records have expired. `time` is this limit for `step` itself. `closed`
-    is the time up to which the program has closed its windows. The time FUTURE means that the step's current state
-    would be incomplete too.
+    Results are incomplete if retention has deleted some of their input records. The argument `time` is the limit for
+    `step` itself. `closed` is the time up to which the program has closed its windows. A yielded time of FUTURE means
+    that even the step's current state would be incomplete.
     """
     yield step, time
     graph = scope.graph
@@ -41,7 +41,7 @@ def incomplete_until(step: Step, time: int, closed: int, scope: RebuildScope) ->
 
 
 def reached_time(comparison: Comparison, topics: set[str]) -> int:
-    """Return the time up to which these input topics had closed windows at the program's last commit."""
+    """Return the event time that the program had reached on these input topics at its last commit."""
     frontiers = (
         task.frontiers.get(frontier_key("")) for place, task in comparison.progress.items() if place[0] in topics
     )

@@ -102,8 +102,8 @@ class StateRestorer:
     ) -> dict[Partition, Changelog]:
         """Return a `Changelog` for each partition, with its usable snapshot and a reader for the later records.
 
-        Only the last record of each snapshot is fetched now, to validate it. The rest is fetched when a store asks for
-        it.
+        To validate a snapshot, the last changelog record that it covers is fetched now. The later records are fetched
+        when a store asks for them.
         """
         if not logs:
             return {}

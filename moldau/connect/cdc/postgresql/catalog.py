@@ -148,7 +148,7 @@ def await_visible(connection: Connection, xid: int) -> bool:
 
 
 def sent_condition(connection: Connection) -> str:
-    """Return a SQL condition on pg_attribute that is true for the columns which the stream sends.
+    """Return a SQL condition on pg_attribute that selects the columns which logical replication sends.
 
     The query must pass the publication's name as the parameter `publication`.
     """
@@ -159,7 +159,7 @@ def sent_condition(connection: Connection) -> str:
 
 
 def record_key(relation: Relation, facts: TableFacts) -> Sequence[str]:
-    """Return the key columns that a table had when the stream sent `relation`.
+    """Return the key columns that a table had at the time of the RELATION message `relation`.
 
     With the default replica identity, the RELATION message itself flags the primary key columns. With any other
     identity, the current key from the catalog is used.

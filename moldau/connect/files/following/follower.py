@@ -1,7 +1,8 @@
 """Follows text files that grow and rotate, and returns every line once. The file system and time are arguments.
 
-Each line comes with its generation (one file's content from its first byte on) and its byte range [start, end). A
-caller that stores the position of the last line can tell a new follower where to resume.
+A generation is the content of one file, from its first byte on. Rotating a log starts a new generation. Each line comes
+with its generation and its byte range [start, end). A caller that stores the position of the last line can tell a new
+follower where to resume.
 
 After a crash only those positions remain. A new follower searches for the file of each generation. It accepts a file
 only if the first bytes and the last line read are still at their offsets. A running follower uses the same search, so
@@ -11,7 +12,7 @@ The follower consists of these components:
 
     FileFinder   which paths match               LineReader  the bytes of one file, as blocks of lines
     FileScanner  what has changed or rotated     Backlog     which file is read next
-    NewFiles     what a new file continues       Losses      generations that no file holds
+    NewFiles     where to start in a new file    Losses      generations whose file is gone
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from moldau.connect.files.rotations.search_schedule import SearchSchedule
 from moldau.connect.files.watching.discovery import MANY_FILES, FileFinder, FileSelection
 from moldau.connect.files.watching.watched_files import Changes, WatchedFiles
 
-MAX_GENERATIONS = 200  # the number of generations that are remembered for one log
+MAX_GENERATIONS = 200  # how many successive files are remembered for one log
 # After this idle time, an unterminated last line is kept in memory, in case its file is deleted or overwritten.
 _SETTLED_MS = 1_000
 
@@ -85,11 +86,14 @@ class FileFollower:
         return self._losses.take_rescued() + blocks
 
     def has_more(self, key: str) -> bool:
-        """Return whether a file or its rotations are known to have unread lines."""
+        """Return whether a log, including its rotated files, is known to have unread lines."""
         return any(not tracker.exhausted for tracker in self._context.trackers.of(key))
 
     def has_ended(self, key: str, generation: str) -> bool:
-        """Return whether a generation's file was rotated or deleted, and has been read to its end."""
+        """Return whether one file of a log was rotated or deleted, and has been read to its end.
+
+        `key` identifies the log, and `generation` the file's content.
+        """
         files = self._context.trackers.holders(key, generation)
         return not any(file.offset < file.stat.size or (file.matched and file.path == key) for file in files)
 
@@ -111,7 +115,7 @@ class FileFollower:
         return files >= MANY_FILES and not self._backlog and self._backlog.bytes_read < _BYTES_PER_SCAN * files
 
     def unread_deleted(self) -> list[tuple[str, int]]:
-        """Return the key and the unread byte count of each deleted file that is still open and not fully read."""
+        """Return the log's path and the unread byte count for each deleted file that is open and not fully read."""
         trackers = self._context.trackers
         unfinished = (file for file in trackers.by_id.values() if file.stat.size > file.offset)
         return [(file.key, file.stat.size - file.offset) for file in unfinished if trackers.is_deleted(file)]
@@ -205,8 +209,8 @@ class FileFollower:
             return not wait_ms or tracker.age_ms(now_ms) >= wait_ms
         if idle_ms >= (IDLE_MS if wait_ms is None else wait_ms):
             return True
-        # Read a deleted file's line early, because a stop would lose it. But wait if a new log has taken the name,
-        # because rsync may still deliver the rest of the line.
+        # Read a deleted file's last line early, because it would be lost if the connector stopped. But wait if a new
+        # file has taken the name, because rsync may still deliver the rest of the line in a rotated file.
         is_replaced_log = tracker.key in self._finder.matched and self.generations.checksums is None
         may_be_copied = is_replaced_log and now_ms - tracker.moved_ms < options.copy_wait_ms
         return idle_ms >= _SETTLED_MS and not may_be_copied and self._context.trackers.is_deleted(tracker)

@@ -16,7 +16,7 @@ class TrackedFile:
     path: str  # the path at which the file was last seen
     stat: FileStat  # as last seen; for a compressed file, the size is the uncompressed size
     key: str
-    generation: str | None  # None until its first line is read
+    generation: str | None  # identifies the file's content across renames; None until its first line is read
     position: FilePosition | None
     active_ms: int
     limit: int | None
@@ -28,9 +28,11 @@ class TrackedFile:
     header: bytes | None = None
     exhausted: bool = False  # whether all whole lines were read; reset when `stat` changes
     replaces_unread: bool = False  # whether this file is a copy of a deleted file that was never read
-    was_copy_sought: bool = False  # whether a last search for a copy was started after the file's deletion
+    # Whether, after the file's deletion, a last search was started for a file with the same content.
+    was_copy_sought: bool = False
     birth_us: int | None = None
-    began_ms: int = 0  # the earliest time at which the file is known to have had its current generation
+    # The earliest time at which the file is known to have had the content that `generation` identifies.
+    began_ms: int = 0
     moved_ms: int = 0  # when it was last renamed or deleted
     long_line: int | None = None  # the start offset of an overlong line that is being returned in pieces
     searched_head: bytes = b""  # its first bytes at the last rotation search; cleared by the first read
@@ -45,7 +47,7 @@ class TrackedFile:
 
 
 class TrackedFiles:
-    """The followed files, indexed by file id and by key.
+    """The followed files, indexed by file id and by key. The key is the path of the log that a file belongs to.
 
     At most `most_open` files are open at once. At that limit, the least recently used file is closed.
     """
@@ -77,7 +79,7 @@ class TrackedFiles:
         return list(self.by_key.get(key, {}).values())
 
     def holders(self, key: str, generation: str) -> list[TrackedFile]:
-        """Return the tracked files of a log that contain the given generation."""
+        """Return the tracked files of the log `key` that have the content which `generation` identifies."""
         return [tracker for tracker in self.of(key) if tracker.generation == generation]
 
     def handle(self, tracker: TrackedFile) -> int:
@@ -120,7 +122,10 @@ class TrackedFiles:
         return False
 
     def unread_originals(self, key: str, handle: int) -> list[TrackedFile]:
-        """Return the log's files that were deleted before any line was read, and that the open file is a copy of."""
+        """Return the deleted files of the log `key` that the open file `handle` is a copy of.
+
+        Only files from which no line was read are considered.
+        """
         unread = (tracker for tracker in self.of(key) if tracker.generation is None and self.is_deleted(tracker))
         with suppress(OSError):  # an unreadable file is reported when it is read
             return [tracker for tracker in unread if self.is_copy(handle, tracker.stat.size, tracker)]

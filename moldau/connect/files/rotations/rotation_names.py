@@ -114,8 +114,8 @@ def scheme_of(rotated: str, original: str) -> re.Pattern[str]:
 def oldest_first(modified_ns: Mapping[str, int], *, trust_times: bool) -> list[str]:
     """Return the paths of a log's rotated files, oldest first, judging by names and modification times.
 
-    The times show whether higher numbers mean older or newer files. Differences of up to two seconds count only with
-    `trust_times`.
+    Tools disagree on whether app.log.2 is older or newer than app.log.1, so the modification times decide. Time
+    differences of up to two seconds are ignored, unless `trust_times` is set.
     """
     by_name = sorted(modified_ns, key=lambda path: [int(run) for run in re.findall(r"\d+", os.path.basename(path))])
     if all(map(is_dated, by_name)):

@@ -1,12 +1,13 @@
-"""Splits the oversized values of a source into pieces, after its transforms have seen them whole.
+"""Splits a source's oversized values into several records, called pieces, after the transforms have run.
 
-- Each piece holds a part of the message field, which may be renamed. If another field would be lost, the pieces hold
-  parts of the value's JSON instead.
+- Each piece holds a part of the message field, even if a transform has renamed that field. If splitting this way would
+  lose another field, the value's JSON text is split instead.
 - Each piece has the time, the severity, the source's own fields and the fields that transforms add.
-- Only the first piece has the small parsed fields. Otherwise, pieces with the same id would replace each other, and an
-  amount would count several times.
-- If a Python transform returns oversized bytes, text or a list, it is called again with each piece of its input, so
-  that every record can be decoded. If that fails, plain text is split, and any other result is sent whole.
+- Only the first piece has the small fields that were parsed from the line. If an id were repeated, the pieces would
+  replace each other in a sink. If an amount were repeated, it would be counted several times.
+- A Python transform may return oversized bytes, text or a list. Its input is then split, and the transform is called
+  again for each piece, so that every record can be decoded. If that fails, plain text is split, and any other result is
+  sent whole.
 """
 
 from __future__ import annotations
@@ -127,7 +128,7 @@ class LongValues:
             return False
 
     def fitted(self, value: Any) -> list[Any]:
-        """Return a list with just the value if it fits the size limit, and otherwise with its pieces."""
+        """Split a value into smaller values that fit the size limit. Return `[value]` if it already fits."""
         self._is_result_split = False
         try:
             values = self._fitted(value, self._split.most)
@@ -206,7 +207,7 @@ class LongValues:
         return self.is_from_line(content) or (is_parsed and not self._chain.may_set(field))
 
     def _is_repeated(self, field: str, content: Any) -> bool:
-        """Return whether a field belongs in every piece of a split value, instead of only in the first."""
+        """Return whether a field is repeated in all records of a split value, instead of being only in the first."""
         if field in self._envelope or self._chain.is_constant(field):
             return True
         if self._chain.parses or field in self._line_names or self.is_from_line(content):

@@ -38,7 +38,11 @@ _ONLY_VALUE = attrgetter("topic", "timestamp", "headers", "value_schema", "key_s
 
 
 class _LogHeaders(NamedTuple):
-    """Builds the headers that mark log records, and that mark keys which only name a file or sender."""
+    """Builds the headers that tell sinks about a log record.
+
+    One header says that the record is a parsed log line. Another says that its key only names a file or sender, and is
+    not a unique id.
+    """
 
     is_parsed: bool = False
     origin_keys: Set[str] = frozenset()
@@ -133,7 +137,7 @@ class SourceConversion:
         if self._pending is None or self._pending[0] is not records:
             self._pending = records, self._transformed(records)
         if log_headers.origin_keys and (self.chain.masked_keys or self.chain.redacted_keys):
-            # A masked or hashed origin must not become an id either.
+            # A key that names a file or sender is still not a unique id after it has been masked or hashed.
             keys = {*log_headers.origin_keys, *self.chain.masked_keys}
             for before, after in self.chain.redacted_keys.items():
                 if before in keys:
@@ -189,9 +193,10 @@ class SourceConversion:
         return _Transformed(pieces, origins, result.failed)
 
     def _key_of_later_pieces(self, key: Any, long_values: LongValues) -> Any:
-        """Return the key for the pieces of a split line after the first.
+        """Return the key for the second and later records into which a long line is split.
 
-        Return None if the key was taken from the line. It may then be an id, and the pieces would replace each other.
+        Return None if the key was taken from the line. Such a key may be a unique id, and records that share it would
+        replace each other.
         """
         if self.chain.parses or long_values.is_from_line(key):
             return None
@@ -247,7 +252,7 @@ class SourceConversion:
         adds_headers = any(log_headers)
         parts = _PARTS if self._types is None else self._types.prepared
         converted: list[Any] = []
-        failed: dict[int, FailedRecord] = {}  # by origin
+        failed: dict[int, FailedRecord] = {}  # by the number of the input record
 
         def fail(record: SourceRecord, error: ConversionFailed) -> None:
             why = f"a record for topic {record.topic} cannot be converted: {error}"

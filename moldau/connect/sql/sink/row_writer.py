@@ -127,8 +127,8 @@ class RowWriter:
     def follow(self, name: TableName, records: Sequence[SinkRecord], *, are_envelopes: bool) -> Sequence[SinkRecord]:
         """Apply the source's column renames to the table, and return the records with the current names.
 
-        Call this before writing the records. It also remembers whether they come from change capture, and from which
-        kind of database. It can raise NeedsDdl even in a database with transactional DDL.
+        Call this before writing the records. It also remembers whether they come from a capture connector, and from
+        which kind of database. It can raise NeedsDdl even in a database with transactional DDL.
         """
         if not records:
             return records
@@ -136,7 +136,8 @@ class RowWriter:
         options, replica = self._options, self._replica
         sample = next((record for record in records if record.value is not None), records[0])
         is_copy = options.insert_mode != "insert" and options.pk_mode in ("record_key", "record_value")
-        is_copy = is_copy and event_kind(sample) is None  # A table that stores whole change events is not a copy.
+        # A table that stores whole change events does not mirror the source table.
+        is_copy = is_copy and event_kind(sample) is None
         replica.is_captured = are_envelopes or (is_copy and _is_flattened(sample))
         self._is_flattened = any(name == TYPES_HEADER for name, _ in sample.headers)
         self._is_from_mysql = replica.is_captured and _connector(sample) in ("mysql", "mariadb")
@@ -509,8 +510,8 @@ class RowWriter:
         if len(groups) > 1 and table.traits.is_independent(key_columns):
             identities = table.identities(*self._keys(table, keys, changes)) if is_keyed else None
             groups = statement_groups.by_key(changes, identities)
-        # Checking spellings needs the SELECT privilege. In MySQL, the sink is known to have it only if deletes are
-        # enabled.
+        # The database may treat keys such as `a` and `A` as equal. Checking for that needs the SELECT privilege. In
+        # MySQL, the sink is known to have this privilege only if deletes are enabled.
         checks_spellings = self._options.insert_mode == "upsert" and (self._options.deletes or table.traits.loose)
         for group in groups:
             if group[0].fields is None:
@@ -522,7 +523,7 @@ class RowWriter:
                 self._write_alike(table, tuple(group[0].fields), rows, key_columns)
 
     def _delete(self, table: SqlTable, key_columns: Sequence[str], keys: _Rows) -> None:
-        """Delete rows by key. A captured delete must match the key's exact spelling.
+        """Delete rows by key. For a change event, the key must match exactly, even if the database ignores case.
 
         Suppose that a key changes from `a` to `A`. The row `A` may arrive first, from another partition. Deleting `a`
         must then not remove that row.

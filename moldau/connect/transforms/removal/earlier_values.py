@@ -1,4 +1,4 @@
-"""Remembers the values that fields had before a transform changed them, so that a later removal masks them too.
+"""Remembers the old values of changed fields. If such a field is removed later, its old value is masked too.
 
 `Cast`, `TimestampConverter` and `AddFields` change a field, but the original log line still contains its old value.
 """
@@ -32,7 +32,7 @@ class EarlierValues:
 
 
 def values_at_risk(transform: Transform, values: Sequence[Any]) -> list[tuple[str, Any]]:
-    """Return the fields of these values that the transform may change and a later one removes."""
+    """Return the name and value of each field that `transform` may change and that a later transform removes."""
     try:
         fields = [
             (name, field_or_parts(readable(value), name)) for name in transform.changes_removed for value in values

@@ -238,8 +238,8 @@ class InFlightRecords:
     def _choose_available(self, last_read: int, left: int, is_strict: bool) -> tuple[list[tuple[int, int]], int]:
         """Choose available in-flight records for delivery.
 
-        Return their offset ranges, and how many more records may be added. Records that have failed repeatedly
-        (suspects) are not combined with records from other acquisitions.
+        Return their offset ranges, and how many more records may be added. A record that has failed repeatedly is
+        delivered only with the records that it was first acquired with.
         """
         chosen: list[tuple[int, int]] = []
         suspect_from = max(2, (self.settings.share_delivery_count_limit + 1) // 2)
@@ -260,7 +260,7 @@ class InFlightRecords:
         return chosen, left
 
     def _suspects_at_once(self, runs: list[_Run], suspect_from: int) -> int:
-        """Return how many records to deliver at once from runs that have failed repeatedly.
+        """Return how many records to deliver at once from offset ranges that have failed repeatedly.
 
         The number halves with each delivery, and on its last attempt a record is delivered alone. A record that crashes
         its worker therefore does not use up the delivery attempts of its neighbours.
@@ -270,7 +270,8 @@ class InFlightRecords:
         portion = max(1, runs[0].unit.size >> (deliveries - suspect_from + 1))
         before_last = _size(takewhile(lambda run: limit <= 2 or run.deliveries != limit - 1, runs))
         if _size(takewhile(lambda run: run.deliveries < suspect_from, runs)) >= portion:
-            return before_last  # as in Kafka, ignore the portion if it would contain no suspect record
+            # As in Kafka, the halved limit applies only if it includes a record that has failed repeatedly.
+            return before_last
         return max(1, min(before_last, portion))
 
     def _choose_new(self, demand: Demand, batches: Sequence[LogBatch], left: int) -> list[tuple[int, int]]:
@@ -463,7 +464,7 @@ class InFlightRecords:
 
         Kafka counts all offsets after the oldest unfinished record against the lock limit. With a retry backoff, one
         delayed record would then soon block the partition. So if a backoff is configured, only unfinished records
-        count. The number of runs is limited too, which bounds the size of the stored state.
+        count. The number of tracked offset ranges is limited too, which bounds the size of the stored state.
         """
         limit, span = self.settings.share_partition_max_record_locks, self.end_offset - self.start_offset
         if self.settings.share_retry_backoff_ms and len(self._runs) < limit:
@@ -471,7 +472,7 @@ class InFlightRecords:
         return limit - span
 
     def _join_finished(self) -> None:
-        """Join adjacent finished runs that the coordinator stores as one range."""
+        """Merge adjacent ranges of finished records if the coordinator stores them as one range."""
         joined = self._runs[:1]
         for run in self._runs[1:]:
             if run.state in COMPLETE and (run.state, run.deliveries) == (joined[-1].state, joined[-1].deliveries):
@@ -489,25 +490,25 @@ class InFlightRecords:
         return min(max_records, room) if room > 0 else max_records
 
     def _available(self, last: int = LONG_MAX) -> list[_Run]:
-        """Return the runs of records that are available for delivery, up to offset `last`."""
+        """Return the ranges of records that are available for delivery, up to offset `last`."""
         if not self.counts[AVAILABLE]:
             return []
         return [run for run in self._between(self._available_from, last) if run.state == AVAILABLE]
 
     def _between(self, first: int, last: int) -> list[_Run]:
-        """Return the runs that overlap the offsets from `first` to `last`."""
+        """Return the tracked ranges that overlap the offsets from `first` to `last`."""
         runs = self._runs
         if last < self.start_offset:
             return []
         return runs[bisect_left(runs, first, key=_last) : bisect_left(runs, last, key=_last) + 1]
 
     def _isolate(self, first: int, last: int) -> list[_Run]:
-        """Split the runs at both ends of an offset range, and return the runs inside the range."""
+        """Split the tracked ranges before `first` and after `last`, and return the ranges in between."""
         low = self._split_before(first)
         return self._runs[low : self._split_before(last + 1)]
 
     def _split_before(self, offset: int) -> int:
-        """Split a run, if needed, so that one starts at `offset`. Return that run's index."""
+        """Split a tracked range, if needed, so that a range starts at `offset`. Return that range's index."""
         runs = self._runs
         index = bisect_left(runs, offset, key=_last)
         if index == len(runs) or (run := runs[index]).first >= offset:
@@ -520,14 +521,14 @@ class InFlightRecords:
         return index + 1
 
     def _extend(self, last: int, state: int, deliveries: int = 0) -> None:
-        """Append a run that covers the untracked offsets up to `last`."""
+        """Start tracking the new offsets up to `last`, as one range."""
         if (size := last - self.end_offset + 1) > 0:
             self._runs.append(_Run(self.end_offset, last, state, deliveries, _Unit(size)))
             self.counts[state] += size
             self.end_offset = last + 1
 
     def _advance(self) -> None:
-        """Move the start offset past the finished records at the front, and drop their runs."""
+        """Move the start offset past the finished records at the front, and stop tracking them."""
         finished = 0
         for run in self._runs:
             if run.state not in COMPLETE:

@@ -59,7 +59,7 @@ class CleanerBackend(Protocol):
 class _CleanOffset(NamedTuple):
     """The offset below which a log is clean.
 
-    The offset is only valid while the log has the same `generation`, which every truncation changes.
+    `generation` is a number that changes whenever the log is truncated. The offset is then no longer valid.
     """
 
     offset: int
@@ -76,7 +76,7 @@ class _Backoff(NamedTuple):
 
 @dataclass(slots=True)
 class _ActiveRound:
-    """The state of the round of compaction that is running."""
+    """The state of the running round. A round is one pass of the cleaner over one log."""
 
     directory: LogDirectory
     log: PartitionLog
@@ -128,7 +128,7 @@ class LogCleaner:
         self.stats = CleanerStats()
 
     def tick(self, now_ms: int) -> None:
-        """Start a round if one is due, or abort an obsolete round. Call this often, with monotonic time."""
+        """Start cleaning a log if that is due, or abort an obsolete cleaning. Call this often, with monotonic time."""
         running = self._round
         if self._stopped:
             return
@@ -358,7 +358,7 @@ class LogCleaner:
         self._due_ms = 0  # look for the next log at once
 
     def _is_obsolete(self, running: _ActiveRound) -> bool:
-        """Return whether the log has changed so much since the round began that its result must be discarded."""
+        """Return whether the log has changed so much during its cleaning that the result must be discarded."""
         log = running.log
         if log.deleted or log.offline or log.fencing.generation != running.generation or _removes_too_much(running):
             return True
@@ -443,12 +443,12 @@ def _removes_too_much(running: _ActiveRound) -> bool:
     """
     log = running.log
     if running.job.index_runs:
-        return False  # a round on an event topic keeps the deletion markers, so it is always safe
+        return False  # cleaning an event topic keeps the records that mark streams as deleted, so it is always safe
     return not log.config.compacted or (log.replica.under_replicated and not running.job.keeps_deletions)
 
 
 def _lost_runs(running: _ActiveRound, failure: RoundFailed) -> bool:
-    """Return whether the round failed on a file of the stream index that has since been replaced."""
+    """Return whether the cleaner failed because a file in the index of event streams was replaced meanwhile."""
     index, path = running.log.stream_index, failure.damaged_run
     return bool(path) and (index is None or path not in index.committed_runs(running.job.upto))
 

@@ -27,7 +27,7 @@ JOIN_BYTES = 128 * KIB
 
 @dataclass(slots=True, eq=False, repr=False)
 class SegmentWrite:
-    """Pieces for one segment's file, to be appended at `position`."""
+    """The buffers to append to one segment's file at `position`."""
 
     segment: LogSegment
     position: int
@@ -44,7 +44,7 @@ class WriteTarget(NamedTuple):
 
 
 class PendingWrite:
-    """The buffered appends of one log, with their undo data. There are several parts only if a segment was rolled."""
+    """The buffered appends of one log, with their undo data. `parts` has an entry for each segment written to."""
 
     __slots__ = ("batches", "end_offset", "mark", "parts", "size", "source", "undo")
 
@@ -101,8 +101,8 @@ def write_pending(files: Files, run: PendingWrite) -> None:
 def _make_directory(files: Files, source: WriteTarget, segment: LogSegment, *, first: bool) -> None:
     """Create the partition's directory and its topic id file, if this is the log's first write.
 
-    Raise FileNotFoundError if the directory of a written log or the root's lock file is missing, because the disk may
-    have been unmounted.
+    Raise FileNotFoundError if the disk may have been unmounted. There are two signs of that: the directory is missing
+    although the log was written before, or the lock file in its parent directory is missing.
     """
     path = f"{segment.directory}/{PARTITION_FILE}"
     if files.exists(path):

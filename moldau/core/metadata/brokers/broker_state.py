@@ -92,7 +92,9 @@ def next_state(
 
 
 class BrokerTransition(NamedTuple):
-    """The records of a state change: registration changes before and after the partition changes.
+    """The metadata records that change a broker's state.
+
+    They are written in the order `first`, `partitions`, `last`. `first` and `last` change the broker's registration.
 
     `partitions` can be called again with a later image, and then yields what remains to be done.
     """

@@ -105,7 +105,7 @@ def _problem(
     image: MetadataImage, state: PartitionImage, asked: AlteredPartition, wanted: Sequence[BrokerState], broker_id: int
 ) -> ErrorCode | None:
     """Return the error code for an invalid or outdated ISR change, or None."""
-    # A leader that knows newer epochs shows that this controller is out of date.
+    # If the leader knows newer epochs, this controller is out of date.
     if asked.leader_epoch > state.leader_epoch or asked.partition_epoch > state.partition_epoch:
         return ErrorCode.NOT_CONTROLLER
     if asked.leader_epoch < state.leader_epoch:

@@ -1,7 +1,8 @@
 """Restores a backup into empty log directories. It never overwrites existing data.
 
-Files are collected in a temporary folder. `meta.properties` is moved into place last, and no broker accepts a non-empty
-directory without it, so an interrupted restore is never mistaken for a node's data. The next restore starts over.
+Files are collected in a temporary folder, and `meta.properties` is moved into place last. No broker accepts a non-empty
+directory without that file, so an interrupted restore is never mistaken for a node's data. The next restore starts
+over.
 
     <log dir>/.moldau-restore/orders-0/...   ->   <log dir>/orders-0/...   ->   <log dir>/meta.properties
 """

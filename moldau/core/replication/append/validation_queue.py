@@ -90,7 +90,10 @@ class ValidationQueue:
         return bool(self._queue)
 
     def peek(self, batch: Buffer) -> BatchWithClaims | None:
-        """Validate a small batch at once if only its key versions need checks. Return None if it needs `take`."""
+        """Validate a small batch at once, if the topic's only rule is `moldau.append.condition=key-version`.
+
+        Return None if the caller must use `take` instead.
+        """
         if self._queue or self.rules is not record_validator.VERSIONS_ONLY or len(batch) > SMALL_BYTES:
             return None
         return record_validator.validate_small_batch(bytes(batch), SMALL_COUNT)

@@ -268,9 +268,9 @@ class BrokerLifecycleManager:
     def _check_registration(self) -> None:
         """Register again if this process's registration was replaced, or removed by an operator.
 
-        A late registration request from this broker's previous, dead process can replace the current registration. A
-        retried request from this process can replace it too, and goes unnoticed if its response is lost. The controller
-        never replaces a broker that is sending heartbeats, because two nodes would then have the same id.
+        Two kinds of request can replace the registration: a delayed request from this broker's previous process, and a
+        retry from this process whose response was lost. A second node with the same id cannot, because the controller
+        rejects it while this broker sends heartbeats.
         """
         if self.state is BrokerLifecycleState.PENDING_CONTROLLED_SHUTDOWN and self.is_unregistered():
             self.stop()  # an unregistered broker has no partitions to hand over

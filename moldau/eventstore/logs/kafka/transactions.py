@@ -19,7 +19,7 @@ from moldau.eventstore.logs.topic_creation import create_topic
 
 
 class QueuedTransactions:
-    """Runs Kafka transactions in turns with other processes.
+    """Runs Kafka transactions. Processes take turns, using a topic as their queue.
 
     The first `begin` creates the queue's topic, so programs that only read need no permission for it.
     """
@@ -77,7 +77,8 @@ class QueuedTransactions:
         except ProducerFenced as error:
             raise Interrupted(f"the transaction took too long, and was aborted ({error})") from None
         except KafkaError as error:
-            if error.code is ErrorCode.UNKNOWN_SERVER_ERROR:  # Kafka's response to an EndTxn that races with a fence
+            # Kafka returns this if the producer is fenced while its EndTxn request is running.
+            if error.code is ErrorCode.UNKNOWN_SERVER_ERROR:
                 raise Interrupted(str(error)) from None
             if error.code not in CODES.values():
                 raise

@@ -1,9 +1,11 @@
-"""Stores a process's state in its step records, in full or as a patch, and reads it back.
+"""Stores the state of a process manager instance, in full or as a patch, and reads it back.
+
+The instance writes its progress as `Step` records, which also carry the state.
 
 A large state is stored in full only when the records since the last full copy add up to about its size. Storage
 therefore grows with the changes, and a load reads only a small multiple of the state.
 
-A state that depends on personal values is encrypted under the keys of all their subjects.
+A state that depends on personal data is encrypted with the keys of all the people (subjects) concerned.
 """
 
 from __future__ import annotations
@@ -16,22 +18,25 @@ from moldau.eventstore.parts import StoreParts
 from moldau.eventstore.subscriptions.processes.patches import apply_patch, make_patch
 from moldau.eventstore.subscriptions.processes.step_log import Step, StepLog, digest
 
-# States up to this size are always stored in full. It is also the approximate size of a step without its state.
+# States up to this size are always stored in full. A `Step` record without its state also has about this size.
 _SMALL_CHARS = 512
 _CACHED_CHARS_MAX = 8 << 20
 
 
 class StateText(NamedTuple):
-    """The JSON of a state, or "" if it must be rebuilt, and the subjects whose values went into it."""
+    """The JSON of a state, and the people (subjects) whose personal data it depends on.
+
+    `json` is empty if the state must be rebuilt.
+    """
 
     json: str = ""
     subjects: frozenset[str] = frozenset()
 
 
 def carried(step: Step, version: int) -> Step:
-    """Return a copy of the step at `version` to use as the next record, with the same state.
+    """Return a copy of the record `step`, to be written as the next record with an unchanged state.
 
-    A large state is not copied. The result refers to it through `base`.
+    A large state is not copied. Instead, the result's `base` is set to `version`, the version of `step`.
     """
     if len(step.state) + len(step.sealed) > _SMALL_CHARS:
         return structs.replace(step, state="", sealed=b"", base=version)
@@ -80,13 +85,16 @@ class StoredStates:
         return structs.replace(step, state=plain, sealed=sealed, base=0, patched_chars=0)
 
     async def _seal(self, text: str, subjects: frozenset[str]) -> tuple[str, bytes]:
-        """Return `(plain, encrypted)` with at most one of them set. Both are empty if a subject is forgotten."""
+        """Encrypt `text` if it has personal data of any `subjects`, and return `(plain, encrypted)`.
+
+        At most one of the two is set. Both are empty if a subject's encryption key has been erased.
+        """
         if subjects and self._parts.privacy is not None:
             return "", await self._parts.privacy.seal(subjects, text.encode()) or b""
         return text, b""
 
     async def _open(self, plain: str, sealed: bytes) -> StateText:
-        """Return the plain text, or else decrypt `sealed`. The result is empty if a subject is forgotten."""
+        """Return the plain text, or else decrypt `sealed`. The result is empty if a needed key has been erased."""
         if not sealed or self._parts.privacy is None:
             return StateText(plain)
         await self._parts.privacy.keyring.refresh()

@@ -41,9 +41,9 @@ PENDING, EMITTED_EARLY, CLOSED = 0, 1, 2
 
 
 class StoredValues(msgspec.Struct, array_like=True):
-    """A reference to the stored values of a long session.
+    """A reference to a session's collected values, which are stored separately once they grow large.
 
-    `size` is their size in bytes. `states` holds the state of each tally, by the aggregate's position.
+    `size` is their size in bytes. `states` holds the state of each aggregate that uses these values, by its position.
     """
 
     id: bytes
@@ -52,12 +52,13 @@ class StoredValues(msgspec.Struct, array_like=True):
 
 
 class Entry(msgspec.Struct, array_like=True, gc=False):
-    """One item of a key's timeline, with its partial aggregates.
+    """The partial aggregates of one session, or of one timestamp in a sliding window.
 
     For sessions, an entry is the session `[start, time)`. For sliding windows, it holds the records with the timestamp
     `start`, which count in the windows that end at or after `time`.
 
-    `replaces` holds the start, end and snapshot of each early result that the entry's next result retracts.
+    The entry's next result must retract any early results that it replaces. `replaces` holds their start, end and
+    encoded aggregates.
     """
 
     time: int
@@ -92,7 +93,10 @@ _decode_timers = msgspec.msgpack.Decoder(list[tuple[int, bytes]]).decode
 
 
 class Timelines:
-    """A write-back cache of timelines. Callers modify the timelines from `load`, and then call `flush`."""
+    """A write-back cache of each key's window state (its `Timeline`).
+
+    Callers modify the timelines from `load`, and then call `flush`.
+    """
 
     def __init__(self, store: KeyedStore) -> None:
         self._store = store
@@ -224,8 +228,10 @@ class Retention(msgspec.Struct, array_like=True):
     """Tracks which closed windows are still kept for corrections.
 
     The state of windows that end by `horizon` is deleted. `closed` is the latest window end that has a result.
-    `revisable` describes the windows that were closed by idleness, in a bounded number of groups. Each group has the
-    clock time of closing, the latest end, and the size in bytes.
+
+    Windows that closed only because the input was idle may still need corrections. `revisable` summarizes them in a
+    bounded list. Each item covers several windows, and has the clock time of closing, the latest end, and the size in
+    bytes.
     """
 
     horizon: int = UNKNOWN
@@ -241,7 +247,10 @@ class Retention(msgspec.Struct, array_like=True):
         store.put(_RETENTION, _encode(self))
 
     def add(self, now_ms: int, end: int, size: int, limit_ms: int, limit_bytes: int) -> None:
-        """Record windows that were closed by idleness. They join the last group if it is recent and small."""
+        """Record windows that closed because the input was idle.
+
+        They are added to the last item of `revisable` if that item is recent and small.
+        """
         if self.revisable:
             closed_ms, known_end, known_size = self.revisable[-1]
             if now_ms - closed_ms < limit_ms // _RETENTION_STEPS and known_size < limit_bytes // _RETENTION_STEPS:
@@ -250,7 +259,10 @@ class Retention(msgspec.Struct, array_like=True):
         self.revisable.append((now_ms, end, size))
 
     def advance(self, final: int, now_ms: int, limit_ms: int, limit_bytes: int) -> None:
-        """Move the horizon to `final`, or further if the revisable windows exceed their age or size limit."""
+        """Let the windows that end by `final` expire.
+
+        Later windows expire too if the windows that are kept for corrections exceed their age or size limit.
+        """
         self.horizon = max(self.horizon, final)
         size = sum(step[2] for step in self.revisable)
         while self.revisable and (size > limit_bytes or now_ms - self.revisable[0][0] > limit_ms):

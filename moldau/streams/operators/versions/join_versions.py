@@ -73,7 +73,10 @@ class JoinVersions(VersionsOperator):
         return _NULL + b"%d" % self._context.partition if key is None else _RIGHT + key
 
     def _pair(self, left: bytes | None, right: bytes | None) -> RankedPair | None:
-        """Return the rank and both values of a joined row, or None if the join has no result for them."""
+        """Return a joined row as (rank, left, right), or None if the join has no result for these values.
+
+        The rank is the first byte of the left value, or of the right value if there is no left one.
+        """
         if (left is None and not self._no_left) or (right is None and not self._no_right):
             return None
         return (ranked[0], left, right) if (ranked := left or right) else None

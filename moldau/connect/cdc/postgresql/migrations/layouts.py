@@ -18,7 +18,8 @@ from moldau.connect.cdc.postgresql.migrations.table_state import ColumnState, Sh
 from moldau.connect.cdc.postgresql.pgoutput import RelationColumn
 
 UNKNOWN = 0  # a placeholder for a column number that is not known
-# The kind of each type, by oid. A sink cannot keep a column's old values if its kind changes.
+# Groups types into kinds, by oid. A sink cannot keep a column's old values if the column changes to a type of another
+# kind.
 _KINDS = {17: "bytes", 1082: "date", 1114: "date", 1184: "date", 1083: "time", 1266: "time", 1186: "interval"}
 _KINDS |= {114: "json", 3802: "json", 2950: "uuid", 1560: "bits", 1562: "bits"}
 # Only the common array types are listed.
@@ -42,7 +43,7 @@ class Layout(msgspec.Struct, array_like=True, frozen=True):
 
     @classmethod
     def of(cls, oid: int, shape: Shape) -> Layout:
-        """Return the layout that the stream gives a table of this shape."""
+        """Return the columns that the replication stream sends for a table with the catalog definition `shape`."""
         columns = [(column.number, column.name) for column in shape.columns]
         return cls(oid, columns, shape.key, kinds=kinds_of(shape.columns))
 
@@ -53,7 +54,7 @@ def kinds_of(columns: Iterable[ColumnState | RelationColumn]) -> dict[str, str]:
 
 
 def retyped(old: Layout, new: Layout, steps: Iterable[Rename]) -> list[str]:
-    """Return the columns of `new` whose type had another kind in `old`.
+    """Return the columns that have changed to another kind of type, such as from "date" to "json".
 
     `steps` are the renames and drops that lead from `old` to `new`.
     """
@@ -78,8 +79,8 @@ def certain_numbers(count: int, earlier: Shape | None, layout: Layout | None, pr
     if layout is not None and not layout.is_guessed:
         numbers = {number for number, _ in layout.columns}
         last = max(numbers, default=0)
-        # Leave out dropped columns. If `earlier` or `layout` lacks a number that had already been assigned at its time,
-        # that column was dropped.
+        # Leave out dropped columns. Numbers are assigned in ascending order, so a gap in the numbers of `earlier` or
+        # `layout` is a dropped column.
         known = {n for n in known | numbers if (n in known or n > width) and (n in numbers or n > last)}
         width = max(width, last)
     alive = {column.number for column in present.columns}

@@ -243,7 +243,7 @@ class ColumnTypes:
 def default_value(kind: ColumnType, expression: str | None) -> Any:
     """Convert a column's default expression to its field's default, or return None.
 
-    As in Debezium, a function call gives the type's zero.
+    As in Debezium, a function call such as nextval() gives a neutral value of the type, such as 0.
     """
     if expression is None or kind.schema.type in ("array", "struct", "map"):
         return None

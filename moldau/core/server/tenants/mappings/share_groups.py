@@ -28,7 +28,7 @@ from moldau.core.server.tenants.scope import TenantScope
 
 
 def _reject_empty_id(_scope: TenantScope, request: Any, serve: Serve) -> Any:
-    """Reject an empty group id, which the tenant's prefix would make valid."""
+    """Reject an empty group id. After the tenant's prefix is added, it would no longer look empty."""
     if not request.group_id:
         raise KafkaError(INVALID_GROUP_ID.code, INVALID_GROUP_ID.message)
     return serve(request)

@@ -31,7 +31,7 @@ class GroupWindow:
 
     - `groups` holds the keys by which the DSL must still group.
     - `starts` and `ends` map fields to their offset in milliseconds from the start or end of the DSL window.
-    - `checked` names a key that must equal the value derived from `starts`. Other results are discarded.
+    - `checked` names a group key. A result is kept only if that key equals the window's start plus its offset.
     - `deferred` holds the steps that read only window bounds, and run after the aggregation.
     - `time` is the time argument of the query's own window.
     """
@@ -111,7 +111,7 @@ def _direct_groups(
 ) -> dict[str, exp.Expr] | None:
     """Return the group keys that do not depend on the window bounds.
 
-    Return None if the bounds are needed for single rows, and so cannot be computed after the aggregation.
+    Return None if individual rows need their window bounds. The bounds then cannot be computed after the aggregation.
     """
     plain = set(source.input.fields)
     groups = {name: value for name, value in node.groups.items() if fields_in(value) <= plain}
