@@ -95,7 +95,7 @@ class PageContext:
 
     @property
     def problems(self) -> list[PipelineNode]:
-        """The pipeline nodes that were blocked or degraded in the login's last sample."""
+        """The pipeline nodes that were blocked or degraded when their health was last checked for this user."""
         return list(self.login.store.get(PROBLEMS, ()))
 
     def service_option(self, kind: str, url: str = "URL") -> str:

@@ -127,7 +127,7 @@ def marked_origin(mark: bytes | str | None, data: bytes | None, *, is_key: bool)
 
 
 def without_origin(headers: Iterable[tuple[str, bytes | None]], *, is_key: bool) -> list[tuple[str, bytes | None]]:
-    """Return the headers with the origin mark disabled for a key or value that was serialized again.
+    """Return the headers with the original topic's header disabled for a key or value that was serialized again.
 
     The checksum of that key or value is removed from the header. It could otherwise still match, if the new bytes
     happen to equal the old bytes.

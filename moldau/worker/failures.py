@@ -88,13 +88,16 @@ def _redacted(error: PipelineError) -> PipelineError:
 
 
 class LastFailure(Generic[R]):
-    """Remembers the error that ended the previous process on this HTTP port. See `moldau.client.pipeline`."""
+    """Remembers the error that ended a program's previous run. The program is identified by its HTTP port.
+
+    See `moldau.client.pipeline`.
+    """
 
     def __init__(self, port: int, kind: type[R]) -> None:
         self._file = LastReportFile(port)
         self.report: R = self._file.read(kind) or kind()
         self._error = next((error for error in self.report.errors if error.fatal), None)
-        self._has_failed = False  # prevents a late request from deleting this process's own failure report
+        self._has_failed = False  # keeps a late status request from deleting this process's failure report
 
     def added_to(self, report: R, is_past: Callable[[RecordPosition | None], bool]) -> R:
         """Return the report, marked as FAILED with the previous process's error.

@@ -57,7 +57,7 @@ def drain(connection: Connection, admin: Admin, node: int, *, yes: bool, rate: i
         if rate is not None:
             message(f"the throttle stays set; {HINT_WAIT}")
         raise
-    # Check again, because a hidden topic may have been created before the cordon.
+    # Check again, because a topic that the user's ACLs hide may have been created before the cordon.
     _check_no_hidden_topics(connection, admin, node)
     if rate is not None:
         release_idle(connection, lambda _: True)  # remove all unused throttles, even from an interrupted run
@@ -114,7 +114,7 @@ def _targets(connection: Connection, node: int) -> dict[PartitionKey, tuple[int,
 
 
 def _cordon(connection: Connection, node: int) -> None:
-    """Keep new partitions and the balancer's moves off the node."""
+    """Prevent new partitions from being placed on the node, and the balancer from moving replicas to it."""
     try:
         with BrokerPool(connection) as brokers:
             alter_broker_configs(brokers, node, {CORDONED: "*"})

@@ -1,4 +1,4 @@
-"""Chooses the ports of the parts before any starts, so that each can be told the addresses of the others."""
+"""Chooses the ports of a platform's servers before any starts, so that each can be told the others' addresses."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ class PortUnavailable(Exception):
 
 
 class PortReservations:
-    """Reserves ports for the parts. A part that asks for the same address again, as after a reload, keeps its port."""
+    """Reserves ports for the servers that `moldau up` runs.
+
+    A server that asks for the same address again, as after a reload, keeps its port.
+    """
 
     def __init__(self) -> None:
         self._ports: dict[tuple[str, str, int | None], int] = {}
@@ -93,9 +96,9 @@ class PortReservations:
             probe.close()
             raise
         bound_port: int = probe.getsockname()[1]
-        # On Linux, keep the probe bound but not listening. The part can still bind the port, but the kernel does not
-        # give the port to an outgoing connection while the part restarts. On other systems, close the probe and use a
-        # lock file.
+        # On Linux, keep the test socket bound but not listening. The server can still bind the port, but the kernel
+        # does not give the port to an outgoing connection while the server restarts. On other systems, close the socket
+        # and use a lock file.
         if not has_abstract_addresses():
             with probe:
                 address = probe.getsockname()[0]
@@ -127,7 +130,7 @@ def _check_no_listener(host: str, port: int) -> None:
 
 
 def _claim_with_file(host: str, port: int) -> BinaryIO:
-    """Lock and return a file that keeps this user's other platforms from choosing the port.
+    """Lock and return a file that keeps this user's other `moldau up` processes from choosing the port.
 
     Closing the file releases the port. Raise OSError if another platform holds the lock.
     """

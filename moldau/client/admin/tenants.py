@@ -219,7 +219,7 @@ def share_topic(connection: Connection, owner: str, topic: str, reader: str, ali
 
 
 def unshare_topic(connection: Connection, owner: str, topic: str, reader: str) -> str:
-    """End a share, and return the name that the topic had for the reader."""
+    """Stop sharing a topic with the tenant `reader`, and return the name under which that tenant saw it."""
     alias = describe_tenant(connection, reader).tenant.aliases.get(Tenant(name=owner).stored_name(topic))
     if alias is None:
         raise NotFound(f"tenant {owner} does not share {topic} with {reader}")

@@ -31,8 +31,8 @@ from moldau.security.tenants.tenant import NAME_SEPARATOR, USER_SEPARATOR
 
 CREATE, CHANGE, DELETE = "+", "~", "-"
 
-# The parent kind of each kind that has one. Such an item is deleted with its parent, and its ledger entry contains the
-# parent's id.
+# Some kinds of item belong to a parent, as a setting belongs to its topic. Such an item is deleted with its parent. Its
+# entry in the ledger (the list of items that earlier runs created) contains the parent's id.
 PARENTS = {SETTING: TOPIC, TENANT_SETTING: TENANT, SHARE: TENANT}
 _TIERING = "remote.storage.enable"
 _EVERYTHING = " with all its topics, groups, users and ACLs, whoever created them"
@@ -82,7 +82,7 @@ def plan(
         elif key not in current:
             change, problem = _created(key, value)
         elif key.kind == SHARE and key in made and value != current[key]:
-            # Delete and recreate the share, because an existing share cannot be changed to another topic.
+            # Delete and recreate the shared topic's alias, because an alias cannot be pointed at another topic.
             changes.append(PlannedChange(DELETE, key, None, f"{key} (was {current[key]})"))
             change, problem = _created(key, value)
         else:
@@ -150,7 +150,11 @@ def _replica_changes(wanted: Mapping[ItemKey, ItemValue], current: Mapping[ItemK
 def _tenant_problems(
     wanted: Mapping[ItemKey, ItemValue], current: Mapping[ItemKey, ItemValue], pruned: Collection[ItemKey]
 ) -> list[str]:
-    """Return errors for shares that lack their topic or reader, and for declared items of a pruned tenant."""
+    """Return the plan's errors that concern tenants.
+
+    A shared topic and the tenant that reads it must both exist. A tenant that will be pruned must have no declared
+    items.
+    """
     problems: list[str] = []
     doomed = {key.name for key in pruned if key.kind == TENANT}
     for key, value in wanted.items():

@@ -55,9 +55,9 @@ def delete_tenants(connection: Connection, changes: Sequence[PlannedChange]) -> 
 
 
 def tenant_problems(connection: Connection, changes: Sequence[PlannedChange]) -> list[str]:
-    """Have the cluster validate the planned changes to tenants and shares, and return its error messages.
+    """Have the cluster validate the planned changes to tenants and shared topics, and return its error messages.
 
-    A share that depends on another change in the plan cannot be validated yet, and is skipped.
+    If sharing a topic depends on another change in the plan, it cannot be validated yet, and is skipped.
     """
     by_tenant = grouped((change.key.name, change) for change in changes if is_tenant_change(change))
     new = {change.key[:2] for change in changes if change.sign == CREATE}

@@ -87,10 +87,10 @@ class AssignedTasks:
         return statuses
 
     def new_topics(self) -> Iterator[TopicRecord]:
-        """Yield a status record for each topic that a task uses and the status topic does not list yet.
+        """Yield a status record for each topic that a task uses, if the topic has not been reported yet.
 
-        A topic is removed from `task.topics` once the status topic lists it. After a user resets the active topics, a
-        topic is therefore listed again only if a task uses it again.
+        Once a topic has been reported, it is removed from `task.topics`. So after a user resets the list of active
+        topics, a topic reappears only if a task uses it again.
         """
         state = self._context.statuses.state
         for task_id, assigned in self._tasks.items():

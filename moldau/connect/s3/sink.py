@@ -98,14 +98,14 @@ class S3Sink(S3Settings, BatchingSink, FingerprintingSink):
             self._writers[place].commits.mark_lost(offset)
 
     def _claim(self, place: TopicPartition) -> PartitionCommits:
-        """Take over a partition's commit record in the bucket, which fences other tasks."""
+        """Become the only task that may commit a partition's files to the bucket. This fences other tasks."""
         directory = f"{self._directory}/{escaped(place.topic, 249)}/{place.partition}"
         commits = PartitionCommits(self._bucket, directory, self._by_object, conditional=self.conditional)
         commits.claim(self.topic_ids.get(place.topic), lambda offset: self.require_new_topic(place, offset))
         return commits
 
     def change_offsets(self, offsets: Mapping[TopicPartition, int | None] | None) -> None:
-        """Set the offsets in the bucket's commit records. None resets the offsets of all partitions."""
+        """Change the committed offsets that are stored in the bucket. None resets the offsets of all partitions."""
         if offsets is None:
             keys = [key[len(self._directory) + 1 :].split("/") for key in self._bucket.keys(self._directory)]
             offsets = {TopicPartition(unquote(key[0]), int(key[1])): None for key in keys if key[2:] == [RECORD]}

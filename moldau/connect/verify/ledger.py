@@ -33,7 +33,10 @@ class Ledger:
         )
 
     def add(self, side: int, rows: Iterable[tuple[Texts, int]]) -> int:
-        """Enter the identities and hashes of rows from one side, SOURCE or TARGET. Return the number of rows."""
+        """Add rows from one side, SOURCE or TARGET, and return their number.
+
+        Each row is given as its identifying column values and a hash of its content.
+        """
         balances, encode, count = self._balances, msgspec.json.encode, 0
         for identity, row_hash in rows:
             count += 1
@@ -56,7 +59,7 @@ class Ledger:
         self._bytes = 0
 
     def settle(self) -> int:
-        """Collect the identities whose rows do not match, and return their number. Call this after the last `add`."""
+        """Collect the ids of the rows that differ, and return their number. Call this after the last `add`."""
         self._spill()
         self._file.executescript("""
             CREATE TABLE unmatched AS SELECT DISTINCT identity FROM (

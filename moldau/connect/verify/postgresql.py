@@ -253,8 +253,9 @@ class PostgresTarget(TargetDatabase):
         return PostgresReader(self._query, name, name)
 
     def without_children(self, table: SqlTable, children: Collection[str]) -> str | None:
-        """Return a condition that excludes the rows of the named child tables, or None if the table has none
-        of them.
+        """Return a condition that excludes the rows of the named child tables.
+
+        Return None if none of them is a child of `table`.
         """
         # Other child tables stay included, because a trigger or an extension may move the table's own rows there.
         is_named = f"names && ARRAY[{', '.join(map(literal, children))}]::name[]"

@@ -1,4 +1,4 @@
-"""Tells the user how to repair a copy, by making the capture connector read the differing tables again."""
+"""Tells the user how to repair target tables that differ from their source, by requesting a new snapshot."""
 
 from __future__ import annotations
 

@@ -87,7 +87,7 @@ class SqliteReader(TableReader):
         return f"{condition} OR {nulls}" if key_range.low is None else f"{condition} AND NOT ({nulls})"
 
     def pieces(self, rows: int) -> Iterator[str]:
-        """Yield conditions that divide the table into rowid ranges. A table without a rowid is one part."""
+        """Yield SQL conditions that divide the table into rowid ranges. A table without a rowid is not divided."""
         after = "1 = 1"
         while self._has_rowid:
             last = list(self.query(f"SELECT rowid FROM {self.relation} WHERE {after} ORDER BY 1 LIMIT {rows - 1}, 1"))

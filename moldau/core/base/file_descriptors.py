@@ -59,7 +59,7 @@ def segment_fd_limit(limit: int, reserve: int = AUTOMATIC) -> int:
 
 
 def connection_fd_limit(limit: int, reserve: int = AUTOMATIC) -> int:
-    """Return the first descriptor number at which a new connection needs the connection reserve."""
+    """Return the descriptor number from which a new connection counts against the reserve for connections."""
     return segment_fd_limit(limit, reserve) - min(FOR_SEGMENTS_MAX, limit // 8)
 
 
@@ -77,7 +77,8 @@ def admits_connection(limit: int, descriptor: int, connections: int, reserve: in
         return True
     reserved = reserved_for_connections(limit, reserve)
     if descriptor < segment_fd_limit(limit, reserve):
-        # This range is meant for new segments. But the kernel always hands out the lowest free number, so a connection
-        # may use the range too, as long as there are fewer connections than the reserve allows.
+        # These numbers are meant for new segments, and the connections' reserve lies above them. But the kernel always
+        # hands out the lowest free number, so a connection cannot skip ahead. Accept it here, as long as there are
+        # fewer connections than reserved descriptors.
         return connections < reserved
     return descriptor < segment_fd_limit(limit, reserve) + reserved

@@ -52,7 +52,7 @@ class MoveStatus(Struct, frozen=True):
 
     @property
     def known_bytes(self) -> int | None:
-        """The bytes to copy, or None for an operator's move whose size was not recorded."""
+        """The bytes to copy, or None for a manual reassignment whose size was not recorded."""
         is_unknown = not self.bytes and self.goal == "operator" and not set(self.after) <= set(self.before)
         return None if is_unknown else self.bytes
 

@@ -130,7 +130,7 @@ def decoder(_cls: type[FetchRequest], version: int) -> Decoder:
 
 
 def encoder(version: int) -> Callable[[FetchRequest], bytes]:
-    """Build a Fetch request encoder that is faster for a single partition, with the generic codec's output."""
+    """Build a Fetch request encoder with a fast path for one partition. Its output equals the generic codec's."""
     generic = codec.encoder(FetchRequest, version)
     if version < SINCE:
         return generic

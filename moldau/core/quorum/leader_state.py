@@ -59,7 +59,10 @@ class LeaderState:
         return self.me if key == self.me.key else self._others.get(key)
 
     def voter(self, key: ReplicaKey) -> QuorumReplicaState:
-        """Return the state of the voter `key`. If `key` has no directory id, use the directory that fetched last."""
+        """Return the state of the voter `key`.
+
+        If `key` has no directory id, several replicas may match it. The replica that fetched last is then used.
+        """
         if key.matches(self.me.key):
             return self.me
         matches = [known for known in self._others.values() if key.matches(known.key)]

@@ -53,7 +53,7 @@ class EventCodec:
 
     `upcast` maps the name of a retired type to a function that converts its fields.
 
-    Structs that are stored under their own tag share one decoder, which is the fast path.
+    Decoding is fastest for msgspec structs whose stored type name equals their tag, because they share one decoder.
     """
 
     def __init__(self, events: EventTypes, upcast: Mapping[str, Upcast]) -> None:

@@ -45,8 +45,8 @@ class StoredEvent(NamedTuple):
 class EventPage(NamedTuple):
     """Consecutive events of a partition. `next_offset` is the next offset to fetch.
 
-    `end_offset` is past every acknowledged append; an open transaction may block the events before it. `start_offset`
-    is the log start offset.
+    `end_offset` is after every acknowledged append. Some events before it may not be readable yet, because of an open
+    transaction. `start_offset` is the log start offset.
     """
 
     events: Sequence[StoredEvent]
@@ -61,7 +61,7 @@ class StreamQuery(NamedTuple):
 
     It selects the oldest of these events, or the newest with `backwards`.
 
-    With `id`, it also asks for the append to this stream that had this id, at any version.
+    If `id` is set, the query also looks for an earlier append with that id, anywhere in the stream.
     """
 
     stream: str
@@ -161,7 +161,7 @@ class EventLog(Protocol):
     async def commit(
         self, writes: Sequence[StreamWrite], checks: Mapping[str, int], id: str, trace: str = ""
     ) -> Mapping[int, int]:
-        """Append to several streams, all or nothing, while each stream in `checks` is at its version.
+        """Append to several streams atomically, provided that each stream in `checks` has the given version.
 
         The last write must be the receipt, the record that proves the commit. A stream that gets a deletion marker must
         also be in `checks`. Return the offset after the events for each written partition.
@@ -178,7 +178,7 @@ class EventLog(Protocol):
         """
 
     async def fetch(self, partition: int, offset: int, wait_s: float = 0) -> EventPage:
-        """Return a page of events and receipts from `offset`, with at least one record if any exists.
+        """Return a page of events and stored command results from `offset`, with at least one record if any exists.
 
         Only a handle from `fork` may use `wait_s`.
         """

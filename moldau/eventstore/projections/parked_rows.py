@@ -1,10 +1,11 @@
-"""Stores the events that a projection has parked after a handler failed, in `moldau_projection_parked`.
+"""Stores the events that a projection has set aside ("parked") after a handler failed.
 
-Each stream has a queue. Its first event is the one that failed, and later events are held to keep their order. The rows
-are written in the checkpoint's transaction.
+The events are listed in the table `moldau_projection_parked`. Each stream has a queue. Its first event is the one that
+failed, and later events wait behind it to keep their order. The rows are written in the same transaction as the
+projection's checkpoint.
 
-A row only points to its event. A replay reads the event from the store, and so respects deleted streams and forgotten
-subjects. Only the class of an exception is stored, because its message may quote personal values.
+A row only points to its event. A replay reads the event from the store, so it cannot bring back a deleted stream or
+erased personal data. Only the class of an exception is stored, because its message may quote personal values.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ _C = PARKED.c
 
 
 class ParkedRows:
-    """The parked events of one version of a view.
+    """The failed and waiting ("parked") events of one version of a view.
 
     Only a running projection adds and removes rows, with the checkpoint locked. Other clients only set `requested`.
     """
@@ -106,7 +107,7 @@ class ParkedRows:
         ]
 
     def stream_of_write(self, connection: Connection, end: Position, versions: Mapping[str, int]) -> str | None:
-        """Return the name of a stream in which part of a write is parked, or None.
+        """Check whether any event of a write was set aside (parked). Return that event's stream name, or None.
 
         The write is identified by its end position, `end`, and by the stream `versions` that it produced.
         """

@@ -10,7 +10,7 @@ from moldau.eventstore.positions import Position
 class Progress(NamedTuple):
     """The progress of a projection, as the `progress` function of `Projection.run` receives it.
 
-    It counts offsets, which include the receipts and markers of transactions as well as events.
+    It counts offsets, which include stored command results and transaction markers as well as events.
 
     Attributes:
         done: The number of offsets that have been processed, in all partitions.

@@ -1,4 +1,4 @@
-"""Carries out the requests to replay or discard parked events, one event in each transaction."""
+"""Replays or discards the events that a projection has set aside ("parked"), one event per transaction."""
 
 from __future__ import annotations
 
@@ -62,7 +62,10 @@ class Replay:
         return [(stored, events)]
 
     def _release(self, row: Any, records: list[Record], connection: Connection, lineage: Lineage) -> list[Recorded]:
-        """Remove a parked row, update the lineage, and return the events to apply."""
+        """Remove an event from the view's failed (parked) events, and return the decoded events to apply.
+
+        Also update `lineage`, the record of what the view was built from.
+        """
         self._intake.parked.release(connection, row)
         lineage.parked -= 1
         return self._intake.note(self._intake.inputs[row.topic_id], lineage.sources[row.topic_id], records)

@@ -28,9 +28,11 @@ class PartitionReader:
 
     `offset` is the next offset to read. A failed read does not change it.
 
-    `anchor` identifies the newest record that the pages read so far depend on. `basis` is the same, but for the start
-    of the last page. This record can be a stream's deletion after `offset`: the reader has hidden that stream's events,
-    which is correct only while the deletion exists.
+    `anchor` is a fingerprint of the newest record that the results so far depend on. It is used to check that this
+    record still exists. `basis` is the anchor for the start of the last page.
+
+    The anchor can lie after `offset`. That happens if the reader has hidden a stream's events because the stream is
+    deleted later in the log. Hiding them is correct only while that deletion exists.
     """
 
     def __init__(self, parts: StoreParts, log: EventLog, partition: int, offset: int, anchor: Anchor | None) -> None:
@@ -45,7 +47,10 @@ class PartitionReader:
         self._deleted_until = 0
 
     async def verify(self) -> None:
-        """Raise EventsLost if the records read so far are gone. Look up an anchor if the reader has none."""
+        """Raise EventsLost if the records read so far are gone.
+
+        If `anchor` is not set yet, set it to a fingerprint of the last record read, for use by later checks.
+        """
         log, partition, interruptions = self._log, self.partition, self._log.interruptions
         if (self.offset or self.anchor) and not await has_history(log, partition, self.offset, self.anchor):
             raise EventsLost(
@@ -58,7 +63,8 @@ class PartitionReader:
     async def read(self, wait_s: float = 0, *, advances: bool = False) -> EventPage:
         """Return the next page.
 
-        `advances` makes it wait for open transactions, and requires the offset to be before the end of the log.
+        With `advances`, wait for open transactions until the reader can move forward. The reader must not be at the end
+        of the log in that case.
         """
         log, partition = self._log, self.partition
         while True:

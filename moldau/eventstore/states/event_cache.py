@@ -19,7 +19,9 @@ def size_of(events: Sequence[StoredEvent]) -> int:
 
 
 class CachedEvents(NamedTuple):
-    """A stream's first events, and the `StreamPage.basis` that they were read with.
+    """The cached first events of a stream.
+
+    They are valid while `basis` equals `StreamPage.basis`, a token that changes when the log loses records.
 
     `joined` holds the same events as one JSON array, or is empty. It does not count towards `size`.
     """

@@ -1,1 +1,1 @@
-"""Subscriptions and process managers: handlers with side effects, shared between processes by a consumer group."""
+"""Subscriptions and process managers, which run handlers with side effects. A consumer group divides their work."""

@@ -19,8 +19,8 @@ from moldau.eventstore.writing.arguments import text_of
 __tracebackhide__ = True
 
 START = datetime(2030, 1, 1, tzinfo=UTC)
-# The most timeouts that one `when_time_passes` may fire. This stops a handler that sets its timeout again in an endless
-# loop.
+# The most timeouts that one `when_time_passes` call may fire. This ends the loop if a handler keeps setting a new
+# timeout.
 TIMEOUTS_MAX = 100_000
 
 S = TypeVar("S")

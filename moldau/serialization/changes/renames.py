@@ -1,13 +1,14 @@
 """Maps declared fields to the columns of change events, across column renames.
 
 Capture connectors report renames in a header. Users can also declare a rename, together with the time when it happened.
-A declared rename is applied to the records from before that time whose header does not report it.
+A declared rename applies to the records from before that time, unless a record's header already reports it.
 
 Field names are matched against the column names as they are after all declared renames. If the column is renamed again,
 the field keeps reading it.
 
 An undeclared rename may also give the field's name to a different column. Earlier rows then have the wrong values in
-that field. In this case a table stops until the user declares the rename, while a stream continues.
+that field. A program that reads the events as a table stops until the user declares the rename. A program that reads
+them as a stream continues.
 """
 
 from __future__ import annotations
@@ -42,8 +43,8 @@ class ColumnReplaced(Exception):
 class ColumnNames:
     """Maps field names to the column names of one change event.
 
-    `reported` lists the renames in the event's header. The first `done` of the `declared` renames happened before the
-    event's timestamp.
+    `reported` lists the renames in the event's header, and `declared` lists the user's renames. `done` is the number of
+    declared renames that happened before the event's timestamp.
     """
 
     def __init__(self, declared: Sequence[DeclaredRename], done: int, reported: Sequence[Rename]) -> None:
@@ -69,7 +70,10 @@ class ColumnNames:
         return matches
 
     def of_all(self, columns: Iterable[str]) -> dict[str, str]:
-        """Map field names to all columns of the event, except columns that are declared as dropped later."""
+        """Map field names to all columns of the event.
+
+        Skip a column if the user has declared that it is dropped later.
+        """
         return {field: column for column in columns if (field := _name_after(column, self._pending)) is not None}
 
     def check(self, columns: dict[str, str]) -> None:

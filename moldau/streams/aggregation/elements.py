@@ -137,7 +137,7 @@ class Arguments:
         return selected[_ARGUMENT]
 
     def netted(self, rows: GroupedRows, *by: str) -> pl.DataFrame:
-        """Return one row per group and value with the sum of its signs. Omit values whose signs cancel out."""
+        """Return one row per group and value, with its inserts minus its retractions. Omit rows where this is zero."""
         return self.selected(rows).group_by(GROUP, _ARGUMENT, *by).agg(pl.sum(SIGN)).filter(pl.col(SIGN) != 0)
 
     def values(self, selected: pl.DataFrame, batch: ColumnBatch) -> list[Any]:
@@ -187,7 +187,7 @@ class Elements:
         by = aggregate.by or ([aggregate.of] if kind in ("min", "max") and aggregate.of is not None else [])
         self._by = {f"\0rank{at}": expr for at, expr in enumerate(by)}
         self._ranks = ColumnReader(self._by, value.schema)
-        # If values are ranked only by themselves, equal values need no tiebreak and are just counted.
+        # If the sort key is the value itself, as in `max`, ties are identical values. They are just counted.
         self._is_own_rank = bool(by) and list(map(repr, by)) == [repr(aggregate.of)]
         self._is_own_rank &= not aggregate.needs_rows(value)
         if aggregate.needs_rows(value) and (aggregate.distinct or tiebreak != ARRIVAL):
@@ -195,7 +195,7 @@ class Elements:
         self._tiebreak = [] if self._is_own_rank or aggregate.distinct else list(tiebreak)
 
     def counts(self, rows: GroupedRows, *, best_only: bool) -> dict[int, Counts]:
-        """Encode the rows as elements, and return the count of each element by group.
+        """Encode the rows as sortable byte strings (elements), and count each element by group.
 
         With `best_only`, elements that rank too low to enter the result may be omitted.
         """
@@ -227,7 +227,7 @@ class Elements:
         return frame.filter(lead.rank("min", descending=self._descending).over(GROUP) <= size)
 
     def _elements(self, frame: pl.DataFrame, batch: ColumnBatch) -> list[bytes]:
-        """Encode each row as an element: its rank, tiebreak, value and the length of the rank."""
+        """Encode each row as sortable bytes: its sort key, a tiebreaker, its value and the length of the sort key."""
         keys = [sort_keys(frame[name], descending=self._descending) for name in self._by]
         ranks = list(map(b"".join, zip(*keys, strict=True))) if keys else [b""] * frame.height
         avoids_nan = self._aggregate.kind in _EXTREMES and not self._aggregate.nan_is_largest

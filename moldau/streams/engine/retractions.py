@@ -95,7 +95,7 @@ class SentResults:
         return self.store.snapshot(self.offset, SENT_SHAPE)
 
     def commit(self, watermark: int) -> None:
-        """Forget the rows that are final, and write the changelog."""
+        """Drop the stored results of rows that can no longer be retracted, and write the changelog."""
         self.store.expire(watermark)
         (topic, partition), changes = self.place, self.store.take_changes()
         for change in changes:
@@ -106,7 +106,7 @@ class SentResults:
         self.offset = offset + 1
 
     def hold(self, batch: ColumnBatch, rejections: DroppedRecords) -> None:
-        """Keep the records that have reached the receiver, until `release`."""
+        """Buffer the records that are bound for the receiving step, until `release` is called."""
         self.held += rejections.attempt(batch, self._prepared)
 
     def _prepared(self, batch: ColumnBatch) -> tuple[pl.DataFrame, list[Any], list[Record]]:
@@ -120,7 +120,9 @@ class SentResults:
         return frame[[*internal_columns(frame), *self._fields]], values, records
 
     def release(self, changes: pl.DataFrame, ids: Sequence[bytes]) -> ColumnBatch:
-        """Store the held records of new rows. Return them together with the stored records of the retracted rows.
+        """Store the records that `hold` has buffered, and return the batch for the receiving step.
+
+        The batch has the records of new rows, and the previously stored records of retracted rows.
 
         `changes` has the rows as the stateful step has emitted them, and `ids` identifies these rows.
         """

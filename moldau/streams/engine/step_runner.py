@@ -198,8 +198,8 @@ class StepRunner:
             case PeekNode() if self.replay is not None:
                 yield batch
             case PeekNode():
-                # Pass a failed row on if a later operator takes retractions. Retractions skip the function, so the
-                # operator would otherwise get the retraction of a row that it never received.
+                # If the peek function fails for a row, still pass the row on when a later operator takes retractions.
+                # The row's retraction will bypass the function and reach that operator, so the row must reach it too.
                 keeps_failed = step.is_updating and needs_retractions(step)
                 yield peeked(what.function, batch, rejections, keeps_failed=keeps_failed)
             case EncodeNode() if isinstance(what.output, RouteNode):
@@ -220,7 +220,7 @@ class StepRunner:
             self._branch(arms[1:], others, rejections)
 
     def _routed(self, what: RouteNode, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> list[ColumnBatch]:
-        """Return the records of a route, with each record's topic in the column TARGET."""
+        """Choose an output topic for each record, and return the records with that topic in the column TARGET."""
         if what.is_encoded:
             return [_split_targets(batch)]
         return list(self._with_targets(what, _sinks_of(step), batch, rejections))
@@ -241,7 +241,7 @@ class StepRunner:
             yield piece.having(piece.frame.with_columns(topics.alias(TARGET)))
 
     def _route_problem(self, topic: str | None, declared: Collection[str]) -> str:
-        """Return why a route may not write to a topic, or "" if it may."""
+        """Return why a topic that was chosen at run time may not be written to, or "" if it may."""
         if declared:
             return "" if topic in declared else f"the topic {topic!r} is not one of topics={sorted(declared)}"
         if topic is None or not _TOPIC.fullmatch(topic) or topic in (".", ".."):
@@ -271,9 +271,11 @@ class StepRunner:
 def _skips_stored_rows(step: Step, plans: Sequence[SentPlan], batch: ColumnBatch) -> bool:
     """Return whether old values can be dropped before `step`, because their results are stored.
 
-    `plans` describes the paths with stored results that pass through `step`. Old values are kept in two cases.
-    `map_record` needs them to set the headers of tombstones. In a batch with metadata-only updates, they show which
-    receivers each update reaches.
+    `plans` describes the paths through `step` whose results are stored. Old values are kept in two cases:
+
+    - A `map_record` step needs them to set the headers of tombstones.
+    - The batch has updates that change only a timestamp or headers. The old values then show which later steps each
+      update reaches.
     """
     sets_headers = any(isinstance(later.what, RecordMapNode) for plan in plans for later in plan.path)
     return any(plan.first is step for plan in plans) and not sets_headers and SAME_VALUE not in batch.frame.columns
@@ -321,7 +323,7 @@ def _relies_on_time(step: Step) -> bool:
 
 
 def _split_targets(batch: ColumnBatch) -> ColumnBatch:
-    """Move the topics that an `EncodeNode` has put before the values into TARGET."""
+    """Split off the topic name that an `EncodeNode` has prefixed to each value, and put it in the column TARGET."""
     parts = [value.partition(TOPIC_END) for value in batch.selected()]
     topics = pl.Series(TARGET, [topic.decode() for topic, _, _ in parts], pl.String)
     frame = batch.frame.with_columns(topics, row_numbers(ROW, len(parts)))

@@ -34,7 +34,7 @@ def content_digest(content: bytes) -> bytes:
 
 
 def numbered_key(digest: bytes, number: int) -> bytes:
-    """Return the key for copy `number` of a row whose content has this digest. Copies are numbered from 1."""
+    """Return a generated key for one of several identical rows. `digest` is their hash, and `number` counts from 1."""
     return b"%s-%d" % (digest, number)
 
 

@@ -61,7 +61,7 @@ class KeyedStore:
 
     def __init__(self, budget: MemoryBudget | None = None, *, logged: bool = True) -> None:
         self._map = OrderedMap(budget, logged=logged)
-        self._is_plain = True  # no key has pieces or an expiry
+        self._is_plain = True  # no value is split over several records, and no key expires
         self.view = KeyedView(self._map)
 
     def get(self, key: bytes) -> bytes | None:
@@ -160,7 +160,7 @@ class KeyedStore:
         self._map.close()
 
     def _delete_pieces(self, key: bytes) -> None:
-        """Delete the additional pieces of a large value."""
+        """Delete the continuation records of a value that was too large for one record."""
         if len(self._map.get(_VALUE + key) or b"") == PIECE_BYTES:
             for number in count(1):
                 if self._map.get(_piece_key(key, number)) is None:

@@ -79,7 +79,7 @@ def _cannot_send(place: Place, why: str) -> BinlogGone:
 
 
 class Binlog:
-    """A connection that reads binlog events from a given place.
+    """A connection that reads binlog events from a given position.
 
     Its methods raise BinlogGone and ConfigError. They raise OSError or MySQLError when the connection is lost.
 
@@ -104,7 +104,7 @@ class Binlog:
         self._unpacked: Iterator[Event] = iter(())
 
     def _ask_for_dump(self, server: Server) -> Connection:
-        """Ask the server to send its binlog from the start place, and return the connection on which it arrives."""
+        """Ask the server to send its binlog from the start position, and return the connection on which it arrives."""
         opened: list[Connection] = []
 
         def connect(cursorclass: Any = pymysql.cursors.Cursor, **_: Any) -> Any:
@@ -214,8 +214,8 @@ class Binlog:
         if kind == FORMAT:
             self._has_checksums = packet[-5] == 1
             self.trail.note_file(self.file, time_s)
-        # Detect whether these events have a checksum. The server also generates them between two files, of which only
-        # one may use checksums.
+        # Test for a checksum instead of trusting the current file's setting. These events also occur at the switch
+        # between two files, and the files may differ in whether they use checksums.
         elif kind in (ROTATE, HEARTBEAT):
             has_checksum = _is_intact(packet)
         elif has_checksum and kind in _ROWS and not _is_intact(packet):

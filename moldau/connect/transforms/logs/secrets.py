@@ -101,8 +101,8 @@ def is_secret_option(argument: object) -> bool:
 def is_paired_secret(name: object, value: object, *, is_in_pair: bool) -> bool:
     """Return whether the list item `value` is a secret, judging by the item `name` before it.
 
-    A list may hold only names, such as `["token", "id"]`. A value that looks like a name therefore counts only with
-    `is_in_pair`, which means that the two items form one pair in a list of pairs.
+    A list may hold only names, such as `["token", "id"]`. So a `value` that looks like a name is normally not treated
+    as a secret. The exception is `is_in_pair`, which says that the two items form one pair in a list of pairs.
     """
     if type(name) is not str or type(value) is not str or not (_ITEM_NAME.fullmatch(name) and is_secret_name(name)):
         return False

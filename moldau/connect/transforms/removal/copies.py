@@ -1,7 +1,8 @@
-"""Masks the copies of a removed value, even if they are escaped as in JSON, CSV, nginx or a URL.
+"""Masks other occurrences ("copies") of a removed field's value in a log record.
 
-A parser leaves copies, because `message` is often the whole line. But other data can be equal by chance, so a short
-value is masked in fewer places:
+Copies are common, because `message` often holds the whole line from which the fields were parsed. They are found even
+if they are escaped as in JSON, CSV, nginx or a URL. But other data can be equal by chance, so a short value is masked
+in fewer places:
 
 | Copy | Masked in |
 |---|---|
@@ -96,14 +97,14 @@ def unused_name(name: Any, used: Counter[Any]) -> Any:
 
 @dataclass
 class Copies:
-    """Masks the copies of the values that one step removed from one record.
+    """Masks other occurrences ("copies") of the values that one transform has removed from one record.
 
     Data without a copy is returned as the same object. `names` are the removed fields, and `kept` are the remaining
     fields. `parsed_fields` are searched in the same way as the message.
 
     A field that exactly equals a removed value is masked only with `masks_equal`. Otherwise it is listed in
-    `equal_fields`, because the user may want to keep it. An equal number that is shorter than `shortest_number` is
-    always listed instead of masked.
+    `equal_fields`, because the user may want to keep it. A number shorter than `shortest_number` may be equal by
+    chance, so it is listed and never masked.
     """
 
     values: Sequence[RemovedValue]
@@ -128,7 +129,7 @@ class Copies:
     def in_fields(
         self, fields: dict[Any, Any], is_exempt: Callable[[str], bool] | None = None, prefix: str = ""
     ) -> Any:
-        """Return the fields with copies of the removed values masked, both in values and in names."""
+        """Return the fields with the removed values masked, both in field values and in field names."""
         result, renamed = fields, {}
         for name, value in fields.items():
             dotted = f"{prefix}{name}"
@@ -145,7 +146,10 @@ class Copies:
         return {unused_name(renamed[name], used) if name in renamed else name: value for name, value in result.items()}
 
     def in_value(self, name: str, value: Any, is_exempt: Callable[[str], bool] | None = None) -> Any:
-        """Return the value of the field `name` with copies of the removed values masked, keeping its type."""
+        """Mask occurrences of the removed values in the value of the field `name`.
+
+        The result keeps the value's type.
+        """
         if type(value) is str:
             return self._in_text(name, value) if any(map(value.__contains__, self._signs)) else value
         if isinstance(value, dict):
@@ -171,7 +175,7 @@ class Copies:
         return True
 
     def _in_text(self, name: str, text: str) -> str:
-        """Mask copies of the removed values in the text of the field `name`."""
+        """Mask occurrences of the removed values in the text of the field `name`."""
         is_message = name == self.line_field or name.rpartition(".")[2] in _MESSAGES
         if not is_message and text in self._distinctive:
             return self._distinctive[text].replacement if self._is_equal_masked(name) else text
@@ -191,7 +195,7 @@ class Copies:
         return self._replaced(text, masks)
 
     def _in_name(self, name: str) -> str:
-        """Mask copies of the removed values in a field's name."""
+        """Mask occurrences of the removed values in a field's name."""
         if not (values := [value for value in self._in_names if value.text in name]):
             return name
         searched = SearchedText(name)
@@ -200,7 +204,10 @@ class Copies:
         )
 
     def _in_json(self, text: str) -> str:
-        """Mask removed fields and copies of their values in JSON text, which stays valid and keeps its layout."""
+        """Mask the removed fields, and other occurrences of their values, in JSON text.
+
+        The text stays valid JSON and keeps its layout.
+        """
         masks: list[Mask] = []
         done = 0
         for name, token, (start, end), is_name in json_tokens(text):
@@ -234,7 +241,7 @@ class Copies:
 
     @cached_property
     def _emptied(self) -> set[str]:
-        """The names of the JSON objects whose flattened fields were all removed.
+        """The names of the JSON objects whose fields were all removed, such as `user` if every `user.*` field was.
 
         Such an object is masked as a whole, because its keys may be sensitive too.
         """
@@ -249,5 +256,8 @@ class Copies:
 
 
 def _is_in_parsed_line(value: RemovedValue, text: str, searched: SearchedText) -> bool:
-    """Return whether the text also contains a neighbouring field's value, which suggests the original line."""
+    """Return whether `text` looks like the log line from which a removed value was parsed.
+
+    That is assumed if the text also contains the value of the previous or next field.
+    """
     return any(other not in (text, value.text) and other in searched for other in value.neighbours)

@@ -1,4 +1,4 @@
-"""Finds the few log records of a batch that may have a copy of a removed value, by searching their JSON.
+"""Finds the few log records in a batch whose JSON may repeat a removed field's value, for example in `message`.
 
 The other records only need their fields removed, which is many times faster. The search must miss nothing that `Copies`
 would mask.
@@ -12,13 +12,14 @@ from operator import contains
 
 from moldau.connect.transforms.removal.pieces import SHORTEST_PIECE
 
-# A row with any of these is suspect: an escape can hide any character, and a quote can begin a name-value pair.
+# A row with any of these bytes needs the full search: an escape can hide any character, and a quote can begin a
+# name-value pair.
 _SIGNS = (b"\\", b"%", b"'", b"`", b"&quot;")
 _ABSENT = b"\xff"  # a search text that never matches, because JSON cannot contain this byte
 
 
 def suspect_rows(contents: Sequence[bytes], columns: Iterable[Sequence[bytes]], names: Collection[str]) -> set[int]:
-    """Return the indexes of the JSON rows that may contain a copy of a removed value.
+    """Return the indexes of the JSON rows in which a removed field's value may occur a second time.
 
     `columns` holds, for each removed field, the bytes to search for in each row. `names` are the field names to look
     for in `name=value` pairs.
@@ -45,7 +46,7 @@ def suspect_rows(contents: Sequence[bytes], columns: Iterable[Sequence[bytes]], 
 
 
 def searched_texts(values: Sequence[bytes]) -> list[bytes]:
-    """Return the bytes that any copy of each JSON value would contain, or an empty list if all values are null."""
+    """Return the bytes to search for, to find each JSON value inside other text. Return [] if all values are null."""
     return [] if values.count(b"null") == len(values) else list(map(_searched_text, values))
 
 
@@ -60,7 +61,7 @@ def _names_pair(content: bytes, names: Sequence[bytes]) -> bool:
 
 
 def _searched_text(value: bytes) -> bytes:
-    """Return the bytes that any copy of a JSON value would contain."""
+    """Return the bytes to search for, to find a JSON value inside other text."""
     if value.startswith(b'"'):
         return value[1:-1]
     if value.startswith((b"[", b"{")):

@@ -145,7 +145,10 @@ def _row(listing: TopicListing, topic: TopicDescription, is_internal: bool, copi
 
 
 def unhealthy_partitions(topic: TopicDescription, copies: Copies) -> int:
-    """Count a topic's partitions that have no leader or a lagging replica. New replicas in `copies` are ignored."""
+    """Count a topic's partitions that have no leader or a lagging replica.
+
+    `copies` lists the new replicas that a reassignment is still filling. They do not count as lagging.
+    """
     return sum(
         part.leader < 0 or bool(lagging_replicas((topic.name, part.id), part.replicas, part.isr, copies))
         for part in topic.partitions

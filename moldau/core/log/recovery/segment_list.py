@@ -62,7 +62,8 @@ def take_segment_list(files: Files, root: str) -> dict[tuple[str, int], dict[int
 def lost_segments(listed: SegmentSizes, present: SegmentSizes) -> list[int]:
     """Return the base offsets of the `listed` segments that have disappeared.
 
-    A segment does not count if its predecessor has changed, because compaction may have merged the two during shutdown.
+    A missing segment is not reported if the segment before it has changed, because compaction may have merged the two
+    during shutdown.
     """
     return [
         base

@@ -1,11 +1,12 @@
-"""Verifies the segment bytes that existed at startup before they are first served.
+"""Verifies segment data from before the broker's start, when that data is first read.
 
 Disks can flip bits, and a batch's CRC does not cover its offset. So the broker checks both the CRCs and the order of
 the offsets, once for each range. Bytes that the running broker wrote itself are verified only when they are sent to a
 follower that is catching up. A corrupt batch and the rest of its segment are never served, and the log is marked as
 damaged.
 
-Verification blocks and uses CPU, so it runs on the cold-read pool and releases the GIL with each small read.
+Verification blocks and uses CPU, so it runs in the thread pool for uncached reads. It releases the GIL with each small
+read.
 """
 
 from __future__ import annotations
@@ -47,7 +48,10 @@ class SegmentVerification:
     __slots__ = ("_ranges", "below", "broken_at", "epoch_max", "on_broken", "outcomes")
 
     def __init__(self, below: int, on_broken: Callable[[str, int], None] | None = None) -> None:
-        """Start with nothing verified. `on_broken` gets a problem and the segment's end offset, on any thread."""
+        """Start with nothing verified.
+
+        If damage is found, `on_broken` is called with a message and the segment's end offset. Any thread may call it.
+        """
         self.on_broken = on_broken
         self.below = below
         self.epoch_max = INT_MAX  # a batch with a higher leader epoch counts as damaged
@@ -78,7 +82,10 @@ class SegmentVerification:
         self._ranges = (*kept[-RANGES_MAX:], fresh)
 
     def fail(self, path: str, position: int, problem: str, limit: int, *, readers: str = "consumers") -> NoReturn:
-        """Withhold the bytes from `position` on, report damage below the offset `limit`, and raise CorruptData."""
+        """Mark the segment as damaged from byte `position` on, and raise CorruptData.
+
+        These bytes are no longer served. `limit` is the offset at which the reported damage ends.
+        """
         self.broken_at = position if self.broken_at is None else min(position, self.broken_at)
         text = f"{path}: at byte {position}: {problem}"
         logger.error(
@@ -116,7 +123,9 @@ class UnverifiedRange(NamedTuple):
         scan.chunk = CHUNK
         problem: str | None = None
         good, next_offset = self.start, self.next_offset
-        suspect: tuple[int, int] | None = None  # the state to go back to if the last batch followed an offset gap
+        # If the last batch followed an offset gap, its offset may be corrupt. This then holds the values of `good` and
+        # `next_offset` from before that batch.
+        suspect: tuple[int, int] | None = None
         for position, size, header in scan:
             if header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] >= self.limit:
                 problem = f"offset {header[BASE_OFFSET]} is in a segment that ends below {self.limit}"

@@ -1,7 +1,6 @@
-"""Writes the leader epoch checkpoints of page-cache logs in the background.
+"""Writes leader epoch checkpoints in the background, for logs that are not synced after each append.
 
-A durable log saves its leader epochs in the sync round that follows each append. A page-cache log is not synced after
-an append, so it needs this separate writer.
+A durable log does not need this writer, because the disk sync after each append also saves its leader epochs.
 """
 
 from __future__ import annotations

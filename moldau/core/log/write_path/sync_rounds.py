@@ -1,14 +1,15 @@
 """Syncs the logs of one directory in rounds (group commit). A round covers everything written before it began.
 
-There are two sets of rounds: one for durable logs, and one for page-cache logs (rolls, `flush.messages`). This keeps a
-large sync of page-cache logs from delaying the durable logs.
+A directory has two `SyncRounds` instances. One is for durable logs, which are synced after every append. The other is
+for page-cache logs, which are synced only at a segment roll or for `flush.messages`. So a large sync of page-cache logs
+cannot delay the durable logs.
 
 A partition's synced offset advances only after its files, their directory entries and its leader epochs are synced. A
 failed sync is never retried: the kernel has dropped the pages, and a second call would report success.
 
 The kernel reports a failed write only once per open file. If two rounds synced the same file, one could get the error
-while the other reports success. So each set has its own syncfs handle, and a log is never in a round of both sets at
-the same time.
+while the other reports success. So each instance has its own syncfs handle, and the two never sync the same log at the
+same time.
 """
 
 from __future__ import annotations
@@ -58,7 +59,7 @@ class _SyncTarget(NamedTuple):
 
 @dataclass(slots=True)
 class SyncPlan:
-    """The files and directories that one round syncs, and the small files that it writes first."""
+    """The files and directories to sync in one group commit (round), and the small files to write first."""
 
     handles: list[int]
     directories: dict[str, Files]
@@ -76,7 +77,10 @@ def _no_reserve() -> bool:
 
 
 class SyncRounds:
-    """Syncs groups of logs, one round at a time. Methods run on the loop, and the sync usually runs on a thread."""
+    """Syncs logs to disk in rounds. A round is a group commit of all waiting logs, and only one runs at a time.
+
+    Methods run on the event loop, and the sync itself usually runs on a thread.
+    """
 
     def __init__(
         self, files: Files, clock: Clock, config: DirectoryConfig, worker: Executor, root: str, root_handle: int
@@ -88,7 +92,7 @@ class SyncRounds:
         self._root_handle = root_handle
         self.syncfs_threshold = sync_method(files, config, root).files_max
         self._avoidance = SyncfsAvoidance(config.sync_occasional_files_max if config.sync_method == "auto" else 0)
-        self.others: SyncRounds | None = None  # the directory's other set of rounds
+        self.others: SyncRounds | None = None  # the directory's other instance
         self._wanted: dict[PartitionLog, None] = {}
         self.running: list[_SyncTarget] | None = None
         self._started_ms = 0
@@ -115,7 +119,7 @@ class SyncRounds:
         return self.running is None and not self._wanted
 
     def age_ms(self) -> int:
-        """Return how long the running round has taken so far, or 0 if no round is running."""
+        """Return how long the running disk sync has taken so far, or 0 if none is running."""
         return self._clock.monotonic_ms() - self._started_ms if self.running is not None else 0
 
     def add(self, log: PartitionLog, size: int) -> None:
@@ -159,16 +163,19 @@ class SyncRounds:
         (INLINE if alone and plan.is_one_file else self._worker).submit(work, self._done)
 
     def _in_other_round(self) -> dict[PartitionLog, None]:
-        """Return the waiting logs that the other set of rounds is syncing, because their durability just changed."""
+        """Return the waiting logs that the directory's other `SyncRounds` instance is syncing right now.
+
+        This happens if a log's durability setting has just changed.
+        """
         others = self.others
         if others is None or others.running is None:
             return {}
         return {covered.log: None for covered in others.running if covered.log in self._wanted}
 
     def _should_linger(self) -> bool:
-        """Return whether to delay the next round, and schedule another check if so.
+        """Return whether to delay the next disk sync, and schedule another check if so.
 
-        Producers that were just acknowledged may send again in time to share the round.
+        Producers that were just acknowledged may send more records, which the same sync can then cover.
         """
         if self.call_soon is None or self._polling:
             return self._polling
@@ -216,7 +223,7 @@ class SyncRounds:
             file.release()
 
     def _plan(self, logs: Iterable[PartitionLog]) -> SyncPlan:
-        """Collect what a round must write and sync for `logs`, and choose between single syncs and one syncfs."""
+        """Collect the files to write and sync for `logs`, and choose between a sync per file and one syncfs."""
         directories: dict[str, Files] = {}
         contents: list[tuple[Files, str, bytes]] = []
         known: list[tuple[Files, str, bytes]] = []  # small files that are written already, and only need a sync
@@ -283,11 +290,11 @@ class SyncRounds:
         self.on_round()
         self.start()
         if self.others is not None:
-            self.others.start()  # the other set may have logs that waited for this round
+            self.others.start()  # its logs may have been waiting for this round to end
 
 
 def run_plan(files: Files, plan: SyncPlan, make_room: Callable[[], bool] = _no_reserve) -> None:
-    """Write and sync the files of one round. `make_room` is called to free space if the disk is full."""
+    """Write and sync the files in `plan`. `make_room` is called to free space if the disk is full."""
     try:
         _write_contents(plan)
     except OSError as error:

@@ -28,7 +28,10 @@ from moldau.security.tenants.tenant import Tenant
 
 
 class Belonging(NamedTuple):
-    """A tenant's metadata entry: its label for messages, and a record that removes it or part of it."""
+    """A metadata entry that belongs to a tenant.
+
+    It has a label for messages, and a metadata record that removes all or part of the entry.
+    """
 
     label: str
     removal: MetadataRecord

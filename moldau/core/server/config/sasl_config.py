@@ -107,7 +107,7 @@ def listener_options(keys: Iterable[str]) -> dict[str, Option]:
 
 
 def described_listener_options(keys: Iterable[str]) -> dict[str, Option]:
-    """Return the per-listener options in the form that DescribeConfigs lists, for joining nodes to copy."""
+    """Return the per-listener options as DescribeConfigs lists them. A node that joins the cluster copies them."""
     return {
         key: replace(row, key=key, update=READ_ONLY, secret=row.secret or is_secret(key))
         for key, row in listener_options(keys).items()

@@ -112,8 +112,8 @@ def _entries(field: FieldSpec, asked: Any, version: int, why: Refusal) -> list[A
 def _requested_items(asked: Any, wanted: str, version: int) -> list[tuple[Any, bool]] | None:
     """Find a request's items of one kind, such as topics. Return None if it has no such list.
 
-    Each item is paired with whether it is a struct. An empty `wanted` matches every list, because response entries
-    without a key correspond to the request by position.
+    Each item is paired with a flag that says whether it is a struct. `wanted` is empty if the response's entries have
+    no key field. They then correspond to the request's items by position, so lists of any kind match.
     """
     items: list[tuple[Any, bool]] | None = None
     inside: list[Any] = []

@@ -1,7 +1,7 @@
 """DescribeGroups v0-6: returns the state and members of each requested classic group.
 
-v3: authorized operations. v4: instance ids. v5: flexible. v6: GROUP_ID_NOT_FOUND where older versions show a Dead
-group without an error, also for KIP-848 groups.
+v3: authorized operations. v4: instance ids. v5: flexible. v6: an unknown group or a KIP-848 group gets
+GROUP_ID_NOT_FOUND. Older versions show such a group as Dead, without an error.
 Deviations: none known.
 """
 

@@ -46,7 +46,7 @@ def _usage(sample: _Sample) -> list[tuple[float, tuple[str, ...]]]:
 def _by_limit(sample: _Sample, counts: dict[str, int], unit: int = 1) -> list[tuple[float, tuple[str, ...]]]:
     """Return a counter's series for each of a tenant's limits.
 
-    Every limit that is set starts with a zero, so that its first rejection shows as an increase.
+    The counter is reported as zero before the first rejection, so that Prometheus sees that rejection as an increase.
     """
     return [(count / unit, (key,)) for key, count in (dict.fromkeys(_limits(sample), 0) | counts).items()]
 

@@ -94,8 +94,8 @@ class PartitionTask:
             self.holds_appends = True
             log.hold_appends(_HELD)
         elif is_new or (context.writer().is_restored and not log.config.remote_restore_id):
-            # In a restored cluster, even a follower may note that the partition is unused. The note matters only on a
-            # leader, and an empty follower is elected only if its leader was empty too.
+            # In a restored cluster, even a follower may note that the partition is unused. This is safe because an
+            # empty follower is elected only if its leader was empty too.
             self._note_if_unused()
 
     def _hold_clients(self) -> None:

@@ -86,7 +86,8 @@ class BatchReader:
         self._on_warm = on_warm
         self._chunk = FIRST_CHUNK  # how many bytes to read first; set to the size of the previous read
         self.is_warming = False
-        # After warming, the next read skips the page cache check. It could otherwise be postponed forever.
+        # After a worker thread has loaded the bytes, the next read skips the page cache check. The read could otherwise
+        # be postponed forever.
         self._is_warm = False
         self._failure: BaseException | None = None
         self._ahead: _ReadAhead | None = None

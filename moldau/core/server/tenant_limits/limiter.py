@@ -1,4 +1,4 @@
-"""Keeps the accounts of all tenants on this broker current, by measuring and by asking other brokers."""
+"""Tracks each tenant's usage against its limits, by measuring this broker and by asking the other brokers."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ TICK_SLACK_MS = 20  # the interval is shortened by this much, so that a slightly
 
 
 class TenantLimiter:
-    """Holds an account for each tenant that has connected to this broker or has data on it.
+    """Holds a usage account for each tenant that has connected to this broker or has data on it.
 
     `identity` is the node id and a string that differs at each start. `send` is None on a controller-only node.
     """
@@ -65,7 +65,7 @@ class TenantLimiter:
         return total_usage(others if account is None else [account.current_usage(), *others])
 
     def rejected(self, reached: LimitReached) -> None:
-        """Count a rejection by this node's controller."""
+        """Count a request that this node's controller has rejected because of a tenant's limit."""
         tenant = self._image().tenants.get(reached.tenant)
         if tenant is not None:
             self.account(tenant).rejected(reached)

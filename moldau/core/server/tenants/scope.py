@@ -1,4 +1,7 @@
-"""Translates single names and error texts between a tenant's view and the stored form, for one request."""
+"""Translates names and error texts for one request of a tenant.
+
+For example, the tenant `red` sees the stored topic `red.orders` as `orders`.
+"""
 
 from __future__ import annotations
 

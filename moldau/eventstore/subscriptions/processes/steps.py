@@ -1,10 +1,11 @@
-"""Runs the steps of processes, so that each takes effect once, despite repeated deliveries and competing hosts.
+"""Runs the steps of a process manager, so that each takes effect once despite redeliveries and competing hosts.
 
-A step handles one event or timeout, called its trigger. Commands are not stored. Handlers are pure, so a host that
-finds an unfinished step derives its commands again, and finishes that step before it starts another.
+A "process" here is one instance of the manager's workflow, such as one order. A step handles one event or timeout,
+called its trigger. Commands are not stored. Handlers are pure, so a host that finds an unfinished step derives its
+commands again, and finishes that step before it starts another.
 
 A state is rebuilt by running the current handlers on all earlier triggers, without sending commands. This happens when
-a subject was forgotten, the personal fields have changed, or the stored state no longer fits its type.
+a person's data was erased, other fields are marked as personal, or the stored state no longer fits its type.
 
 If events or commands were lost, the process returns to its last valid step, and repeats the later steps whose triggers
 still exist.
@@ -72,7 +73,7 @@ class Revealed(NamedTuple):
 
 @dataclass(eq=False)
 class ProcessSteps:
-    """Runs, stores and repairs the steps of one process manager's processes."""
+    """Runs, stores and repairs the steps of a process manager's workflow instances ("processes")."""
 
     name: str
     rules: ProcessRules[Any]
@@ -95,9 +96,9 @@ class ProcessSteps:
         self._markers = digest(markers)[:16] if markers else ""
 
     async def run(self, id: str, trigger: Trigger, event: Revealed | None, schedule: Schedule) -> None:
-        """Handle an event or timeout in process `id`, after completing any steps that must come first.
+        """Handle an event or timeout in the workflow instance `id`, after completing any steps that must come first.
 
-        The trigger is ignored if it was already handled, its timeout was cancelled, or the process has finished.
+        The event or timeout is ignored if it was already handled or cancelled, or if the workflow has finished.
         """
         expired: set[str] = set()
         async with self._queues.take(id):
@@ -121,7 +122,7 @@ class ProcessSteps:
                         return None
 
     async def discard(self, id: str, trigger: Trigger, schedule: Schedule) -> None:
-        """Record a trigger as handled without running it. Abandon its unfinished step, if there is one."""
+        """Record an event or timeout as handled without calling its handler. Abandon its unfinished step, if any."""
         async with self._queues.take(id):
             while not (await self.records.head(id)).is_shrunk:
                 with suppress(Overtaken):
@@ -138,7 +139,10 @@ class ProcessSteps:
                     return
 
     async def load(self, id: str) -> Process[Any] | None:
-        """Return the process after its last completed step, or None. Raise EventsLost if it depends on lost records."""
+        """Return the workflow instance `id` as of its last completed step, or None.
+
+        Raise EventsLost if its state depends on records that the log has lost.
+        """
         last, version, *_ = await self.records.head(id)
         if last is None or not (last.number or last.redo):
             return None
@@ -153,7 +157,10 @@ class ProcessSteps:
         return Process(id, state, last.now, timeouts, finished=last.finished)
 
     async def check(self, id: str, schedule: Schedule) -> None:
-        """Undo a process's steps that depend on lost records, and reschedule its timeouts. No handler is called."""
+        """Undo the steps of workflow instance `id` that depend on lost records, and reschedule its timeouts.
+
+        No handler is called.
+        """
         async with self._queues.take(id):
             try:
                 last = (await self._valid_head(id, schedule)).step
@@ -164,9 +171,10 @@ class ProcessSteps:
                 await schedule(id, {} if last is None else last.timeouts, {})
 
     async def shrink(self, id: str) -> None:
-        """Replace a finished process's steps with a marker.
+        """Replace the stored steps of a finished workflow instance with a single marker.
 
-        A state with personal values keeps its steps, because it must be rebuilt if a subject is forgotten.
+        The steps are kept if the state has personal values. They are needed to rebuild it when a person's data is
+        erased.
         """
         last, version, *_ = head = await self.records.head(id)
         if last is None or head.is_shrunk or not (last.done and last.finished) or await self._history.loss(last):
@@ -180,11 +188,14 @@ class ProcessSteps:
 
     @property
     def _verified(self) -> str:
-        """A token for steps that this run has checked for losses. It changes whenever a loss may have occurred."""
+        """A token that is stored with a step to show that the step was checked for data loss.
+
+        The token changes with each run and after each possible loss, so that the step is checked again.
+        """
         return f"{self._run_id}.{self.basis.epoch}"
 
     async def _valid_head(self, id: str, schedule: Schedule, record_id: str = "") -> Head:
-        """Return a process's last record, after undoing any steps that depend on lost records."""
+        """Return the last record of workflow instance `id`, after undoing any steps that depend on lost records."""
         while True:
             head = await self.records.head(id, record_id)
             await self.basis.verify()
@@ -202,7 +213,7 @@ class ProcessSteps:
                 logger.warning("process manager %s has undone steps of process %r: %s", self.name, id, loss)
 
     async def _undo(self, id: str, last: Step, version: int, schedule: Schedule) -> None:
-        """Reset a process to its last valid step, and schedule the later steps to run again."""
+        """Reset workflow instance `id` to its last valid step, and schedule the later steps to run again."""
         valid, at, redo = await self._history.before_loss(id, last, version)
         if valid is None:
             valid = Step(0, Trigger(0), last.now, done=True)
@@ -215,7 +226,10 @@ class ProcessSteps:
         await self.records.append(id, structs.replace(valid, discarded=True, undone=undone, redo=tuple(redo)), version)
 
     async def _redo(self, id: str, head: Head, last: Step, schedule: Schedule) -> None:
-        """Run the next undone step again. It keeps its number and time, so its commands and timeouts keep their ids."""
+        """Repeat the next step that was undone after a data loss.
+
+        The step keeps its number and time, so its commands and timeouts keep their ids.
+        """
         old, rest = await self.records.at(id, last.redo[0]), last.redo[1:]
         step, unhandled = self._next_step(head, old.trigger), await self._history.unhandled(id, head, old.trigger)
         if step is None or unhandled is None:
@@ -228,10 +242,10 @@ class ProcessSteps:
         )
 
     async def _fired_before(self, id: str, head: Head, trigger: Trigger, event: Revealed | None) -> Trigger | None:
-        """Return a pending timeout that had already fired before `event`, or None.
+        """Return a timeout that looks pending but had really fired before `event`, or None.
 
-        After a data loss, a timeout's step can be gone although its commands were stored. The commands' receipts reveal
-        that. Such a timeout must fire again before the event is handled, because the event could cancel it.
+        A data loss can remove the record that a timeout has fired, while the stored results of its commands survive.
+        Such a timeout must fire again before the event is handled, because the event could cancel it.
         """
         if not self.is_recovering or event is None or head.step is None or not head.step.done:
             return None
@@ -257,9 +271,9 @@ class ProcessSteps:
     # -- one step
 
     async def _begin(self, id: str, head: Head, trigger: Trigger, event: Revealed | None, schedule: Schedule) -> None:
-        """Run a new step for a trigger, if the process still needs one.
+        """Run a new step for an event or timeout, if the workflow instance still needs it.
 
-        Raise NeedsOperator if a skipped event arrives after the process has moved on.
+        Raise NeedsOperator if an event that was once skipped arrives after later steps have run.
         """
         step = self._next_step(head, trigger)
         is_late = event is not None and event.is_late and _has_passed(head, trigger, event.recorded.time_ms)
@@ -289,7 +303,8 @@ class ProcessSteps:
         if last.finished or (trigger.timeout and (timeout is None or timeout.step != trigger.version)):
             return None
         if timeout is not None:
-            # Ignore a timeout that was set by an undone step with the same step number.
+            # Step numbers are reused after steps were undone. Compare the digests too, to ignore a timeout that an
+            # undone step had set.
             if timeout.digest and trigger.digest not in (0, timeout.digest):
                 return None
             now, trigger = max(now, timeout.due), structs.replace(trigger, digest=timeout.digest)
@@ -307,7 +322,7 @@ class ProcessSteps:
         )
 
     async def _record_id(self, id: str, head: Head, step: Step) -> str:
-        """Return the id for a step's final record, or "" if its trigger was already handled."""
+        """Return the id for a step's final record, or "" if its event or timeout was already handled."""
         unhandled = await self._history.unhandled(id, head, step.trigger)
         return "" if unhandled is None else unhandled.id
 
@@ -366,7 +381,10 @@ class ProcessSteps:
     async def _trigger(
         self, process: Process[Any], step: Step, event: Revealed | None, subjects: set[str]
     ) -> dict[str, str] | None:
-        """Call the trigger's handler, and return the metadata for its commands, or None if its event is gone."""
+        """Call the handler for a step's event or timeout, and return the metadata for the commands that it sends.
+
+        Return None if the event no longer exists.
+        """
         trigger = step.trigger
         if trigger.timeout:
             # Make sure that the timeout is pending. During a rebuild, changed handlers may not have set it.
@@ -397,8 +415,9 @@ class ProcessSteps:
             if isinstance(outcome, Exception):
                 if not self.rules.handles(sent, outcome):
                     raise outcome
-                # Store the rejection in the step before writing its receipt. If another host mistakes that receipt for
-                # a success, its append of the step then fails with a conflict.
+                # Append the rejection to the step first, and only then record the command as handled. Another host
+                # might mistake that second record for a success. But it cannot store its wrong result, because the
+                # first append has changed the stream's version.
                 reason = (type(outcome).__name__, "" if self.sender.is_private else printable(str(outcome)))
                 step = structs.replace(step, rejections={**step.rejections, key: reason})
                 version = await self.records.append(process.id, step, version)
@@ -436,13 +455,13 @@ class ProcessSteps:
                 self._warn(id, f"has a state that changes when it is stored: {problem}")
 
     async def _state(self, id: str, step: Step, version: int) -> tuple[Any, StateText]:
-        """Return a process's state at `version`, together with its stored text.
+        """Return a workflow instance's state at `version`, both as an object and as a `StateText`.
 
-        If the stored state is unusable, it is rebuilt by repeating the earlier steps, and the text has no JSON.
+        If the stored state is unusable, it is rebuilt by repeating the earlier steps. `StateText.json` is then empty.
         """
         text = await self._states.read(id, step, version)
-        # The steps of a shrunk process are gone, so its state cannot be rebuilt. Decode it leniently, which is safe
-        # because no handler receives it.
+        # The workflow has finished and its steps are deleted, so its state cannot be rebuilt. Decode it leniently,
+        # which is safe because no handler receives it.
         if text.json and version == DELETED_VERSION:
             with suppress(ValueError):
                 return self.rules.decode_final_state(text.json.encode()), text
@@ -461,8 +480,8 @@ class ProcessSteps:
                     raise
                 rejections = dict(earlier.rejections)
                 if len(rejections) == 1 and _is_only_command(earlier, process):
-                    # Match the only rejection to the only command. The command's key may differ now, if its stream name
-                    # came from a personal value that is now masked.
+                    # With one rejection and one command, they must belong together, even if their keys differ. The key
+                    # changes if the stream name came from a personal value that has since been erased.
                     rejections = {next(iter(self._keys(process, earlier)))[0]: rejections.popitem()[1]}
                 for key, sent in self._keys(process, earlier) if rejections else ():
                     if reason := rejections.pop(key, None):
@@ -472,9 +491,9 @@ class ProcessSteps:
         return process.state, StateText("", frozenset(subjects))
 
     async def _read_events(self, id: str, trigger: Trigger, subjects: set[str]) -> list[Recorded]:
-        """Read and decode a trigger's event. Return an empty list if its stream was deleted.
+        """Read and decode the event that started a step. Return an empty list if its stream was deleted.
 
-        There are several events if an upcaster now splits a record that the process originally handled as a whole.
+        The list has several events if an upcaster that was added later splits the stored event.
         """
         if (stored := await self._history.event(trigger)) is None:
             logger.warning(
@@ -492,7 +511,7 @@ class ProcessSteps:
 
 
 def _is_only_command(step: Step, process: Process[Any]) -> bool:
-    """Return whether the process now sends exactly one command, of the only class that `step` recorded."""
+    """Return whether the stored `step` and its rerun in `process` each sent one command, of the same class."""
     return len(process.commands) == 1 and [name for _, name in step.command_names] == [
         type(process.commands[0].command).__name__
     ]
@@ -512,7 +531,7 @@ def _due_before(last: Step | None, trigger: Trigger, expired: set[str]) -> Trigg
 
 
 def _has_passed(head: Head, trigger: Trigger, time_ms: int) -> bool:
-    """Return whether a process has already taken a step that should have come after the event `trigger`."""
+    """Return whether the event `trigger` comes too late, because its workflow has already run a later step."""
     if head.step is None or not head.step.number:
         return False
     if head.step.newest_events.get(trigger.partition, trigger).offset > trigger.offset:
@@ -522,7 +541,7 @@ def _has_passed(head: Head, trigger: Trigger, time_ms: int) -> bool:
 
 
 def _beyond_repair(id: str, loss: str) -> str:
-    """Return the error message for a data loss that affects a process whose steps are already deleted."""
+    """Return the error message for a data loss that affects a finished workflow, whose steps are already deleted."""
     return (
         f"process {id!r} has finished and its steps are deleted, but {loss}. Restore all topics to the same moment, or "
         "correct its outcome and discard its parked events"

@@ -1,6 +1,7 @@
 """Runs a process manager on one partition: handles its events, and fires the timeouts that they have set.
 
-A timeout fires at or after its time, by the clock of the host that owns the partition.
+A "process" here is one instance of the manager's workflow. An event or timeout is "parked" if it was set aside after a
+failure. A timeout fires at or after its time, by the clock of the host that owns the partition.
 
 Pending timeouts are listed in the table `NAME/TOPIC_ID/timeouts/PARTITION` of `TOPIC-processes`, so a new owner finds
 them without reading any process. An entry is only a reminder: the process's own stream decides whether it fires.
@@ -51,7 +52,7 @@ class Reminder(msgspec.Struct, frozen=True):
 
 
 class ProcessPartition(Handling):
-    """Runs the steps for the events and timeouts of one partition."""
+    """Runs a process manager's handlers for the events and timeouts of one partition."""
 
     def __init__(self, steps: ProcessSteps, worker: PartitionWorker) -> None:
         self.is_idle = False
@@ -93,9 +94,9 @@ class ProcessPartition(Handling):
         await self._steps.discard(entry.lane, trigger, self._schedule)
 
     async def recover(self, start: Start) -> None:
-        """Check the processes with steps after the checkpoint, and undo steps that depend on lost records.
+        """Undo the steps that depend on lost records, in each workflow instance that has run since the checkpoint.
 
-        The check cannot wait until a process gets its next event, because there may never be one.
+        The check cannot wait until an instance gets its next event, because there may never be one.
         """
         steps, checked = self._steps, set[str]()
         steps.is_recovering |= start.follows_loss
@@ -113,13 +114,16 @@ class ProcessPartition(Handling):
                     await steps.check(id, self._schedule)
 
     async def run(self) -> None:
-        """Fire timeouts as they become due, and shrink finished processes. With `once`, handle only what is due now."""
+        """Fire timeouts as they become due, and delete the stored steps of finished workflow instances.
+
+        With `once`, handle only what is due now.
+        """
         context = self._worker.context
         if context.once:
             now = self._steps.clock()
             await self._wait_for_events()
             is_repairing = any(reminder.name == REPAIR for reminder in self._reminders.values())
-            # During a repair, poll twice, because a repeated step may set a timeout that is already due.
+            # After a data loss, poll twice, because a repeated step may set a timeout that is already due.
             for _ in range(2 if is_repairing else 1):
                 await self._poll(now)
                 if self._firing:
@@ -155,7 +159,10 @@ class ProcessPartition(Handling):
             await asyncio.sleep(context.group.poll_s / 5)
 
     async def _refresh_holds(self) -> None:
-        """Look up which processes are blocked by parked events, and requeue the waiting timeouts of all others."""
+        """Find the workflow instances that are blocked by a failed (parked) event.
+
+        For all other instances, queue their postponed timeouts again.
+        """
         for table in self._backlogs:
             await table.refresh()
         holds = [hold for table in self._backlogs for hold in table.values() if isinstance(hold, Hold)]
@@ -173,7 +180,10 @@ class ProcessPartition(Handling):
             self._remember(key, self._waiting.pop(key))
 
     def _may_be_of_any_process(self, hold: Hold) -> bool:
-        """Return whether the process of a parked event is unknown, because `correlate` could not determine it."""
+        """Return whether it is unknown which workflow instance a failed (parked) event belongs to.
+
+        This happens if the user's `correlate` function could not determine the instance.
+        """
         if (name := hold.unrouted_type) is None:
             return False
         codec, rules = self._steps.parts.codec, self._steps.rules.event_rules
@@ -181,7 +191,10 @@ class ProcessPartition(Handling):
         return any(rule.correlate is not None for cls, rule in rules.items() if known in (None, cls))
 
     async def resume(self, parked: Parked) -> None:
-        """Replay or discard a parked timeout. If the replay fails, the timeout stays parked."""
+        """Replay or discard a timeout that was set aside (parked) after a failure.
+
+        If it fails again, it stays parked.
+        """
         trigger = Trigger(parked.version, timeout=parked.timeout, partition=parked.partition)
         attempts = self._worker.attempts
         if parked.requested == "discard":
@@ -195,7 +208,10 @@ class ProcessPartition(Handling):
         await attempts.write(lambda: {parked.key: None})
 
     async def _step(self, id: str, trigger: Trigger, event: Revealed | None = None) -> None:
-        """Run a step. Wrap outages and data loss, so that they do not count as failures of the handler."""
+        """Handle one event or timeout in workflow instance `id`.
+
+        Errors from outages and data loss are wrapped, so that they do not count as failures of the handler.
+        """
         try:
             await self._steps.run(id, trigger, event, self._schedule)
         except MoldauError as error:
@@ -210,7 +226,10 @@ class ProcessPartition(Handling):
         return bool(self._heap) and self._heap[0][0] <= now
 
     async def _fire_due(self, now: datetime) -> None:
-        """Start a task for each due timeout. Postpone the timeouts of processes that a parked event blocks."""
+        """Start a task for each due timeout.
+
+        Postpone a timeout if its workflow is blocked by a failed (parked) event.
+        """
         worker = self._worker
         while self._has_due(now):
             if len(self._firing) >= worker.context.options.buffer:
@@ -235,7 +254,7 @@ class ProcessPartition(Handling):
         del self._firing[key]
 
     async def _schedule(self, id: str, added: Mapping[str, Timeout], removed: Mapping[str, Timeout]) -> None:
-        """Store reminders for a process's `added` timeouts, and delete the reminders of `removed` ones."""
+        """Add and remove the timeouts of workflow instance `id` in the partition's stored list of pending timeouts."""
         if added:
             new = {
                 self._subject(id, name, timer.step).key: Reminder(id, name, timer.step, timer.due, timer.digest)
@@ -253,5 +272,5 @@ class ProcessPartition(Handling):
         heapq.heappush(self._heap, (reminder.due, key))
 
     def _subject(self, id: str, name: str, step: int) -> Parked:
-        """Return the entry that would be stored if this timeout were parked."""
+        """Return the entry to store if this timeout fails and is set aside (parked)."""
         return Parked(id, step, self._worker.partition, -1, "timeout", timeout=name)

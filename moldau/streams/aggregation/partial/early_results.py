@@ -8,7 +8,10 @@ _KEYS_MAX = 1 << 20  # With more changed keys than this, tracking stops and all 
 
 
 class ChangedGroups:
-    """Collects the keys of changed rows. `keys` names the group columns and the pane column."""
+    """Collects the keys of changed rows.
+
+    `keys` names the group columns, and the column for the pane (a time slice of a window).
+    """
 
     def __init__(self, keys: list[str]) -> None:
         self._keys = keys

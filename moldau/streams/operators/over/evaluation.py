@@ -79,7 +79,7 @@ class _Column:
 def _frame_parts(bounds: Bounds, rows: Sequence[Row], affected: range) -> list[list[Span]]:
     """Return the window frames of the affected rows as index spans.
 
-    An exclusion splits a frame into several parts. The result has one list per part, with one span per row.
+    An EXCLUDE clause splits a frame into several parts. The result has one list per part, with one span per row.
     """
     starts = _edges(bounds.start, bounds.unit, rows, affected, is_end=False)
     stops = _edges(bounds.end, bounds.unit, rows, affected, is_end=True)

@@ -39,7 +39,10 @@ logger = logging.getLogger("moldau.streams")
 
 @dataclass
 class EditPolicy:
-    """Says how a program starts after an edit. `commands` replace the placeholder commands in errors."""
+    """Says how a program starts after its code was edited.
+
+    `commands` are the commands that error messages suggest to the user.
+    """
 
     mode: OnEdit = OnEdit.STOP
     commands: Mapping[str, str] = field(default_factory=dict)
@@ -71,7 +74,7 @@ class EditGuard:
         self._editor = ProgramEditor(plan)
         self._mode = policy.mode
         self._rebuilds = 0
-        self._is_recorded = False  # whether the manifest topic has this session's producer
+        self._is_recorded = False  # whether this session's transactional id was saved in the manifest topic
         self._storage: ClusterStorage
         self.progress: RestoreProgress | None = None
         self.on_accepted: Callable[[], None] | None = None
@@ -84,8 +87,8 @@ class EditGuard:
     def prepare(self, cluster: Admin, user_loop: UserLoop, delayed: Event) -> bool:
         """Check the stored state before a session starts, and rebuild it if the mode asks for that.
 
-        A rebuild sets the event `delayed`. Return False if a stop request has interrupted it. Raise StateMismatch if
-        the state does not fit the program.
+        A rebuild sets the event `delayed`. Return False if a stop request has interrupted the rebuild. Raise
+        StateMismatch if the state does not fit the program.
         """
         resources = self._connect(cluster, user_loop)
         with closing(RestoreDisplay(verb="rebuilding")) as display:
@@ -104,7 +107,7 @@ class EditGuard:
                 return False
             finally:
                 self.progress = None
-        for topic in self._storage.replaced:  # delete outdated snapshots, about which the restore would warn
+        for topic in self._storage.replaced:  # delete outdated snapshots, or the restore would warn about them
             for path in Path(resources.directory).glob(f"{topic}-*.snapshot"):
                 with suppress(OSError):
                     path.unlink()
@@ -117,12 +120,15 @@ class EditGuard:
         return True
 
     def report(self, cluster: Admin) -> EditReport:
-        """Report what a start would do with each option, without changing anything."""
+        """Report what each start option, such as `--rebuild`, would do with the stored state. Change nothing."""
         resources = self._connect(cluster, UserLoop())
         return edit_report(self._editor.compare(self._storage), self._storage, resources)
 
     def joined(self, transactional_id: str) -> None:
-        """After an assignment, check for a concurrent rebuild, and record the producer if it writes a table."""
+        """Check that no other process has rebuilt the state. Call this after partitions are assigned.
+
+        If the program writes a table to a topic, also save `transactional_id` in the program's manifest topic.
+        """
         self.confirm()
         if not self._is_recorded and any(map(self._editor.graph.table_sinks, self._editor.graph.sinks)):
             self._storage.manifests.record_producer(transactional_id)
@@ -139,9 +145,9 @@ class EditGuard:
 
     @contextmanager
     def explaining(self) -> Iterator[None]:
-        """Complete the placeholder commands in errors that the block raises.
+        """Fill in the commands that the block's error messages suggest to the user.
 
-        If a step has rejected its state, also record that in the manifest, so that the next rebuild includes the step.
+        If a step could not use its stored state, also record that fact, so that the next rebuild includes the step.
         """
         try:
             yield
@@ -170,7 +176,10 @@ class EditGuard:
         )
 
     def _route_check(self) -> Callable[[str], bool]:
-        """Return a function that checks whether a route's topic exists, and records the topic for rebuilds."""
+        """Return a function that checks whether an output topic that is chosen at run time exists.
+
+        If a stateful program does not declare these topics, the function also saves each name for later rebuilds.
+        """
         targets, graph = RouteTargets(self._connection), self._editor.graph
 
         def exists(topic: str) -> bool:

@@ -120,7 +120,7 @@ class TableView:
             first: The maximum number of rows. A view of the whole table allows at most 10,000.
             ascending: Whether `by` sorts the lowest value first.
             start: The lowest key to include. For a key with several fields, pass a tuple of its leading fields.
-                If a bound is a number, the keys of a topic's table are compared as numbers.
+                If the table is read from a topic, a number as `start` or `stop` makes its keys compare as numbers.
             stop: The key at which to stop, which is excluded.
             since: The start of a range of windows, as for `history`. It cannot be combined with `window`.
             until: The end of that range, which is excluded.

@@ -21,7 +21,7 @@ _FIXED = ("date", "year", "json", "uuid", "inet4", "inet6")
 
 
 class ColumnType(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
-    """The parts of a column's type that determine which values it can hold. They are stored in the offset."""
+    """The parts of a column's type that determine its possible values. The connector stores them in its offset."""
 
     name: str  # as information_schema's DATA_TYPE
     nullable: bool = True
@@ -38,7 +38,7 @@ def type_of(column: Column) -> ColumnType:
 
 
 def declared_type(tokens: Tokens) -> ColumnType:
-    """Parse the type at the start of a column's definition. Attributes such as NOT NULL are read but not consumed."""
+    """Parse the type at the start of a column's definition. Attributes such as NOT NULL remain in `tokens`."""
     name = tokens.word().lower()
     name = _SYNONYMS.get(name, name)
     arguments = [item.take() for item in tokens.group()]

@@ -31,13 +31,13 @@ def is_empty(connection: Connection, oid: int) -> bool:
 
 
 def has_streamed_rows(connection: Connection, oid: int, leaf: Leaf, horizon: int, truncates: Collection[int]) -> bool:
-    """Return whether a table's data file was replaced without any change that the stream has missed.
+    """Return whether a table's new data file holds only rows that logical replication has already delivered.
 
-    There are two such cases. First, VACUUM FULL and CLUSTER keep each row's transaction id, while ALTER TABLE gives all
-    rows a new id. A row older than `horizon` therefore proves that the table was neither altered nor truncated.
+    This is true in two cases. First, VACUUM FULL or CLUSTER has rewritten the file. These keep each row's transaction
+    id, while ALTER TABLE gives all rows a new id. So a row older than the transaction id `horizon` proves this case.
 
-    Second, the file may come from a TRUNCATE that was streamed. `truncates` has the ids of these transactions. Any rows
-    of such a transaction must have been written after the file was replaced.
+    Second, the file comes from a replicated TRUNCATE, whose transaction id is in `truncates`. If that transaction also
+    wrote rows, it must have done so after the file was replaced.
     """
     try:
         sample = _query(connection, sql.SQL(_SAMPLE).format(sql.Identifier(*leaf.table)))

@@ -122,7 +122,8 @@ class ConsumerGroupManager:
             migration.ask_waiters_to_rejoin(classic, out)
             for kind in (TimerKind.JOIN, TimerKind.SYNC):
                 self._timers.cancel((kind, request.group_id, ""))
-            # Start all session timers, because members that were waiting for a response may have none.
+            # Start a session timer for every member. In the classic group, a member that was waiting for a response may
+            # have had no timer.
             for member_id in draft.subscriptions:
                 self._reset_session(draft, member_id, now)
         return answer
@@ -219,7 +220,8 @@ class ConsumerGroupManager:
         member_id = request.member_id or self._new_uuid()
         error = ErrorCode.NONE
         if not group.subscriptions:
-            # This join has a stale member id. A new member would have replaced the empty group with a classic group.
+            # The group is empty, so the member id must be stale. A new member's join does not get here: it replaces an
+            # empty KIP-848 group with a classic group.
             error = ErrorCode.UNKNOWN_MEMBER_ID
         elif self._check_capacity(group, request.member_id, request.instance_id) is not None:
             error = ErrorCode.GROUP_MAX_SIZE_REACHED

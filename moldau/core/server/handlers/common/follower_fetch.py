@@ -133,7 +133,7 @@ class DelayedFollowerFetch(DelayedIncrementalFetch):
     def moved(self, part: SessionPartition) -> None:
         """React to new records in the partition.
 
-        If recent waits for further records gained nothing, respond at once. Otherwise let the base class decide.
+        The base class may wait briefly for more records. If that has recently brought none, respond at once instead.
         """
         session = self._session
         if session.alone >= ALONE_MAX and session.alone % ALONE_TRIES and not self._gathering:

@@ -51,7 +51,7 @@ def window_size(equality: Comparison, left: Relation, right: Relation) -> int | 
 def time_bound(
     conditions: Sequence[exp.Expr], left: Relation, right: Relation, translation: Translation
 ) -> tuple[int, int] | None:
-    """Return how many milliseconds the right record of a pair can be before and after the left one.
+    """Return the most milliseconds by which a matching right record can precede, and follow, the left record.
 
     Return None unless the conditions limit both directions.
     """
