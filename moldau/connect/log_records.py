@@ -5,7 +5,8 @@ users can name their own, so no target can know them all. A field that cannot be
 a counter.
 
 A log record is recognized by its standard fields. Transforms may rename or drop these fields, so the worker adds
-`PARSED_HEADER` if there are transforms. `log_keys` separately decides whether a record's key is an id.
+`PARSED_HEADER` if there are transforms. Whether a record's key is an id is a separate question, which the module
+`log_keys` decides.
 """
 
 from __future__ import annotations

@@ -108,7 +108,8 @@ class EventFeed:
     ) -> Batch:
         """Decode the reader's latest page, which begins at `start`, into a batch. Omit internal records.
 
-        Raise UnknownEvent for an undecodable event, unless it cannot be of a `needed` type.
+        An event that cannot be decoded is skipped if it is certainly not of a `needed` type. Otherwise raise
+        UnknownEvent.
         """
         parts, partition = self._parts, reader.partition
         if page.start_offset > start.offsets[partition]:

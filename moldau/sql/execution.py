@@ -27,8 +27,8 @@ from moldau.sql.tables import Inference, ScannedTable, quoted
 
 # These optimizers are disabled because they can remove a scan without leaving an EMPTY_RESULT in the plan.
 DISABLED_OPTIMIZERS = "empty_result_pullup,statistics_propagation"
-# DuckDB calls these functions even without parentheses. They are hidden by macros, because otherwise a field such as
-# `user` would be taken for the function whenever the sample lacks that field.
+# DuckDB calls these functions even without parentheses. If the sampled records lack a field such as `user`, a query for
+# that field would silently call the function. Macros therefore hide these functions.
 SESSION_FUNCTIONS = ("user", "current_user", "session_user", "current_role")
 
 _MISSING_TABLE = re.compile(r"Catalog Error: Table with name \"?(.+?)\"? does not exist!")

@@ -161,7 +161,10 @@ class BrokerAuthenticator:
         return _BrokerCaller(replace(self._connection, settings=settings), rights)
 
     def _rights(self, name: bytes) -> _AuthorizedOperations:
-        """Return a login's cached permissions, or an empty entry that keeps the last mechanism that worked."""
+        """Return a login's cached permissions.
+
+        If they are missing or have expired, return an empty entry. It still names the last SASL mechanism that worked.
+        """
         with self._lock:
             known = self._known.get(name)
             if known is not None and known.until_s > self._now_s():

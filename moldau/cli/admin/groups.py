@@ -359,7 +359,7 @@ def _offsets(cluster: Admin, name: str) -> tuple[Mapping[PartitionKey, int], Gro
 def _is_configured_share_group(cluster: Admin, name: str) -> bool:
     """Return whether the name has share group configs and is not used by a consumer group.
 
-    Such a name is meant for a share group. Creating a consumer group with it would lock the workers out.
+    Such a name is meant for a share group. If a consumer group took the name, the share consumers could not join.
     """
     with suppress(NotFound):
         cluster.group(name)

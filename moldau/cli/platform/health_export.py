@@ -22,7 +22,7 @@ PROBLEM = gauge(
 DEAD_LETTERS = gauge("moldau_part_dead_letters", "Its dead letters that no group has read.", ("kind", "part"))
 
 _INTERVAL_S = 5.0
-_IDLE_FACTOR = 5  # the pause is this multiple of a slow sample's duration, to limit the load
+_IDLE_FACTOR = 5  # after a slow sample, pause this many times as long as it took, to limit the load
 
 
 def pause_s(timeout_ms: int, sample_s: float) -> float:

@@ -52,7 +52,7 @@ def extras_hint(specs: Iterable[PartSpec], problems: Sequence[str]) -> str | Non
 
 
 def _needed(spec: PartSpec) -> Iterator[str]:
-    """Yield the package extras that a part needs, judging by its kind and settings."""
+    """Yield the package extras that a part of the platform needs, judging by its kind and settings."""
     if spec.kind in _BY_KIND and not (spec.once and spec.kind is PartKind.CONSOLE):
         yield _BY_KIND[spec.kind]
     if spec.kind is PartKind.STREAMS and "sql" in spec.values:

@@ -63,7 +63,10 @@ def in_flow_order(programs: Mapping[str, CheckResult]) -> list[str]:
 
 
 async def _run_programs(supervisor: PlatformSupervisor) -> None:
-    """Run each stream program to the end of its input. Run a program again if a cycle has added to its input."""
+    """Run each stream program to the end of its input.
+
+    If programs feed each other in a cycle, a program runs again when its input has grown.
+    """
     programs = {part.spec.name: part.checked for part in supervisor.of_kind(PartKind.STREAMS)}
     if not programs:
         return
@@ -118,7 +121,9 @@ async def _run_subscriptions(supervisor: PlatformSupervisor) -> None:
 
 
 async def _run_stage(supervisor: PlatformSupervisor, part: SupervisedPart, request: StartRequest) -> None:
-    """Run one part to the end of its input. Raise CliError if it fails.
+    """Run one part of the platform, such as a stream program, to the end of its input.
+
+    Raise CliError if it fails.
 
     The part is run again if a signal stopped it, or if the broker or the registry exited in the meantime.
     """

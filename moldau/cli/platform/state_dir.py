@@ -1,5 +1,7 @@
 """Manages the state directory of `moldau up`. Of its files, only `connectors.json` cannot be rebuilt.
 
+A part is one of the processes that `up` runs, such as the broker or a stream program.
+
 | file | content |
 |---|---|
 | `up.lock` | locked by `up` and by every part, until the last has ended |

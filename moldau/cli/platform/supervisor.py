@@ -1,5 +1,7 @@
 """Checks, starts, monitors and stops the parts of a platform for `moldau up`.
 
+A part is one supervised process, such as the broker or a stream program.
+
 All parts are checked before any part starts. They then start in this order:
 
 1. the broker, followed by topics, users, ACLs and quotas;

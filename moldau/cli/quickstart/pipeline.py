@@ -175,7 +175,8 @@ class LogPipeline:
         if task.state is TaskState.FAILED and task.failure is not None and is_final:
             raise task.failure
         pending = source.uncommitted_lines if isinstance(source, QuickstartSource) else 0
-        # Count a task that is not running as a pending commit, so that a start that hangs on the cluster times out too.
+        # Treat a task that is not running as if its commit were pending. The same timeout then catches a task that
+        # hangs while it starts.
         if task.state is not TaskState.RUNNING:
             pending += 1
         try:

@@ -1,4 +1,4 @@
-"""`moldau monitor`: export the health of parts that do not run under `moldau up`."""
+"""`moldau monitor`: export the health of connectors and programs that do not run under `moldau up`."""
 
 from __future__ import annotations
 
@@ -53,8 +53,8 @@ def monitor(connection: Connection, listen: str, errors: bool, **options: Any) -
         notify_ready()
         while not stopping.is_requested:
             began_s = time.monotonic()
-            # Report the monitor as a part too: if it cannot read the cluster or the worker, no other part would show
-            # that.
+            # Report the monitor's own health too. Otherwise nothing would show that it cannot read the cluster or the
+            # worker.
             causes = tuple(map(PipelineError, problems))
             own_node = PipelineNode(NodeKind.SERVICE, "monitor", errors=causes, is_waiting=bool(problems))
             graph = pipeline.sample([own_node])

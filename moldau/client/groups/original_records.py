@@ -19,7 +19,7 @@ _DELETED = "the original was deleted"
 
 
 class Unrecoverable(Exception):
-    """The job of a dead letter cannot be recovered, and trying again later would not help."""
+    """The original record of a dead letter cannot be recovered, and trying again later would not help."""
 
 
 class _DecodedBatch(NamedTuple):

@@ -1,1 +1,1 @@
-"""Connections: to brokers in our own codec, with TLS and SASL, and over HTTP."""
+"""Connections to brokers (with Moldau's own protocol codec, TLS and SASL) and to HTTP servers."""

@@ -29,7 +29,7 @@ class LogExtents(NamedTuple):
         return self.scan(key, offset).count(self.ends[key]) if key in self.ends else None
 
     def scan(self, key: PartitionKey, offset: int) -> RangeScan:
-        """Return the record count that starts at `offset`, or at the log start offset if that is later."""
+        """Return the count of the records from `offset` on, or from the log start offset if that is later."""
         offset = max(offset, self.starts.get(key, 0))
         return self.scans.get((key, offset)) or RangeScan(key, offset, offset)
 

@@ -150,7 +150,10 @@ def constrained_topics(connection: Connection, names: Sequence[str]) -> dict[str
 
 
 def _settings(broker: BrokerConnection, kind: int, names: Sequence[str]) -> list[str]:
-    """Return the named brokers or topics that have Moldau-specific configs. For topics, only overrides count."""
+    """Return the names in `names` whose broker or topic has Moldau-specific configs.
+
+    For a topic, only its own configs count, not inherited defaults.
+    """
     return [
         result.resource_name
         for result in describe_configs(broker, kind, names)

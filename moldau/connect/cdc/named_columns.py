@@ -60,7 +60,8 @@ def require_current_names(
 def require_no_successor(connector: CaptureSource, table: TableId, before: Set[str], after: Set[str]) -> None:
     """Raise ConfigError if a masked or excluded column has disappeared, and an unprotected column has appeared.
 
-    The new column may hold the same values. This check is for cases in which the log would not show a rename.
+    The new column may be the old one under a new name. This check is for cases in which the database's log would not
+    show a rename.
     """
     for old, new in product(sorted(before - after), sorted(after - before)):
         if setting := uncovered(connector, f"{table}.{old}", f"{table}.{new}"):
@@ -98,9 +99,9 @@ def require_hidden(connector: CaptureSource, old: str, new: str) -> None:
 
 
 def uncovered(connector: CaptureSource, name: str, other: str) -> str | None:
-    """Return the setting that hides the column `name`, provided that the column `other` is not hidden.
+    """Return the setting that masks or excludes the column `name`, if the column `other` lacks such protection.
 
-    Return None if `name` is not hidden, or if both columns are hidden.
+    Return None if `name` is not protected, or if both columns are.
     """
     is_shown = connector.columns.match(other) and not _hidden_by(connector, other)
     return _hidden_by(connector, name) if is_shown else None

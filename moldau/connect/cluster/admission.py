@@ -1,11 +1,15 @@
-"""Decides whether a worker that cannot form its cluster may run its connector files alone.
+"""Decides whether a worker that cannot form its cluster may run standalone, with the connectors in its files.
 
 Release 0.2 ignored `config.storage.topic`, so that a file written for Kafka Connect could be used. Such a worker must
 keep working, and its connectors need no cluster.
 
-A worker runs alone if it lacks permissions, if the topics are unsuitable, or if Kafka Connect uses the group or has
-stored a connector of the same name. It must not run alone if Moldau has already run tasks in this cluster, or if Kafka
-Connect may be running the same connector.
+A worker runs alone in these cases:
+
+- It lacks permissions, or the cluster's topics are unsuitable.
+- Kafka Connect uses the group, or has stored a connector of the same name.
+
+Two exceptions take precedence. The worker must not run alone if Moldau has already run tasks in this cluster, or if
+Kafka Connect may be running the same connector right now.
 """
 
 from __future__ import annotations

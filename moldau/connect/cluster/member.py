@@ -139,7 +139,10 @@ class ClusterMember:
             self.writer.send([*topics, *self._leader.obsolete_statuses()])
 
     def _file_statuses(self) -> dict[str, Status]:
-        """Return the statuses that reserve the names of the connectors that this worker runs from files."""
+        """Return a status for each connector that this worker runs from a file.
+
+        Publishing these statuses reserves the connectors' names in the cluster.
+        """
         context = self._context
         reserved = context.status(TaskState.RUNNING, "", StatusDetails(context.membership.name, is_file=True))
         return {connector_key(name): reserved for name in self._files()}

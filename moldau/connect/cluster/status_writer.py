@@ -1,7 +1,7 @@
 """Publishes the statuses of this worker's tasks and connectors to the status topic.
 
-A status is written again until it is the last record of its key. This repairs lost records and late records from an
-earlier owner, and ensures that compaction keeps the right status.
+A status is written again whenever the topic's last record for its key is a different one. That happens if the write was
+lost, or if a late write from the task's previous worker followed it. Compaction thus keeps the right status.
 """
 
 from __future__ import annotations
@@ -50,14 +50,14 @@ class StatusWriter:
             "reconnect.backoff.max.ms": 1000,
         }
         self._producers = RenewedClient(connection.settings, lambda: connection.producer(settings))
-        self._written: dict[str, Status] = {}  # the statuses that are not released yet
+        self._written: dict[str, Status] = {}  # by key, until this worker gives the key up
         self._sent_s: dict[str, float] = {}  # send times by key, kept for `_REPEAT_S`
         self._is_failing = False
 
     def publish(self, state: StatusState, owned: Mapping[str, Status], ending: Iterable[str] = ()) -> None:
         """Write the `owned` statuses, and write UNASSIGNED for keys that this worker no longer owns.
 
-        The keys in `ending` belong to tasks that may still be stopping, and are not released yet.
+        The keys in `ending` belong to tasks that may still be stopping, so they do not become UNASSIGNED yet.
         """
         now_s = time.monotonic()
         self._sent_s = {key: sent_s for key, sent_s in self._sent_s.items() if now_s - sent_s < _REPEAT_S}

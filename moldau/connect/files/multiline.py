@@ -55,7 +55,8 @@ class Assembler(ABC):
     too_long: Callable[[str], None] = lambda _: None
 
     def __post_init__(self) -> None:
-        # By generation: the held event, and the time at which its last line was read.
+        # The held event of each file, and the time at which its last line was read. The key is the file's generation,
+        # an id of its content that survives a rename.
         self._held: dict[str, tuple[LineBlock, int]] = {}
 
     @property
@@ -65,7 +66,7 @@ class Assembler(ABC):
 
     @property
     def generations(self) -> Collection[str]:
-        """The generations with an event held back."""
+        """The generations (ids of file contents) of the files whose last event is held back."""
         return self._held.keys()
 
     @abstractmethod
@@ -86,7 +87,7 @@ class Assembler(ABC):
         return [self._release(piece.generation)] if piece.generation in self._held else []
 
     def _release(self, generation: str) -> LineBlock:
-        """Remove and return the held event of a generation."""
+        """Remove and return the event that is held back for a file. `generation` identifies the file's content."""
         return self._held.pop(generation)[0]
 
 
@@ -113,7 +114,7 @@ class MultilineAssembler(Assembler):
             if held.start + len(held.data) == block.start and held.newline == block.newline:
                 known = last_line_end(held.data, block.feed)
                 block = block._replace(data=held.data + block.data, start=held.start)
-            else:  # the held line's newline arrived late and was skipped, so the blocks are not adjacent
+            else:  # The blocks are not adjacent: the newline between them was written late, and was skipped.
                 complete.append(held)
         new = block._replace(data=block.data[known:], start=block.start + known)
         lines, first = new.texts(), 0 if known else 1
@@ -129,7 +130,10 @@ class MultilineAssembler(Assembler):
         return [*complete, done] if size else complete
 
     def before(self, piece: LineBlock) -> list[LineBlock]:
-        """Release the held events that must be sent before `piece`, including the events of finished rotated files."""
+        """Release the held events that must be sent before `piece`, which is part of an overlong line.
+
+        These include the last events of rotated files that have been read to their end.
+        """
         return self._release_rotated(piece) + super().before(piece)
 
     def split(self, block: LineBlock, most: int) -> Iterator[tuple[LineBlock, list[str]]]:
@@ -139,7 +143,10 @@ class MultilineAssembler(Assembler):
         return joined_lines(block, lines, starts, most)
 
     def _release_rotated(self, block: LineBlock) -> list[LineBlock]:
-        """Release the held events of the log's finished rotated files, so that they precede this block."""
+        """Release the last events of this log's rotated files, so that they are sent before `block`.
+
+        Only files that have been read to their end are considered.
+        """
         others = [self._held[name][0] for name in self._held_by_key.get(block.key, ()) if name != block.generation]
         return [self._release(held.generation) for held in others if self.has_ended(held)]
 

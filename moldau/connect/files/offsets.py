@@ -15,7 +15,7 @@ An offset may have further fields:
 - `repeated_hour` is the time of the file's last line in the hour that repeats at the end of summer time.
 - `modified` is the file's modification time at its first read. An older file with the same lines is a different
   generation.
-- `searched` is the time up to which all files were found and stored. The next start reads later rotations.
+- `searched` is a time by which all files had been found and read. The next start reads files rotated after it.
 
 If the first start finds no lines, it stores {"seen": ...} in the partition {"started": true}. The next start then reads
 the files that were rotated since that time. With read.from=end this offset is always stored, and has `"skipping": true`
@@ -53,7 +53,7 @@ class StoredOffsets:
     """The read state that earlier runs have stored in their source offsets."""
 
     def __init__(self, positions: Positions, paths: Sequence[str], now_ms: int) -> None:
-        """Decode the stored offsets. For files in `paths` without one, use Kafka Connect's offset if it exists."""
+        """Decode the stored offsets. If a file in `paths` has none, use its offset from Kafka Connect, if any."""
         self.known: dict[str, FilePosition] = {}
         self.closed: list[str] = []
         self.headers: dict[str, str] = {}
@@ -115,14 +115,16 @@ def batch_at(
 
 
 def batches_at(records: Sequence[SourceRecord], positions: Mapping[str, FilePosition]) -> Iterator[SourceBatch]:
-    """Yield the batches that store records together with the positions of one or more generations.
+    """Yield the batches that store records together with their positions in one or more files.
+
+    A record that spans a rotation has a position in each file.
 
     `positions` is ordered oldest first. The first batch has the records and all positions, so that they are committed
     together. Empty batches then store each position in its own source partition.
     """
     *names, last = positions
     partition, position = source_offset(last, positions[last])
-    # A restart orders a log's generations by `seen_ms`, so older generations need earlier times.
+    # After a restart, a log's files are ordered by `seen_ms`, so older files need earlier times.
     earlier = {
         name: positions[name]._replace(seen_ms=min(positions[name].seen_ms, positions[last].seen_ms - age))
         for age, name in enumerate(reversed(names), 1)
@@ -153,7 +155,7 @@ def started_batch(now_ms: int, *, skipping: bool = False) -> SourceBatch:
 
 
 def removal_batch(key: str, generation: str) -> SourceBatch:
-    """Return an empty batch that deletes a generation's stored offset."""
+    """Return an empty batch that deletes the stored offset of a generation (one file's content)."""
     return SourceBatch([], {"filename": printable(key), "generation": generation}, None)
 
 

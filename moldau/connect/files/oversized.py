@@ -51,7 +51,7 @@ class SplitValues(list[Any]):
         most: The maximum size of a value in bytes, as computed by `measure`.
         own: The names of the fields that the source adds.
         as_json: Whether to split a value's JSON instead of its `text_field`.
-        are_lines: Whether the text is the whole line, and so includes the content of all parsed fields.
+        are_lines: Whether `text_field` holds the whole line from which the other fields were parsed.
         long_lines: Some values in `whole` are pieces of an overlong line. This maps their indexes to a line id.
             Filters use the id to decide once for all pieces of the line.
     """

@@ -4,6 +4,8 @@ The quickstart's records carry their position in a header:
 
     moldau.file.position: GENERATION START END
 
+A generation is one file's content from its first byte on. It survives a rename, and ends with a truncation.
+
 END is the offset after the line terminator. The record's value has no terminator (LF or CR LF) and no byte order mark.
 The original bytes can still be reconstructed, by comparing END - START with the length of the value.
 """
@@ -24,7 +26,10 @@ _LINE_ENDS = {1: b"\n", 2: b"\r\n"}  # the line terminators, by their length in 
 
 
 class FilePosition(NamedTuple):
-    """The last line read from a generation. `check` is the CRC of the first bytes of [start, end)."""
+    """The position of the last line that was read from a file.
+
+    The line occupies the bytes [start, end), and `check` is the CRC of its first bytes.
+    """
 
     key: str
     start: int
@@ -177,7 +182,10 @@ def position_header(generation: str, start: int, end: int) -> bytes:
 
 
 def position_of(key: str, value: bytes, header: bytes, seen_ms: int) -> tuple[str, FilePosition] | None:
-    """Rebuild (generation, position) from a record and its position header. Return None if it is invalid."""
+    """Return the file's generation (the id of its content) and the line's position, from a record's header.
+
+    Return None if the header is invalid.
+    """
     parts = header.decode(errors="replace").split(" ")
     if len(parts) != 3 or not (parts[1].isdigit() and parts[2].isdigit()):
         return None

@@ -154,9 +154,9 @@ def _header_index(rows: Sequence[_Row], *, is_guess: bool) -> int | None:
 
 
 def _may_be_one_column(rows: Sequence[_Row], index: int, *, is_guess: bool) -> bool:
-    """Return whether the file may have a single column, whose name in the first line looks like a title.
+    """Return whether the file may have just one column, so that its first line is the header and not a title.
 
-    The row at `index` would then be a value that happens to contain the delimiter.
+    In that case, the row at `index` is not a header, but a value that happens to contain the delimiter.
     """
     first, row, later = rows[0], rows[index], _rows_after(rows, index)
     if len(first.cells) > 1 or first.text.startswith("#") or any(title.is_before_blank for title in rows[:index]):

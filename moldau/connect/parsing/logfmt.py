@@ -18,8 +18,8 @@ from moldau.connect.parsing.parsed_line import ParsedLine, renamed, set_aside
 _BEGINS_WITH_PAIR = re.compile(r"\s*[\w.@/-]+=")
 _QUOTED = r'"(?:[^"\\]++|\\.)*"'
 _NAME = r'(?!\w++://)[^\s="?]++'  # a URL with a query is not a pair
-# Base64 padding must not make a word a field. "c2VjcmV0cw==" is always a word, and "c2VjcmU=" is a word if it follows
-# another word.
+# The "=" of base64 padding must not be mistaken for a pair with an empty value. "c2VjcmV0cw==" is never read as a pair.
+# "c2VjcmU=" is not read as a pair if it follows other plain text.
 _WORDS = rf"(?!{_NAME}=(?!=++(?!\S)))(?:{_QUOTED}|\S++)(?:\s++(?!{_NAME}==*+\S)(?:{_QUOTED}|\S++))*"
 _PAIR_OR_WORDS = re.compile(rf"""({_NAME})=(?!=++(?!\S))({_QUOTED}|'[^'=]*+'(?!\S)|\S*+)|({_WORDS})""")
 _UNQUOTED_MESSAGES = ("message", "msg")
@@ -46,8 +46,8 @@ def is_logfmt(line: str) -> bool:
 def parse_logfmt(common: CommonFields, line: str) -> ParsedLine | None:
     """Parse a logfmt line, or return None if it does not begin with a pair.
 
-    Loose words after an unquoted message are appended to it. If the line has a message field, other loose words go into
-    the field `rest`.
+    Words that are not part of a pair extend an unquoted message before them, as in `msg=disk is full`. Any other such
+    words go into the field `rest`, provided that the line has a message field.
     """
     if not is_logfmt(line):
         return None

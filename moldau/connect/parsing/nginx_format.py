@@ -49,7 +49,7 @@ _SHAPES = {
     "time_local": r"\d\d/\w{3}/\d{4}:\d\d:\d\d:\d\d [+-]\d{4}",
     "time_iso8601": r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d[+-]\d\d:\d\d",
 }
-# The shapes of variables that may contain spaces, used if a space also follows the variable.
+# Patterns for variables that may contain spaces. They are needed if a space also follows the variable in the format.
 _SHAPES_BEFORE_SPACE = {
     "request": r"[A-Z]++ \S++ HTTP/[0-9.]++|\S*+",
     **dict.fromkeys(
@@ -57,7 +57,7 @@ _SHAPES_BEFORE_SPACE = {
         rf"(?:{_ADDRESS}(?:(?:, ?| : ){_ADDRESS})*)?",
     ),
 }
-# The shapes that are used if another variable follows without a separator.
+# Patterns for variables that are directly followed by another variable.
 _SHAPES_BEFORE_VARIABLE = {
     **dict.fromkeys(("host", "http_host", "server_name"), r'[^/\s"]*+'),
     **dict.fromkeys(("uri", "document_uri"), r'[^?\s"]*+'),

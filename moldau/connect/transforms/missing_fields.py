@@ -1,4 +1,7 @@
-"""Warns of a field that a step names but no record has. A misspelled name would otherwise remove nothing, silently."""
+"""Warns if a transform is configured with a field that occurs in no record.
+
+Without the warning, a transform with a misspelled field name would silently remove nothing.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +30,7 @@ _BECOMES = {
 
 
 class MissingFields:
-    """Checks that the fields which a step names occur in its first `most_records` records, and warns otherwise."""
+    """Warns if a field in a transform's settings occurs in none of the first `most_records` records."""
 
     def __init__(self, step: str, fields: Iterable[NamedField], most_records: int = DEFAULT_RECORDS) -> None:
         self._step = step
@@ -59,7 +62,7 @@ class MissingFields:
                 self.warn()
 
     def warn(self) -> None:
-        """Warn of the fields that have not occurred, if there was a record, and stop looking."""
+        """Warn about the fields that have not occurred, and stop checking. If no record was seen, log nothing."""
         if not self.records:
             return
         for field in self.unseen:
@@ -81,7 +84,7 @@ class MissingFields:
 
 
 def _is_match(field: NamedField, matches: Callable[[str], bool], name: str) -> bool:
-    """Return whether a record's field `name` satisfies a field that a setting names.
+    """Return whether the name of a record's field matches `field`, which comes from a transform's settings.
 
     In `name`, nesting levels are separated by NUL instead of dots. A dotted setting then matches a nested field only if
     `field.is_nested` is set.

@@ -44,7 +44,11 @@ def load_user_object(target: str) -> Any:
 
 
 class FunctionTransform(MasksCopies):
-    """Calls a function with each record. If it deletes a field of a log record, the field's copies are masked."""
+    """Calls a user's function with each record.
+
+    If the function deletes a field of a log record, the field's value is masked wherever else it occurs in the record,
+    such as in the raw line.
+    """
 
     def __init__(self, function: Callable[[Record], Any], settings: Mapping[str, str]) -> None:
         unknown = {name: text for name, text in settings.items() if name not in declared(MasksCopies)}
@@ -68,7 +72,10 @@ class FunctionTransform(MasksCopies):
         return _require_record(sync_result(result, "the function"))
 
     def _checked(self, record: Record, before: Record) -> Record:
-        """Validate a record that the user's function returned, mask copies of deleted fields, and fit its schemas."""
+        """Validate a record that the user's function returned, and adapt its schemas to its new content.
+
+        Also mask the values of deleted fields elsewhere in the record.
+        """
         if record.topic != self._valid_topic:
             # Kafka's naming rules apply only in a source. In a sink, the topic may be any name, such as a table's.
             is_name = isinstance(record.topic, str) and record.topic
@@ -90,7 +97,7 @@ class FunctionTransform(MasksCopies):
         return record
 
     def _mask_copies(self, record: Record, before: Any) -> None:
-        """Mask the remaining copies of values whose fields the user's function has deleted from a log record."""
+        """Find the fields that the user's function deleted from a log record, and mask their values elsewhere in it."""
         after = record.value
         if type(before) is not dict or type(after) is not dict or before.keys() <= after.keys():
             return

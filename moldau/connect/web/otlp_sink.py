@@ -56,8 +56,9 @@ class OtlpSink(UrlSink):
 
     def open(self, partitions: Sequence[TopicPartition]) -> Offsets:
         if self.counts[_REJECTED] and not self.skips_bad_records:
-            # After a restart, the first record may be one that the receiver rejected. Send it alone, because a partial
-            # success would not identify it, and it would be lost.
+            # The receiver has rejected records before, and may reject the first record after this restart. Send that
+            # record alone. In a larger request, the response would not say which record was rejected, and the record
+            # would be lost.
             self.send_next_alone()
         return super().open(partitions)
 

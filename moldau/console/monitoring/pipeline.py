@@ -125,7 +125,7 @@ class _LoginPipeline:
             shown = []
             for error in errors:
                 topics = [*joined, *([error.record.topic] if error.record else inputs)]
-                # A join adds another topic's fields to a record, so all inputs count for masking.
+                # Check the masking rules of all inputs, because after a join a record may have fields from any of them.
                 if self._masking.touches([*topics, *inputs]) and error.reason in ("", "broken"):
                     shown.append(without_message(error, _MASKED))
                 elif all(topic in readable or (sample.shows_missing and topic not in existing) for topic in topics):

@@ -328,7 +328,8 @@ class RecordSearch:
         """Return up to `room` of the newest matching records for a live tail, and count the rest as skipped."""
         rows: list[DisplayRecord] = []
         looked = 0
-        # Take the partitions with the fewest records first, so that the busier ones can use the rows that remain.
+        # Start with the partitions that have the fewest records. Busier partitions then get the room that these leave
+        # unused.
         for index, part in enumerate(sorted(parts, key=lambda fetched: sum(batch.count for batch in fetched.batches))):
             key, shares = (part.topic, part.partition), len(parts) - index
             most = len(rows) + -(-(room - len(rows)) // shares)

@@ -105,7 +105,8 @@ class Digest(IntEnum):
     def after_rejection(self, *, asks_for_digest: bool) -> Digest | None:
         """Return the checksum to try after a rejected upload, or None to give up.
 
-        MD5 always follows SHA-256, because a store that does not know SHA-256 may reject it with any error.
+        After SHA-256, MD5 is tried whatever the error was, because a store that does not know SHA-256 may reject it
+        with any error.
         """
         return Digest(self + 1) if self is Digest.SHA256 or (self is Digest.NONE and asks_for_digest) else None
 

@@ -140,7 +140,8 @@ def _beyond_size(log: PartitionLog, retention_bytes: int) -> int:
 def _beyond_age(log: PartitionLog, retention_ms: int, now_ms: int, skip: int, *, are_copies: bool = False) -> int:
     """Return how many consecutive segments, after the first `skip`, are older than `retention_ms`.
 
-    With `are_copies`, a timestamp far in the future is replaced by the file's modification time.
+    `are_copies` means that the segments are local copies in a tiered log. A timestamp far in the future is then
+    replaced by the file's modification time.
     """
     if retention_ms < 0:
         return 0

@@ -146,8 +146,8 @@ def remote_offsets(topic: str, directories: Sequence[str], layout: TopicLayout) 
 def missing_partitions(topic: str, directories: Sequence[str], count: int) -> list[int]:
     """Return the partitions that are absent from these directories but may have records elsewhere.
 
-    A partition's files are created only with its first record. An absent partition is therefore considered empty, not
-    missing, if the metadata places an in-sync replica here and no checkpoint shows a write.
+    A partition's files are created only with its first record, so an absent partition may simply be empty. It counts as
+    empty if the metadata places an in-sync replica here, and no checkpoint shows a write.
     """
     files, roots = OsFiles(), list(_roots(directories))
     present = {parse_partition_directory(name) for root in roots for name in os.listdir(root)}

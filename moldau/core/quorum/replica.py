@@ -244,7 +244,10 @@ class QuorumReplica(ABC):
         )
 
     def halt_claimed(self, cluster_id: str) -> None:
-        """Stop the node permanently, because it formatted its own directory but belongs to another cluster."""
+        """Stop the node permanently, because the existing cluster `cluster_id` treats it as a member.
+
+        The node found its directory empty and formatted it by itself, so it has probably lost its disk.
+        """
         try:
             self.host.files.write_file(f"{self._directory}/{self_formatted.FILE}", f"{cluster_id}\n".encode())
         except OSError as error:
@@ -268,11 +271,11 @@ class QuorumReplica(ABC):
 
     @property
     def rejoins(self) -> bool:
-        """Whether the operator has accepted that this node loses metadata to a recovery."""
+        """Whether the operator has allowed this node to drop the metadata that a recovered quorum lacks."""
         return self.host.files.exists(self._rejoin_path)
 
     def finish_rejoin(self) -> None:
-        """Delete the file with the operator's consent to lose metadata, once the affected partitions are safe."""
+        """Delete the file in which the operator allowed this node to drop metadata after a quorum recovery."""
         self.host.files.unlink(self._rejoin_path)
 
     def _halt(self, why: str) -> None:

@@ -22,7 +22,8 @@ from moldau.core.replication.fetch_sessions import FetchSessionCache
 from moldau.core.replication.isr.isr_state import IsrState
 from moldau.core.replication.replica import LocalReplica
 
-DURATION_MIN_MS = 1500  # must exceed 1 s, because an idle follower's confirmation can be two fetch waits old
+# Must exceed 1 s: an idle follower's latest confirmation can be twice as old as a fetch's maximum wait.
+DURATION_MIN_MS = 1500
 
 
 def lease_duration_ms(*, heartbeat_interval_ms: int, session_timeout_ms: int, silence_max_ms: int) -> int:

@@ -53,7 +53,10 @@ class LocalReplica:
 
     @property
     def own_end(self) -> int:
-        """The local end offset that counts for commits: synced on a durable topic, written on a page-cache topic."""
+        """The offset up to which this replica's own records count towards the high watermark.
+
+        On a durable topic, that is the synced offset. On a page-cache topic, it is the written offset.
+        """
         return self.log.synced_offset if self.synced_only else self.log.written_offset
 
     def waiters_of(self, follower: int) -> dict[FetchWaiter, None]:  # noqa: ARG002 - a `Partition` tells them apart

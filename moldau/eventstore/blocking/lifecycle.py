@@ -47,7 +47,7 @@ def _this_process() -> _Process:
     pid = os.getpid()
     if pid not in _processes:
         for parent in _processes.copy().keys() - {pid}:
-            # Leak it, so it is never finalized.
+            # Leak the parent's registry, so that its stores are never finalized in this process.
             ctypes.pythonapi.Py_IncRef(ctypes.py_object(_processes.pop(parent, None)))
         _processes.setdefault(pid, _Process())
     return _processes[pid]
@@ -62,6 +62,7 @@ class Lifecycle:
 
     @property
     def is_running(self) -> bool:
+        """Whether the store's thread runs in this process. A forked child does not inherit the thread."""
         return self in _this_process().running
 
     def submit(self, work: Work, done: Callable[[Outcome], None] | None = None) -> Call:

@@ -88,7 +88,8 @@ def plan_commit(
 ) -> CommitPlan:
     """Group a commit's writes and version checks into batches by partition.
 
-    The last item of `writes` is the commit's receipt. `partition_of` is None if the topic has one partition.
+    The last item of `writes` is the receipt, the record that proves the commit. `partition_of` is None if the topic has
+    one partition.
 
     Batches are sorted by partition, so that all transactions lock streams in the same order and one of them can finish.
     The last batch also carries the checks for its partition, because all written streams are locked by then.

@@ -21,7 +21,7 @@ logger = logging.getLogger("moldau.eventstore")
 class LossWatch:
     """Detects lost records by looking up the newest known batch after each interruption.
 
-    `losses` counts how often that batch was missing, even if the log cleaner removed it.
+    `losses` counts how often that batch was missing. A batch that the log cleaner removed counts too.
     """
 
     def __init__(self, topic: AsyncTopic) -> None:

@@ -231,7 +231,7 @@ class MemoryLog:
             return len(self._events[partition])
 
     def fork(self) -> MemoryLog:
-        """Return a handle for fetches that wait, which is this log itself.
+        """Return this log itself. A real log returns a separate handle, for fetches that wait for new events.
 
         For internal use.
         """

@@ -67,7 +67,10 @@ class Status(NamedTuple):
 
 
 class KeyRow(NamedTuple):
-    """A subject's key. `secret` is None once the subject is forgotten, and `id` is empty if it had no key here."""
+    """The encryption key of a subject (the person whom the data is about).
+
+    `secret` is None once the subject is forgotten. `id` is empty if the subject never had a key in this database.
+    """
 
     id: str
     secret: bytes | None
@@ -101,7 +104,8 @@ class KeyDatabase:
         self._file = parsed.database if self.is_sqlite and not self.in_memory and "uri" not in parsed.query else None
         options: dict[str, Any]
         if self.is_sqlite:
-            # Use a new connection for each call, so that none crosses a fork and a replaced file is noticed.
+            # Use a new connection for each call. Then a forked process never inherits one, and a replaced database file
+            # is noticed.
             pool = sql.StaticPool if self.in_memory else sql.NullPool
             options = {"poolclass": pool, "connect_args": {"timeout": wait_s, "check_same_thread": False}}
         else:

@@ -58,7 +58,10 @@ class Handlers:
         return next((self.by_type[base] for base in bases if base in self.by_type), None)
 
     def apply(self, database: Connection, events: Sequence[Recorded], bridge: Bridge | None = None) -> None:
-        """Pass events to their handlers, in order. Without a bridge, an async handler raises TypeError."""
+        """Pass events to their handlers, in order.
+
+        `bridge` runs async handlers. Without it, an async handler raises TypeError.
+        """
         kinds = {type(recorded.event) for recorded in events}
         by_type = {kind: handler for kind in kinds if (handler := self.of(kind)) is not None}
         transaction = None if bridge is None else database.get_transaction()

@@ -17,7 +17,7 @@ from moldau.eventstore.projections.parked_rows import ParkedRows
 
 
 class LineageRow:
-    """The row that stores the lineage of one version of a view.
+    """The row that stores a view version's lineage, which says what the version was built from.
 
     Each write gives the row a random revision, to detect other writers. Offsets would not work for that, because they
     repeat after a rebuild, restore or rewind.

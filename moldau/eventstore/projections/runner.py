@@ -1,5 +1,7 @@
 """Runs a projection: reads batches, commits them, switches versions, and retries after outages.
 
+A *build* is a new version of the view that is still being filled. A *switch* makes it the live version.
+
 - A database transaction holds about 1,000 events at most. Transactions are used even with `AUTOCOMMIT`.
 - The parts of a split event are applied in one database transaction. The events of `atomically` may be applied in
   several, even within one partition. Events of aborted or open transactions are never applied.
@@ -79,8 +81,8 @@ class ProjectionRunner:
 
     def __post_init__(self) -> None:
         self._inputs = self.intake.inputs
-        # Edits are accepted or trigger a rebuild only at startup. Otherwise two releases could undo each other's work
-        # forever.
+        # Changed code is accepted, or triggers a rebuild, only at startup. Otherwise two processes with different code
+        # could undo each other's work forever.
         self._is_starting = True
         self._reported_edits = ""
         self._resumers = {topic_id: Resumer(self.intake, input) for topic_id, input in self._inputs.items()}
@@ -93,7 +95,7 @@ class ProjectionRunner:
             await self._run_with_retries()
 
     async def _run_with_retries(self) -> None:
-        """Apply events, and switch to a finished build. Retry after checkpoint conflicts and outages."""
+        """Apply events, and make a new version live once it is built. Retry after checkpoint conflicts and outages."""
         # Switches have their own backoff, so that successful commits between failed switches do not reset the delay.
         of_events, of_switch = (Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S) for _ in range(2))
         while True:
@@ -142,8 +144,8 @@ class ProjectionRunner:
             await self.bridge.call(view.mark_lost)
             raise lost_events(self.name, error) from None
         except EventsDeleted as error:
-            # Check the checkpoint with an empty change. This raises CheckpointConflict if another process applied the
-            # events before they were deleted.
+            # Another process may have applied the events before they were deleted, and then nothing is missing. To find
+            # out, commit an empty change: it raises CheckpointConflict if the checkpoint has moved.
             await self.bridge.call(partial(view.advance, lambda *_: ()))
             raise EventsDeleted(
                 f"the view {self.name} would miss events: {error}. Restore a backup that has them, or "
@@ -151,7 +153,9 @@ class ProjectionRunner:
             ) from None
 
     async def _resume(self, unread: Lineage) -> None:
-        """Reconcile the view with each store and the current code, and commit any changes to its lineage.
+        """Check the view against each event store and the current code, and commit any changes to its lineage.
+
+        The lineage records which stores and code the view was built from.
 
         `unread` supplies the initial state for stores that the view has not read yet.
         """
@@ -201,7 +205,10 @@ class ProjectionRunner:
         return is_wanted and not any([await input.is_trimmed() for input in self._inputs.values()])
 
     async def _follow(self, backoff: Backoff) -> None:
-        """Apply events as they arrive. Return when a build has caught up, or at the topic's end with `once`."""
+        """Apply events as they arrive.
+
+        Return when a new version of the view has caught up. With `once`, return at the end of the topic.
+        """
         view, inputs = self.view, self._inputs.values()
         first, end = self._position(), joined([input.end for input in inputs])
         begun_s = replay_due_s = time.monotonic()
@@ -292,7 +299,7 @@ class ProjectionRunner:
             log.info("view %s: the new version is live", self.name)
 
     def _catch_up(self, live: Mapping[str, Position]) -> Change:
-        """Read the events that the build needs to reach the `live` positions, and return a change that applies them.
+        """Return a change that brings the version being built up to the positions of the `live` version.
 
         This blocks, and must be called from database code.
         """

@@ -231,16 +231,17 @@ class StateLoader:
     def remember(self, decider: Decider[Any, Any], stream: str, state: Any, version: int, origin: LoadedState) -> bool:
         """Cache a state that was derived from `origin`, and return whether it was cached.
 
-        It is not cached if it is mutable or large, or if a subject may have been forgotten since `origin` was loaded.
+        A mutable or large state is not cached. Neither is a state whose personal data may have been erased with
+        `forget` since `origin` was loaded.
         """
         if origin.generation != self._current_generation():
             return False
         return self._states.put(decider, stream, CachedState(state, version, origin.page.basis))
 
     def _current_generation(self) -> int:
-        """Return the key cache's generation.
+        """Return the counter that changes when encryption keys may have been destroyed.
 
-        If it has changed, drop all cached states, which may hold erased values.
+        If it has changed since the last call, drop all cached states, because they may hold erased personal data.
         """
         privacy = self._parts.privacy
         if privacy is not None and privacy.keyring.generation != self._generation:

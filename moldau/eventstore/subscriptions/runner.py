@@ -256,9 +256,10 @@ class Subscriber:
 
 
 async def _store_loss(run: RunContext) -> None:
-    """Write checkpoints that refer to the lost records, so that a restart detects the loss too.
+    """Record in the checkpoints that the brokers have lost records, so that a restart detects the loss too.
 
-    The existing checkpoints may not show the loss, because they may have been restored as well.
+    If the brokers were restored from a backup, the checkpoints were restored with them, and nothing looks lost. The new
+    checkpoints therefore hold the positions that this run reached before the loss.
     """
     try:
         for partition, place in run.basis.places.items():

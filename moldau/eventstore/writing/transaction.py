@@ -60,8 +60,9 @@ class Transaction:
         self._cache = cache
         self._may_guess = may_guess
         self._guessed: list[str] = []
-        # The oldest cached state used in each partition. Only its receipt is checked, because retention deletes the
-        # oldest receipt first.
+        # The oldest cached state used in each partition. Each cached state comes from an earlier commit, which wrote a
+        # receipt record. This commit checks that the receipt still exists. Checking the oldest is enough, because
+        # retention deletes it first.
         self._oldest_guesses: dict[int, Guess] = {}
         self._reads = 0
         self._ended = False
@@ -151,7 +152,8 @@ class Transaction:
     def _end(self) -> Mapping[str, TouchedStream]:
         """Close the transaction, and return the streams that its commit must write or check.
 
-        They include the receipts on which any cached states depend.
+        The transaction may have used states that earlier commits cached. The result then includes receipts (the records
+        that prove those commits), so that the commit fails if they no longer exist.
         """
         self._ended = True
         touched = dict(self._touched)

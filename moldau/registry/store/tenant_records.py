@@ -42,8 +42,9 @@ class TenantKey(NamedTuple):
     def id_base(self) -> int:
         """The number after which this tenant's schema ids begin.
 
-        Each tenant's ids start at a pseudo-random number, so that the ids in a shared topic are unlikely to collide
-        with the reader's own ids. This matters because not every deserializer tells the registry which topic it read.
+        Each tenant's ids start at a pseudo-random number, so two tenants rarely use the same id. This matters when one
+        tenant reads another's topic. Some deserializers send only the id and not the topic, so the id alone must
+        identify the schema.
         """
         number = int.from_bytes(hashlib.sha256(self.id.encode()).digest()[:8], "big")
         return IDS_FROM + number % (IDS_UNTIL - IDS_FROM)

@@ -34,7 +34,7 @@ class TopicSchema(NamedTuple):
 
 
 class Layout(NamedTuple):
-    """The column types of a value's schema and of the newest schema, and the upgrade between them."""
+    """The column types of a value's schema and of the newest schema, and how to convert values to the newest."""
 
     shapes: Sequence[Shape]
     upgrade: Upgrade | None
@@ -61,7 +61,7 @@ class TopicSchemas:
         return UNKNOWN if self._latest is None else declared_shape(self._latest.parsed)
 
     def layout(self, schema: ParsedSchema, message: str) -> Layout:
-        """Return the column types for a schema's values, and their upgrade to the newest schema.
+        """Return the column types for a schema's values, and how to convert those values to the newest schema.
 
         `message` is the full name of the Protobuf message, and is empty for other formats.
         """

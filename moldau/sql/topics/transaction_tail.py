@@ -21,7 +21,7 @@ class TransactionTail:
     """Tracks the transactions after a partition's last stable offset, to find a query's end offset.
 
     `end` and `position` start at the last stable offset. The high watermarks of all partitions are read twice:
-    `high_watermark` is from the first round, and `later_watermark` from the second.
+    `high_watermark` is the first reading, and `later_watermark` the second.
 
     `skipped` has the first offset of each transaction that is open at `end`, by producer id. `may_be_torn` means that a
     transaction ended just after the high watermark, so other partitions may already include it.

@@ -66,7 +66,7 @@ def accepted_names(kind: Any) -> dict[str, mi.Type]:
 
 
 def defaulted_names(kind: Any) -> set[str]:
-    """Return the input names of the fields that have defaults, except for a model's aliased fields."""
+    """Return the input names of the fields that have defaults. Pydantic fields with an alias are left out."""
     if accepts_any_name(kind):
         return set()
     if is_model(kind):

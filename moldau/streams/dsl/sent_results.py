@@ -20,7 +20,9 @@ _RECEIVERS = (InputNode, JoinNode, SinkNode, RouteNode)
 
 
 class SentPlan(NamedTuple):
-    """Describes one changelog of sent results. The tasks of the topic `source` write it.
+    """Describes one changelog of the results that were sent to a later step, and may have to be retracted.
+
+    The tasks of the topic `source` write it.
 
     `path` lists the steps from a stateful step to the step that receives the results. `first` is the first of these
     steps that calls a user function.
@@ -32,7 +34,7 @@ class SentPlan(NamedTuple):
 
 
 def sent_plans(path: tuple[Step, ...], source: str, first: Step | None = None) -> Iterator[SentPlan]:
-    """Yield a plan for each later operator, join or output that may need a function's result retracted.
+    """Yield a plan for each later operator, join or output that receives retractions of a user function's results.
 
     `path` lists the steps from a stateful step up to the current step. `first` is the first of them that calls a user
     function.

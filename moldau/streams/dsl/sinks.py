@@ -62,7 +62,7 @@ class EncodeNode(StatelessNode):
 class OutputKeysNode(OperatorNode):
     """Tracks which rows currently have each output key. A key gets a tombstone when no row has it.
 
-    The step also works if it was added later and has not seen the table's earlier rows.
+    This step may be added to an existing program, so it must work without having seen the table's earlier rows.
     """
 
     is_routed: bool

@@ -37,13 +37,13 @@ from moldau.worker.fingerprints.type_structure import class_options, field_optio
 
 ANY_FIELD = "*"  # stands for all fields of a dict, or for unknown fields
 
-# These steps use only the fields that are read by their options named in `_SELECTORS`. All other steps depend on every
-# field, because they write whole values or identify a row by its content.
+# The steps below read fields only through the options that `_SELECTORS` lists, such as a filter's `predicate`. All
+# other steps depend on every field, because they write whole values or identify a row by its content.
 _STATELESS = SourceNode | FilterNode | MapNode | KeyNode | BranchNode | BranchArm | PeekNode
 _TABLES = LatestRowsNode | CapturedRowsNode | TableJoinNode | MatchNode | TopicVersionsNode | JoinVersionsNode
 _SELECTIVE = _STATELESS | _TABLES | JoinNode | TableLookupNode | MergeNode | DeduplicationNode | ProcessNode | AsyncNode
 _SELECTORS = ("timestamp", "predicate", "function", "key", "as_of", "on_record")
-# Class options that do not make one field depend on another.
+# Options of msgspec and pydantic classes that leave the fields independent of each other.
 _HARMLESS_OPTIONS = {"tag", "tag_field", "omit_defaults", "populate_by_name"}
 
 
@@ -121,14 +121,17 @@ class FieldUse:
     def stored_by(self, stage: Step) -> list[list[DeclaredField]]:
         """Return, for each input of a stage, the declared fields of the values that the stage receives.
 
-        The list is empty for an input from which the stage takes only selected columns.
+        If the stage takes only some columns from an input, the list for that input is empty.
         """
         if isinstance(stage.what, CapturedRowsNode):
             return [self._fields(stage.value)]
         return [self._fields(sent.value) if _columns(stage, sent) is None else [] for sent in self._graph.inputs[stage]]
 
     def needed_by(self, stage: Step) -> set[str]:
-        """Return the paths of the stored fields that have no default, or that the stage or a later step uses."""
+        """Return the paths of the stored fields that a stage cannot do without.
+
+        A field is needed if it has no default, or if the stage or a later step uses it.
+        """
         names = self.read_by(self._graph.after([stage]))
         is_only_queried = stage.is_table and not stage.next
         fields = (field for fields in self.stored_by(stage) for field in fields)
@@ -185,7 +188,7 @@ class FieldUse:
 
 
 def renamed_fields(select: SelectNode) -> dict[str, str]:
-    """Return the fields that a select renames. Fields that it passes on unchanged do not count as used."""
+    """Return {new name: old name} for the fields that a select step renames."""
     return {name: source for name, source in select.passed.items() if name != source}
 
 

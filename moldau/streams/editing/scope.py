@@ -1,9 +1,10 @@
 """Determines which steps a rebuild runs, and which state and outputs it replaces.
 
 A rebuild computes the affected steps and all steps after them. It starts from the nearest unchanged stored table,
-called a seed, or else from the input topics. Some steps cannot be seeds, because they do not store their earlier
-results: windows, processors, stream-stream joins, and computed tables used for lookups. Such a step is rebuilt whenever
-a step after it is rebuilt.
+called a seed, or else from the input topics.
+
+Some steps cannot be seeds, because they do not store their earlier results: windows, processors, stream-stream joins,
+and computed tables used for lookups. If a later step is rebuilt, such a step must run again to produce its input.
 """
 
 from __future__ import annotations
@@ -23,9 +24,9 @@ from moldau.streams.operators.factory import OPERATORS
 class RebuildScope:
     """The steps and topics that are involved in rebuilding the stages `changed` and the topics `outputs`.
 
-    A stored table has exactly the rows that it has emitted, so the steps before it need not run. Any other stage before
-    a rebuilt step must run again. Its state is then replaced too, because the old and the new state may hold back
-    different results.
+    A stored table can replay its rows, so the steps before it need not run. Any other stage that feeds a rebuilt step
+    must run again. Its state is then replaced too, because the old and the new state may differ in which results they
+    have not emitted yet.
 
     Attributes:
         is_settled: Whether all records in the repartition topics were read.
@@ -82,7 +83,7 @@ class RebuildScope:
         return self.graph.before([*ends, *self._table_sinks()], self._is_seed) - self.seeds
 
     def outputs_read_again(self) -> list[str]:
-        """Return the outputs that the program also reads, and whose readers the rebuild does not correct.
+        """Return the rebuilt output topics that the program reads back, in steps that would keep outdated results.
 
         A table output that is read as a table is left out, because its readers get the corrections.
         """
@@ -105,7 +106,8 @@ class RebuildScope:
         needed = graph.before([*self.replaced, *self._table_sinks(), *stream_sinks], self._is_seed)
         self.seeds = set(filter(self._is_seed, needed))
         self.running = needed - self.seeds
-        # A lookup needs earlier row versions, so the current rows of the tables before it cannot serve as seeds.
+        # A lookup needs earlier versions of rows. The tables before it store only current rows, so the rebuild cannot
+        # start from them.
         versioned = graph.before(step for step in needed if isinstance(step.what, TableLookupNode))
         self._versioned |= {step for step in versioned if self.has_versions or not stores_topic_rows(step)}
         topics = set(self.topics)
@@ -116,7 +118,7 @@ class RebuildScope:
         return known != (len(self.replaced), len(self._versioned))
 
     def _is_seed(self, step: Step) -> bool:
-        """Return whether a step is a kept table from whose stored rows the rebuild can start."""
+        """Return whether the rebuild can start from this step's stored rows, without running the steps before it."""
         stage = self.graph.stages.get(step)
         if stage is None or isinstance(stage, JoinPlan) or step in self.replaced or step in self._versioned:
             return False

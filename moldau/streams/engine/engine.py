@@ -94,7 +94,8 @@ class StreamEngine:
         self.join_tables = JoinTables(plan, partitions, TableContext(self.formats, self.memory, write, self._drop))
         self.partitions = partitions
         self.start_offsets: dict[Partition, int] = {}  # streams start at these offsets; tables ignore them
-        self.stored_frontiers: dict[Partition, Frontiers] = {}  # the committed frontiers, used to open tasks
+        # For each task, the committed times before which all its results are written.
+        self.stored_frontiers: dict[Partition, Frontiers] = {}
         self._tasks: dict[Partition, StreamTask] = {}
         self._flows: dict[Partition, dict[Step, Subtopology]] = {}  # each task's subtopologies, by first step
         self._merges = {table.repartition: table for table in plan.tables.values() if table.repartition}
@@ -303,8 +304,8 @@ class StreamEngine:
     def is_full(self) -> bool:
         """Whether so much input is pending that the caller should commit early.
 
-        Operators process their input during the commit. Input that exceeds the commit's time budget must be saved in
-        their state, which an early commit avoids.
+        Operators process their input during the commit, within a time budget. Any input left over must be saved in
+        their state. Committing early avoids that cost.
         """
         if self.memory.is_tight:
             stored = (task.operator for task in self.operators.values() if isinstance(task.operator, StoredAggregation))
@@ -330,8 +331,8 @@ class StreamEngine:
         If `roots` is given, only these steps are included.
         """
         flows = self._flows.get((topic, partition), {})
-        # If a topic is read both as a stream and as a table, both have the same key. Sort the stream last, so that its
-        # frontier is stored.
+        # If a topic is read both as a stream and as a table, the two would be stored under the same key. Sort the
+        # stream last, so that its progress overwrites the table's.
         ordered = sorted(flows, key=lambda root: not root.is_table)
         return {self._frontier_key(root): flows[root].frontier for root in ordered if roots is None or root in roots}
 

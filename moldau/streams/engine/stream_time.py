@@ -35,7 +35,7 @@ FUTURE = 1 << 62  # replaces the stream time of a record that is too far ahead o
 
 
 class ClockMode(Enum):
-    """Says which records with future timestamps move a test's clock forward. A real clock uses NONE."""
+    """Selects the records whose timestamps move a test's simulated clock forward. A real clock uses NONE."""
 
     NONE = 0
     NEAR = 1  # only records that exceed the latest time by at most the stream's `ahead` option
@@ -61,8 +61,9 @@ class EngineClock:
     def repeat_round(self, now_ms: int) -> int:
         """Return a number that changes whenever all tasks must resend their stream times.
 
-        Receivers that have restarted need those times. With `once`, only a rebalance changes the number, because a slow
-        program that resent them at intervals would never become idle.
+        Tasks resend their times at intervals, because a downstream task may have restarted and need them again. With
+        `once`, they resend only after a rebalance. Otherwise these messages could keep a slow program busy, and it
+        would never stop.
         """
         return self.rebalances if self.once else now_ms // REPEAT_MS
 
@@ -96,12 +97,12 @@ class StreamTime:
         self.shown = int(shown) if shown else UNKNOWN
         self._source = source
         self._clock = clock
-        self._earlier_quiet_ms = int(quiet or 0)  # the time without records before the last restart
+        self._earlier_quiet_ms = int(quiet or 0)  # how long the partition had been silent before the last restart
         self._quiet_since_ms: int | None = None
         self._quiet_ms = 0
 
     def encode(self) -> str:
-        """Return the stream time and the time without records, as text for the offset metadata."""
+        """Return the stream time and how long the partition has been silent, as text for the offset metadata."""
         if self.shown == UNKNOWN:
             return ""
         quiet_ms = self._earlier_quiet_ms + self._quiet_ms
@@ -150,7 +151,8 @@ class StreamTime:
             if self._clock.once:
                 return TimeProgress(self.shown, self.shown, empty, ended=True)
             if idle_ms is not None and empty:
-                if self._clock.follows is ClockMode.ALL:  # in a test without a clock, it is idle at once
+                # In a test without a clock, an empty partition is idle at once.
+                if self._clock.follows is ClockMode.ALL:
                     return TimeProgress(idle=True)
                 return TimeProgress(idle=max(self._quiet_ms, self._clock.followed_ms - self._quiet_since_ms) >= idle_ms)
             if idle_ms is not None and self._quiet_ms >= idle_ms:

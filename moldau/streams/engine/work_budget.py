@@ -16,7 +16,9 @@ _LARGEST_CALLING_PIECE = 4096  # a lower row limit for user functions, which may
 
 
 class WorkBudget:
-    """Limits the work of each commit, by running it in pieces whose size adapts to their duration.
+    """Limits the work of each commit.
+
+    The work is done in pieces, each a batch of rows. The number of rows adapts to how long earlier pieces took.
 
     The same budget is used after the engine restarts. So if a piece of work caused a transaction timeout, it is retried
     in smaller pieces.

@@ -202,7 +202,8 @@ class AsyncCaller:
         if previous is not None:
             await asyncio.wait([previous])
         backoff = Backoff(_FIRST_WAIT_S, _LONGEST_WAIT_S)
-        # Keep the slot while waiting to retry. During an outage, only a few records then use up their retries.
+        # Keep the concurrency slot while waiting to retry. During an outage, the other records then wait for a slot
+        # instead of using up their retries.
         async with self._slots:
             while backoff.tries < self._node.retries:
                 outcome = await self._attempt(call.value, is_last=False)

@@ -137,7 +137,8 @@ class FinalResults:
     def _replaces_released(self, result: HeldResult) -> bool:
         """Return whether a result revises one that has already been emitted.
 
-        The revision header is not enough, because the first result of a new group in a revised window also has it.
+        The revision header alone does not show this. When a window is revised, a group that is new in it also gets the
+        header, although it has no earlier result.
         """
         is_revision = any(name == REVISION for name, _ in unpack_headers(result.headers))
         return is_revision and self._store.get(_RETRACTED + (result.key or b"")) is not None

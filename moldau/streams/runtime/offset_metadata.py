@@ -5,7 +5,7 @@ TIMES are the task's stream times. These entries exist:
     NAME=ID      a topic and its id, both as 32-bit checksums, because a broker limits the metadata to 4 KB
     #=COUNT      the topic's partition count, if the program relies on its partitioning
     @=OFFSET     the offset at which the streams started, if that was not the partition's beginning
-    >KEY=TIME    a frontier of the task, followed by `i` if it is idle and by `e` if it has ended
+    >KEY=TIME    a frontier: all results before TIME are written. The suffix `i` means idle, and `e` ended
     <KEY=TIME    that frontier's `written` time, if it is known
 """
 
@@ -28,7 +28,8 @@ _FRONTIER, _WRITTEN = ">", "<"
 class OffsetMetadataCodec:
     """Writes offset metadata, and uses it to detect topics that were recreated or have gained partitions.
 
-    The metadata has the ids of the offset's own topic, of the internal topics, and of the tables that joins copy.
+    The metadata has the ids of these topics: the offset's own topic, the internal topics, and the topics that are read
+    as tables for joins.
     """
 
     def __init__(self, plan: ExecutionPlan, ids: Mapping[str, str], keyed: Mapping[str, int] | None = None) -> None:
@@ -68,12 +69,12 @@ class OffsetMetadataCodec:
 
 
 def start_offset(metadata: str) -> int:
-    """Return the offset at which the partition's streams started; 0 for its beginning."""
+    """Return the offset at which the program's streams began to read the partition; 0 for its beginning."""
     return int(_parse(metadata)[1].get(_START, 0))
 
 
 def stored_frontiers(metadata: str) -> Frontiers:
-    """Return the frontiers in the metadata of an offset."""
+    """Return the frontiers in an offset's metadata. A frontier is a time before which all results are written."""
     entries, frontiers = _parse(metadata)[1], {}
     for key in (name.removeprefix(_FRONTIER) for name in entries if name.startswith(_FRONTIER)):
         text, written = entries[_FRONTIER + key], int(entries.get(_WRITTEN + key, UNKNOWN))

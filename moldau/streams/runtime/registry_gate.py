@@ -59,7 +59,7 @@ class RegistryGate:
     def begin_session(self, topic_ids: Mapping[str, str]) -> None:
         """Forget the cached schemas of the topics whose ids have changed.
 
-        The name of a shared topic may now refer to a topic of another tenant.
+        A topic's name may now refer to a topic that another tenant has shared, and whose schemas are different.
         """
         if self._cache is not None:
             for topic, topic_id in self._topic_ids.items():

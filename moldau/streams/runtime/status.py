@@ -107,7 +107,8 @@ class ProgramStatus:
         """Return the status of this process alone."""
         worker, session = self._worker, self._worker.session
         if session is not None and self._described.internal_topics != worker.plan.internal_topics:
-            self._described = described(worker.plan)  # the topic names changed when a renamed step was recognized
+            # The internal topics' names change once a step is recognized as renamed.
+            self._described = described(worker.plan)
         problem = worker.problem
         errors = [*filter(None, [problem]), *worker.recent_drops.errors()]
         if session is None:

@@ -1,8 +1,9 @@
 """Stores the rows of a captured table, and applies database change events to them.
 
 A truncate or the end of a snapshot is a "cutoff": it removes the rows from before it. A cutoff arrives in one source
-partition, while the others may be ahead or behind. Each row therefore keeps its origin, so that exactly the earlier
-rows are removed, whenever they arrive. Rows of other tables and connectors in the same topic are kept.
+partition, while the others may be ahead or behind. Each row therefore stores its origin: the connector, table and
+position of its event. This identifies the rows from before a cutoff, even if they arrive after it. Rows of other tables
+and connectors in the same topic are kept.
 
 An update may omit large unchanged values (PostgreSQL's TOAST). They are filled in from the stored row.
 """
@@ -115,7 +116,7 @@ class CapturedRows:
         origin, row, stored = change.origin, change.row, self._store.get(ROW_PREFIX + key)
         old = None if stored is None else self._unless_gone(key, captured_format.decode_row(stored))
         if old is not None and old.origin.partition != origin.partition and old.origin.order > origin.order:
-            return  # Ignore an older event from the key's previous partition. Adding partitions can cause this.
+            return  # Ignore a late event from the partition that the key used before partitions were added.
         if row is not None and change.unchanged:
             if old is None and self._cutoff_after(origin) is not None:
                 return
@@ -132,12 +133,15 @@ class CapturedRows:
         if row != old_row:
             self._on_version(key, origin.timestamp, old_row, row)
         if new is not None:
-            # If a truncate or snapshot has already removed this row, delete it again. It was stored first so that
-            # lookups of earlier times find it.
+            # The event may be older than a truncate or snapshot that was already applied. In that case, delete the row
+            # now. It was stored first so that lookups of earlier times find it.
             self._unless_gone(key, new)
 
     def _skip(self, key: bytes, unchanged: list[str]) -> None:
-        """Note that an event was skipped, so that only the row's `unchanged` fields are still known to be current."""
+        """Note that an update of this row was skipped.
+
+        The stored row is now outdated, except for the fields in `unchanged`, which the update did not modify.
+        """
         if (stored := self._store.get(ROW_PREFIX + key)) is not None:
             row = captured_format.decode_row(stored)
             row.current = [name for name in unchanged if row.current is None or name in row.current]

@@ -29,9 +29,8 @@ _DELETED, _PRESENT = b"\0", b"\1"
 class RowHistory:
     """The versions of each key's row over time, stored under `prefix`.
 
-    With `is_backdated`, a key's oldest row is also valid before its own time. Deleted keys are then remembered for as
-    long as the row limit allows. Otherwise a row that is created again would look like the key's first row, and be
-    backdated.
+    With `is_backdated`, a lookup for a time before a key's first row returns that first row. This must not happen for a
+    row that was deleted and created again. Deletions are therefore remembered for as long as the row limit allows.
     """
 
     def __init__(self, store: KeyedStore, prefix: bytes = b"", *, is_backdated: bool = True) -> None:
@@ -63,8 +62,8 @@ class RowHistory:
     def put_in_log_order(self, key: bytes, time: int, value: bytes | None) -> None:
         """Add a version to a table whose rows take their time from a field.
 
-        A deletion has no fields, so it uses the record's timestamp. These two kinds of time cannot be compared. Between
-        a deletion and the newest row, the version that is added last therefore wins.
+        A deletion has no fields, so its time is the record's timestamp, which cannot be compared with a time from a
+        field. So if a deletion and the key's newest row conflict, whichever was added last wins.
         """
         latest = self._store.get(self._latest + key)
         if latest is not None and key_time(latest) > time:
@@ -153,7 +152,9 @@ class RowHistory:
             yield value if since <= time else self._get_earlier(key or b"", time)
 
     def prune(self, before: int, kept: int, most: int) -> list[tuple[bytes, int, int]]:
-        """Remove up to `most` versions that were replaced before a time, or that exceed the limit `kept`.
+        """Remove up to `most` old versions.
+
+        A version is removed if it was replaced before the time `before`, or if there are more than `kept` old versions.
 
         Return the key, time and replacement time of each removed version.
         """

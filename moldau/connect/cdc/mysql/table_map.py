@@ -58,9 +58,9 @@ def table_id(body: bytes) -> tuple[TableId, int]:
 class TableMap:
     """A parsed TABLE_MAP event: the definition in `table`, and a decoder for each column in `readers`.
 
-    `current` is the table's definition in the catalog. It adds defaults and display widths to unchanged columns.
-    `earlier` is the definition that follows from the DDL in the binlog. It identifies MariaDB's UUID and INET columns,
-    which the event shows as BINARY.
+    `current` is the table's definition in the server's catalog. It supplies the defaults and display widths of columns
+    that have not changed since the event. `earlier` is the definition that was derived from the DDL in the binlog. It
+    identifies MariaDB's UUID and INET columns, which the event shows as BINARY.
     """
 
     def __init__(

@@ -197,8 +197,8 @@ class TableEncoder:
         it cannot encode.
         """
         key, new = self._key, self._new
-        # UNCHANGED needs no check here. It occurs only in columns of variable length, whose encoding statements raise
-        # an exception for it.
+        # There is no check for UNCHANGED, the placeholder for a large value that an update omits. It occurs only in
+        # columns of variable length, and the code that encodes those columns raises an exception for it.
         statements = [*tuple_statements(self._width), *new.statements, *(key.statements if key else ())]
         source = _RUN.format(
             statements="\n   ".join(statements), value=new.parts, key=f"join(({key.parts},))" if key else "None"

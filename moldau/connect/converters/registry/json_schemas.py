@@ -98,7 +98,7 @@ def _json_type(schema: Schema, mapping: JsonMapping) -> dict[str, Any]:
 
 
 def keep_dropped_properties(schema: dict[str, Any], before: Any) -> None:
-    """Copy into `schema` the properties that only its earlier version `before` has, as optional properties.
+    """Add the properties that `schema` has dropped since its earlier version `before`, and make them optional.
 
     Removing a property from a closed object would be an incompatible change.
     """

@@ -1,7 +1,8 @@
 """Converts Connect schemas to Protobuf messages and back, with the types and options that Confluent uses.
 
-A field keeps the number that it has in the subject's latest version, and the number of a dropped field is reserved.
-Numbers by position would give a dropped column's number to its neighbour, and old readers would mix them up.
+A field keeps the number that it has in the subject's latest version, and the number of a dropped field is reserved. If
+fields were numbered by position, the next field would take over a dropped field's number, and old readers would mix
+them up.
 """
 
 from __future__ import annotations

@@ -25,7 +25,7 @@ class CsvRowAssembler(Assembler):
         if held := self._held.pop(block.generation, None):
             if held[0].start + len(held[0].data) == block.start and held[0].newline == block.newline:
                 block = block._replace(data=held[0].data + block.data, start=held[0].start)
-            else:  # the held line's newline arrived late and was skipped, so the blocks are not adjacent
+            else:  # The blocks are not adjacent: the newline between them was written late, and was skipped.
                 complete.append(held[0])
         if self._has_quotes(block) and (first_open := self._row_starts(block, block.texts())[1]) is not None:
             done, rest = block.cut(first_open)

@@ -28,7 +28,7 @@ class Repeats(NamedTuple):
 
     paths: list[str]  # the files that were written after the last read, and so must be read
     outdated: list[str]  # the files that are older than the files already read
-    original: str | None  # the file that holds the most recently read generation
+    original: str | None  # the file that now holds the content that was read last
     lookalikes: list[str]  # the files with the same first bytes and length as another file
 
 
@@ -83,8 +83,8 @@ def find_repeats(
     """
     names = list(generations.by_key.get(key, ()))
     repeats, outdated, original = list[str](), list[str](), None
-    # Compare with the time of the file that was read last. If the task was killed while catching up, newer files are
-    # still unread, even if they were written before the last read.
+    # Use the modification time of the file that was read last, not the time of that read. A task that was killed while
+    # catching up has not read the newer files, although they already existed.
     if holder is not None:
         since_ns = stats[holder].modified_ns
     by_age = sorted(stats, key=lambda path: stats[path].modified_ns)
@@ -137,7 +137,10 @@ def _summary(files: LogFiles, path: str, stat: FileStat, *, is_whole: bool) -> t
 
 
 def _examine(generations: FileGenerations, key: str, path: str, *, has_current: bool) -> tuple[int, list[str], bool]:
-    """Return a rotated file's length, the generations it holds, and whether it may be a copy of the log."""
+    """Return (length, generations, whether it may be a copy of the current log) for a rotated file.
+
+    The generations are the ids of previously read contents that this file holds.
+    """
     files = generations.files
     with open_file(files, path) as handle:
         stat, held = files.fstat(handle), generations.held_by(generations.by_key.get(key, ()), handle)
@@ -148,7 +151,10 @@ def _examine(generations: FileGenerations, key: str, path: str, *, has_current: 
 
 
 def _began_in(generations: FileGenerations, generation: str, path: str, stat: FileStat) -> bool:
-    """Return whether a generation was first read from this very file, judging by inode and birth time."""
+    """Return whether the content with the id `generation` was first read from this very file.
+
+    The inode and the birth time are compared.
+    """
     return stat.id == inode_of(generation) and not generations.has_reused_inode(generation, path)
 
 
@@ -161,15 +167,15 @@ def _original(
     current: FileStat | None,
     since_ns: int,
 ) -> str:
-    """Return the path in `equal` that holds the log's most recently read generation.
+    """Among files with identical content, return the file that the connector read last, or its rotated copy.
 
-    The files in `equal` have the same content and are ordered oldest first, so inodes and times decide. The newest file
+    The content cannot tell them apart, so inodes and times decide. `equal` is ordered oldest first, and its newest file
     must have been modified after `since_ns`.
     """
     *earlier, last = generations.by_key[key]
     if renamed := [path for path, stat in equal.items() if path != key and _began_in(generations, last, path, stat)]:
         return renamed[0]
-    # The log was truncated in place, so the generation is in the first copy that was made after the last read.
+    # The log was truncated in place (copytruncate). What was read is now in the first copy made after that read.
     if current is not None and _began_in(generations, last, key, current):
         # If compression is delayed, a gzip header may have the time of the compression, not of the copy.
         is_delayed = not all(path == key or path.endswith(GZIP) for path in equal)

@@ -1,4 +1,7 @@
-"""Reports a sink that waits for records from remote storage, because its consumer retries without an error."""
+"""Reports when a sink is waiting for records from remote storage.
+
+The wait would otherwise be invisible, because the sink's consumer retries without an error.
+"""
 
 from __future__ import annotations
 

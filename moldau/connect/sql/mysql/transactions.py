@@ -4,8 +4,9 @@ Transactions come from SHOW ENGINE INNODB STATUS, which needs the PROCESS privil
 only a fallback. The server refreshes that table only after nobody has read it for 100 ms, so it can be arbitrarily old
 while several tasks poll.
 
-A statement reads the clock, and may take an auto-increment number, before InnoDB knows its transaction. A statement
-therefore counts as a writer until both the statement and its transaction have ended.
+A statement reads the clock, and may take an auto-increment number, before InnoDB lists its transaction. It can
+therefore commit a row with an old timestamp or id. So it counts as a writer from its start, until both it and its
+transaction have ended.
 """
 
 from __future__ import annotations

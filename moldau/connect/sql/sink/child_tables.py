@@ -29,7 +29,7 @@ AND (delete_rule NOT IN ('RESTRICT', 'NO ACTION') OR update_rule NOT IN ('RESTRI
 
 
 class Children(NamedTuple):
-    """A summary of the tables that a table's cascading foreign keys reach."""
+    """Describes the child tables of a table: the tables that refer to it with a cascading foreign key."""
 
     has_copies: bool
     has_own: bool  # whether a child has rows but is not a copy of a captured table
@@ -37,7 +37,10 @@ class Children(NamedTuple):
 
 
 class ChildTables:
-    """Looks up and caches the child tables that cascades reach. Methods run in the sink's transaction."""
+    """Looks up and caches child tables, which refer to a table with a cascading foreign key.
+
+    Methods run in the sink's transaction.
+    """
 
     def __init__(self, database: Database, *, removes_older_rows: bool) -> None:
         self._removes_older_rows = removes_older_rows
@@ -50,7 +53,7 @@ class ChildTables:
         self._children.clear()
 
     def of(self, table: SqlTable) -> Children:
-        """Return a summary of the child tables that this table's cascades reach."""
+        """Describe the child tables that refer to `table` with a cascading foreign key."""
         if table.name not in self._children:
             names = self._names_of(table)
             others = [name for name in names if not is_copy(self._db, name)]
@@ -65,7 +68,7 @@ class ChildTables:
         return is_whole and bool(self._db.primary_key(name))
 
     def _names_of(self, table: SqlTable) -> list[TableName]:
-        """Return the names of the tables whose foreign keys to this table cascade."""
+        """Return the names of the tables that refer to `table` with a cascading foreign key."""
         if table.name not in self._names or self._names[table.name][0] is not table:
             rows = self._db.connection.exec_driver_sql(_CHILDREN[self._db.family], tuple(table.name))
             self._names[table.name] = table, [TableName(*row) for row in rows]

@@ -28,12 +28,12 @@ _SAMPLED_ROWS = 10_000
 class OwnColumns:
     """Finds the columns that are named like a log field but have another purpose.
 
-    Only an upgraded sink avoids such columns. Methods run in the sink's transaction.
+    Only a sink that was upgraded from release 0.2 or 0.3 avoids such columns. Methods run in the sink's transaction.
     """
 
     def __init__(self, database: Database, *, is_new_sink: bool) -> None:
-        # Whether a column with a log field's name had a default or a constraint. Only then do new and upgraded sinks
-        # behave differently.
+        # Whether any column that is named like a log field has a default or a constraint. If none has, it does not
+        # matter whether the sink is new or was upgraded from release 0.2 or 0.3.
         self.has_met_constraint = False
         self._db = database
         self._is_new_sink = is_new_sink
@@ -66,7 +66,10 @@ class OwnColumns:
         return zone_offset_ms(own_ms, common_ms) is not None
 
     def offset_ms(self, field: str, row: Mapping[str, Any]) -> int | None:
-        """Return the UTC offset that makes the field's zoneless time equal the row's `timestamp`, or None."""
+        """Return the UTC offset that explains the difference between a time field and the row's `timestamp`.
+
+        The field's time has no zone. Return None if no such offset exists.
+        """
         own_ms, common_ms = self._millis(row[field]), self._millis(row.get("timestamp"))
         return None if own_ms is None or common_ms is None else zone_offset_ms(own_ms, common_ms)
 

@@ -40,8 +40,8 @@ def change_of(options: SinkOptions, record: SinkRecord) -> RowChange:
         if not options.deletes:
             raise ValueError("it has no value; with delete.enabled=true it would delete the row of its key")
         return RowChange(None, key)
-    # A retraction deletes its row only if the key includes the window. Otherwise the row could hold the result of
-    # another window.
+    # A retraction withdraws one window's result. It deletes the row only if the primary key includes the window,
+    # because otherwise the row may by now hold another window's result.
     if options.deletes and "window_start" in key and is_retraction(record.headers):
         return RowChange(None, key)
     if not isinstance(fields, dict):
@@ -63,7 +63,7 @@ def change_of(options: SinkOptions, record: SinkRecord) -> RowChange:
 def with_json_texts(
     options: SinkOptions, database: Database, table: SqlTable, record: SinkRecord, change: RowChange
 ) -> RowChange:
-    """Return the change with its plain strings encoded as JSON strings where the column has a JSON type.
+    """Return the change with the plain strings for JSON columns encoded as JSON, that is, in quotes.
 
     The record's header `moldau.json.strings` lists the fields to encode.
 
@@ -99,8 +99,8 @@ def key_of(options: SinkOptions, record: SinkRecord) -> Mapping[str, Any]:
     if mode == "none":
         return {}
     if mode == "kafka":
-        # Use the original topic, because a router may give two topics the same name. A sink with a single topic keeps
-        # using the routed name, which its existing rows already have.
+        # Use the original topic name, because a transform may route two topics to the same name. A sink with a single
+        # topic uses the routed name instead, because its existing rows already have that name.
         topic = record.topic if options.reads_one_topic else record.original_topic or record.topic
         return dict(zip(names or KAFKA_COLUMNS, (topic, record.partition, record.offset), strict=True))
     part, which = (record.key, "key") if mode == "record_key" else (record.value, "value")
@@ -152,7 +152,7 @@ def _named_parts(options: SinkOptions, key: Any, value: Any) -> dict[str, Any]:
 
 
 def key_replaces_its_part(record: SinkRecord, column: str) -> bool:
-    """Return whether the key has several parts, and the value's field `column` equals just one of them."""
+    """Return whether the key is an array of several items, and the value's field `column` equals one of them."""
     key, fields = record.key, record.value
     if isinstance(key, str) and key.startswith("["):
         with suppress(msgspec.DecodeError, RecursionError):
@@ -162,9 +162,9 @@ def key_replaces_its_part(record: SinkRecord, column: str) -> bool:
 
 
 def other_key_field(record: SinkRecord, column: str) -> str | None:
-    """Return the name of the value's field that equals the record's key.
+    """Return the field of the value that holds the record's key, if it is not the expected field `column`.
 
-    Return None if no field does, or if the expected field `column` is absent or equals the key.
+    Return None if the value lacks `column`, if `column` equals the key, or if no field equals the key.
     """
     key, fields = record.key, record.value
     if not isinstance(key, str | int) or not isinstance(fields, dict) or column not in fields:

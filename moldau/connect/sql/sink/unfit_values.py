@@ -32,8 +32,8 @@ from moldau.connect.sql.values import ColumnKind, ValueChanged, convert, in_zone
 
 UNFIT = "moldau_unfit"
 
-# A table with more columns gets `moldau_unfit` in advance. At about 200 columns, MySQL's row size limit may prevent
-# adding it.
+# A table with more columns than this gets `moldau_unfit` in advance. At about 200 columns, MySQL's row size limit may
+# prevent adding it.
 _WIDE_COLUMNS = 100
 _MARIADB_DEPTH = 31
 _NOT_ASCII = re.compile(r"[^\x00-\x7f]+")

@@ -110,7 +110,11 @@ class AddFields(LogTransform):
 
 
 class DropFields(MasksCopies):
-    """Removes the fields whose dotted names match a glob, with their flattened parts and their copies."""
+    """Removes the fields whose dotted names match a glob.
+
+    In a log record, dropping `user` also drops derived fields such as `user.email`. The removed values are masked
+    wherever else they occur, such as in the raw line.
+    """
 
     fields = Setting(
         "fields",
@@ -140,7 +144,7 @@ class DropFields(MasksCopies):
         return bool(self._has_exceptions and self._stays(name)) or super().keeps(name)
 
     def apply(self, record: Record) -> Record:
-        """Drop the matching fields, mask their copies if this is a log record, and update the schema."""
+        """Drop the matching fields and update the schema. In a log record, also mask their values in other fields."""
         schema, fields = record.value_schema, parsed(record.value)
         is_log = type(fields) is dict and self._removal.applies_to(fields)
         removed: list[tuple[str, Any]] = []
@@ -149,8 +153,8 @@ class DropFields(MasksCopies):
             record.value = self._removal.without_copies(record, fields, kept, removed)
         if schema is not None:
             record.value_schema = self._schemas.get(schema, is_log)
-            # Fit the schema to the actual value: with `except`, a map's keys decide whether the map stays, and masking
-            # may have changed a field's name.
+            # The cached schema may not match this value, in two cases. With `except`, a dropped map survives if it has
+            # a key to keep. And masking may have changed a field's name. Adapt the schema in both cases.
             if (self._has_exceptions or record.value is not kept) and record.value is not None:
                 fields = complete_fields(record.value, record.value_schema) if record.value_schema.fields else None
                 if record.value is not kept:
@@ -236,10 +240,11 @@ class RenameFields(Transform):
         "overwrite",
         bool,
         False,
-        doc="Whether a field replaces one that has its new name. With false, such a record is rejected; in a log "
-        "record, a parsed field with that name gets an underscore instead.",
+        doc="Whether to overwrite a field that already has the new name. With false, the record is rejected. But "
+        "a parsed field of a log record is renamed to NAME_ instead.",
     )
-    masks_copies = True  # makes the chain track log records, which are unrecognizable once their fields are renamed
+    # This makes the transform chain note which records are log records, because renaming their fields can hide that.
+    masks_copies = True
 
     def prepare(self) -> None:
         require_items(self.settings, "renames")

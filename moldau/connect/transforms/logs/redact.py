@@ -133,8 +133,8 @@ class Redact(MasksCopies, LogTransform):
         self._warnings = LogLimiter(logger)
         self._copies = self.copies
         self.named_fields += [NamedField(glob, True, True, True) for glob in (*self.fields, *self.exceptions)]
-        # Long lines are split between words. Only secrets and custom patterns are followed across pieces, because they
-        # may have several words.
+        # A long line is split into several records, at word boundaries. Only secrets and custom patterns can have
+        # several words, so only their matches can continue in the next record.
         self._reads_across = bool(self.named) or "secret" in (self.patterns or ())
         self._split_lines = SplitLines(follows_keys="secret" in (self.patterns or ()))
         self._fitter = SchemaFitter()
@@ -178,7 +178,10 @@ class Redact(MasksCopies, LogTransform):
             self.counts.update(counts)
 
     def _values(self, records: SameKeyRecords) -> tuple[Sequence[Any], list[Any]]:
-        """Redact the values of a batch. Return them, and a list with the new key of each record whose key changed."""
+        """Redact the values of a batch, and return (values, changed keys).
+
+        The second list has the new key of each record whose key was redacted too.
+        """
         values, record = records.values, Record(records.topic, None, records.key)
         suspects = self._redactor.suspects(values)
         if not suspects and not self._split_lines.endings:
@@ -206,7 +209,10 @@ class Redact(MasksCopies, LogTransform):
         return result, keys
 
     def _redact(self, record: Record) -> None:
-        """Redact the value and the headers, and the key if it repeats a field of a log record."""
+        """Redact the value and the headers.
+
+        If a log record's key is a copy of one of its fields, the key may be masked too.
+        """
         self._redactor.matches.clear()
         self._redactor.secret_fields.clear()
         if record.headers and self.headers:
@@ -235,7 +241,10 @@ class Redact(MasksCopies, LogTransform):
         return self._redactor.replacement("cut_word", word)
 
     def _log_fields(self, value: Any) -> dict[str, Any] | None:
-        """Return a value's fields if copies of matches must be masked in it, as in a log record. Otherwise None."""
+        """Return a value's fields if they must be searched for copies of redacted text, and None otherwise.
+
+        A log record needs that search, because the same text can occur in a parsed field and in the raw line.
+        """
         try:
             fields = None if self._copies == "keep" else parsed(value)
         except (ValueError, RecursionError, msgspec.DecodeError):
@@ -243,7 +252,7 @@ class Redact(MasksCopies, LogTransform):
         return fields if type(fields) is dict and self.searches(fields) else None
 
     def _log_value(self, record: Record, given: dict[str, Any]) -> dict[str, Any]:
-        """Redact a log record's fields, then mask copies of the matches in its other fields and its headers."""
+        """Redact a log record's fields. Then mask the redacted text wherever it recurs in a field or header."""
         redactor, fields = self._redactor, given
         name = self.line_field(fields)
         line = fields.get(name)
@@ -251,8 +260,9 @@ class Redact(MasksCopies, LogTransform):
             fields = fields | {name: rest}
         counts = dict(redactor.found)
         clean: dict[str, Any] = self._value(fields)
-        # Redact again with the secrets that field names revealed. The first pass may have masked only a part of such a
-        # secret in the line, and the rest would then not be recognized.
+        # Some values are known to be secrets only from their field's name, such as `password`. Start again, and this
+        # time search for those values too. The first pass may have masked only part of such a value in the raw line,
+        # and a search of its result would miss the rest.
         known = [text for text in dict.fromkeys(redactor.secret_fields) if len(text) >= _SHORTEST_KNOWN_SECRET]
         if known:
             redactor.found.clear()
@@ -274,18 +284,18 @@ class Redact(MasksCopies, LogTransform):
         return clean
 
     def _matches(self) -> dict[str, tuple[str, bool]]:
-        """Map each text that matched in the current record to its replacement and to whether it is a number."""
+        """Return {matched text: (replacement, whether it is a number)} for the current record."""
         matches = {text: (mask, is_number) for _, text, mask, is_number in self._redactor.matches if text not in mask}
         return {text: matches[text] for text in self.searched(matches) if scalar_text(text)}
 
     def _copies_in(self, fields: dict[str, Any], matches: dict[str, tuple[str, bool]]) -> Copies:
-        """Return the object that masks copies of these matches in a record with these fields."""
+        """Return a `Copies`, which masks further occurrences of the matched texts in a record."""
         neighbours = {scalar_text(fields[name]): texts for name, texts in neighbours_of(fields).items()}
         values = [RemovedValue(text, *match, neighbours.get(text, ())) for text, match in matches.items()]
         return Copies(values, masks_equal=True, line_field=self.line_field(fields))
 
     def _continued(self, record: Record, value: Any) -> Any:
-        """Mask the rest of any match that began in the previous piece of a split line."""
+        """Mask the rest of a match that began in the previous record, if a long line was split between the two."""
         if not self._reads_across or type(value) not in (str, bytes):
             return value
         text = value if type(value) is str else value.decode(errors="surrogateescape")

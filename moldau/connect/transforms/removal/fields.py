@@ -1,12 +1,14 @@
-"""Masks the copies of a log record's field when a transform drops or masks that field by name.
+"""Masks the remaining copies of a value when a transform drops or masks its field in a log record.
+
+A copy is any other occurrence of the value in the record, for example in the raw line.
 
 Some copies stay on purpose:
 
-- After a drop, another field with the same value stays, with a warning, because the user usually wants to keep it.
-  After a mask, such a field is masked too, except for a short number.
-- A dropped Kubernetes label is masked only under its own name, because the names of pods, images and files contain its
-  value.
-- After a drop, a message that equals the dropped value stays if the user has listed or set that field.
+- If a field is dropped, another field with the same value stays, because the user usually wants to keep it. A warning
+  is logged. If a field is masked, the other field is masked too, unless the value is a short number.
+- The value of a dropped Kubernetes label is masked only where it appears with the label's name. The names of pods,
+  images and files are meant to contain such values.
+- If a dropped value equals `message`, and the user has explicitly kept or set `message`, the message stays.
 
 An unparsed line without field names, such as a CSV row, cannot be searched for the field.
 """
@@ -57,15 +59,15 @@ _LEVEL_FIELD = re.compile("level|lvl|severity|priority", re.IGNORECASE)
 # The values of Kubernetes labels are not searched for, because the names of pods, images and files are meant to contain
 # them.
 _KUBERNETES_LABEL = re.compile(r"(?:kubernetes|k8s)\.(?:\w+\.)?\w*labels(?:\.|$)")
-# The source sets these fields itself. A field such as `host_` is therefore the line's own `host`, and not a repetition
-# of the source's field.
+# The source sets these fields itself. If a line has its own `host`, the parser stores it as `host_`. Unlike other names
+# with an underscore, `host_` is therefore not a repetition of `host`.
 _SOURCE_FIELDS = COMMON.union(ORIGIN_FIELDS)
 # A number with fewer digits is not masked: it is too often equal by chance, and its mask 0 would look like real data.
 _SHORTEST_NUMBER = 9
 
 
 class MasksCopies(Transform):
-    """The base of transforms that remove data, with the settings that control the masking of copies."""
+    """The base of transforms that remove a value, and also mask its copies elsewhere in the record."""
 
     copies = Setting(
         "copies",
@@ -86,7 +88,7 @@ class MasksCopies(Transform):
     masks_copies = True
 
     def searches(self, fields: Collection[Any]) -> bool:
-        """Return whether copies are masked in a value with these fields."""
+        """Return whether a value with these fields is searched for other occurrences of removed data."""
         return self.gets_log_records or may_hold_line(fields) if self.copies == "auto" else self.copies == "mask"
 
     def keeps(self, name: str) -> bool:
@@ -94,7 +96,7 @@ class MasksCopies(Transform):
         return name in self.earlier_added
 
     def line_field(self, fields: Collection[Any]) -> str:
-        """Return the present name of the field that has the line, or a piece of it."""
+        """Return the name of the field that holds the raw log line, after any renaming by earlier transforms."""
         for name, former in self.former_names.items():
             if former in ("message", UNPARSED) and name in fields:
                 return name
@@ -109,9 +111,9 @@ class MasksCopies(Transform):
 
 
 class FieldRemoval:
-    """Masks the copies of the fields that one step drops or masks.
+    """Masks the values of removed fields wherever else they occur in a record, for one transform.
 
-    `mask` is the replacement text of a step that masks its fields, and None for a step that drops them.
+    `mask` is the replacement text if the transform masks its fields, and None if it drops them.
     """
 
     def __init__(self, transform: MasksCopies, copies: str, named: NamedValues, mask: str | None = None) -> None:
@@ -128,15 +130,16 @@ class FieldRemoval:
 
     @cached_property
     def named(self) -> NamedValues:
-        """The matcher for the step's fields, including the names that they had before earlier steps renamed them."""
+        """The matcher for the removed fields. It also matches their names from before any earlier rename."""
         former_names = self._transform.former_names
         return self._named.including(former for name, former in former_names.items() if self._named.selects(name))
 
     @cached_property
     def _built_fields(self) -> set[str]:
-        """The fields that an earlier step computed from fields that this step drops.
+        """The fields that an earlier transform computed from the fields that this transform drops.
 
-        The user evidently wants to keep their data. Fields that were computed from the whole line are not included.
+        A user who computes a field and then drops its input wants to keep the result. Fields that were computed from
+        the whole line are not included.
         """
         return {
             name
@@ -145,7 +148,7 @@ class FieldRemoval:
         }
 
     def applies_to(self, fields: Collection[Any]) -> bool:
-        """Return whether copies are masked in a value with these fields."""
+        """Return whether a value with these fields is searched for other occurrences of removed data."""
         return self.is_on and self._transform.searches(fields)
 
     def parts_of(
@@ -242,7 +245,10 @@ class FieldRemoval:
         return after
 
     def apply_to_each(self, records: SameKeyRecords) -> SameKeyRecords:
-        """Transform a batch with one key record by record. Raise ValueError if the resulting keys differ."""
+        """Transform each record of a batch separately.
+
+        The records share one key. Raise ValueError if they no longer do afterwards.
+        """
         results = [Record(records.topic, value, records.key) for value in records.values]
         with undone_on_error(self._transform, self.split_lines):
             for record in results:
@@ -276,8 +282,11 @@ class FieldRemoval:
     def _searched_after_drop(self, removed: Sequence[tuple[str, Any]], after: dict[str, Any]) -> list[tuple[str, Any]]:
         """Return the dropped fields whose values must be searched for in the rest of the record.
 
-        Three kinds are not searched for: a dropped `message`, because the user keeps the fields parsed from it;
-        Kubernetes labels; and a value that equals a `message` that the user explicitly keeps.
+        Three kinds of dropped field are left out:
+
+        - `message`, because the user keeps the fields that were parsed from it;
+        - Kubernetes labels;
+        - a field that equals `message`, if the user explicitly keeps `message`.
         """
         former = self._transform.former_names
         removed = [(name, value) for name, value in removed if former.get(name, name) != "message"]
@@ -309,7 +318,8 @@ class FieldRemoval:
     def _warn_of_changed_fields(self, before: dict[str, Any], after: dict[str, Any]) -> None:
         """Warn once about each other field in which a copy was masked.
 
-        A user may drop a field only because another field repeats it, and would then lose the value completely.
+        The user may have dropped a field only because another field has the same value. Masking the other field then
+        loses the value completely.
         """
         expected = self._transform.line_field(before) if self._is_masking else None
         for name, value in before.items():

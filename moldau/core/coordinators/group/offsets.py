@@ -1,4 +1,4 @@
-"""The committed offsets of one shard.
+"""Stores the committed offsets of one shard, which is one partition of `__consumer_offsets`.
 
 Values are kept in their encoded form and decoded on demand, because commits far outnumber fetches. Offsets are also
 indexed by their encoded key, so repeated commits can be loaded without any decoding.

@@ -47,7 +47,7 @@ _EXPIRY = ""  # the key of the id expiry timer; no transactional id is empty
 
 
 class RetryWith(Enum):
-    """A reply that tells the coordinator to retry with something that the shard lacks."""
+    """A reply that asks the coordinator to retry the request, and to supply something such as a new producer id."""
 
     FRESH_ID = "a producer id"
 
@@ -242,7 +242,8 @@ class TransactionShard:
     def purge(self, names: list[str], now: ClockReading) -> CoordinatorResult:
         """Delete the given transactional ids.
 
-        An open transaction is timed out first, and a later call deletes its id.
+        An id with an open transaction is not deleted yet. Its transaction is made to time out, and a later call deletes
+        the id.
         """
         out = CoordinatorResult()
         for name in names[:IDS_CHECKED_AT_ONCE]:

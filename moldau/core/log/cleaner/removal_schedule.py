@@ -1,11 +1,11 @@
 """Decides when the cleaner removes the records of deleted streams from a log, and prepares the log.
 
-The cleaner pauses between two rounds on a partition, so that one round handles many deletions. The pause is
+The cleaner pauses between two passes over a partition, so that one pass handles many deletions. The pause is
 `max.compaction.lag.ms` or `segment.ms`, whichever is less. There are two exceptions:
 
-- The first round after the broker starts is due at once. Otherwise frequent restarts could postpone it forever.
-- Streams that were deleted before tiered storage was enabled are removed at once. Uploads wait for this removal,
-  because remote segments are never rewritten.
+- The first pass after the broker starts is due at once. Otherwise frequent restarts could postpone it forever.
+- Streams that were deleted before tiered storage was enabled are removed at once. Until then, no segment is uploaded.
+  Remote segments are never rewritten, so an uploaded segment would keep the deleted records.
 
 Only closed segments are rewritten, so the active segment is rolled if it has a deletion marker.
 """
@@ -25,7 +25,7 @@ MERGED_BYTES_MAX = 16 * MIB  # keep merged segments small, because each later de
 
 
 class _Removal(NamedTuple):
-    """A removal that became due at `due_ms`, for the markers up to the offset `marker`."""
+    """A removal that became due at `due_ms`. It covers the streams deleted up to the offset `marker`."""
 
     due_ms: int
     marker: int
@@ -47,7 +47,8 @@ class RemovalSchedule:
             return None
         latest = self._latest.get(log)
         if latest is not None and latest.marker >= first_dirty:
-            return min(latest.marker, marker)  # later markers must not keep this removal from finishing
+            # Finish the current removal first. Extending it to each new deletion could keep it from ever finishing.
+            return min(latest.marker, marker)
         is_awaited = remote is not None and remote.manifest is not None and first_dirty < remote.manifest.tiered_at
         pause_ms = 0 if is_awaited else min(log.config.max_compaction_lag_ms, log.config.segment_ms)
         if latest is not None and now_ms - latest.due_ms < pause_ms:
@@ -77,7 +78,10 @@ def prepare_removal(log: PartitionLog, first_dirty: int, marker: int) -> DirtyRa
 
 
 def removal_job(log: PartitionLog, job: CleanerJob) -> CleanerJob:
-    """Turn the compaction job of a prepared log into one that removes only the events of deleted streams."""
+    """Adapt a compaction job so that it removes only the events of deleted streams.
+
+    Call `prepare_removal` first.
+    """
     runs = [] if log.stream_index is None else log.stream_index.committed_runs(job.upto)
     if not runs:
         raise InvariantBroken(f"{log.directory} is cleaned without its stream index")

@@ -131,7 +131,8 @@ class CleanerRound:
         if first_open is None:
             return upto, offset_map
         # A transaction is still open, so build the map again and stop at the segment where the transaction began.
-        # Earlier transactions may reach past that point, but they end within the job, so their outcome is known.
+        # Earlier transactions may continue past that point. That is harmless: they end within this job's segments, so
+        # their outcome is known.
         bases = [segment.base_offset for segment in job.segments]
         upto = max(bases[max(bisect_right(bases, first_open) - 1, 0)], job.first_dirty)
         del offset_map  # free the first map now, because two maps do not fit into memory

@@ -85,7 +85,7 @@ class DiskReserve:
         return True
 
     def taken(self) -> None:
-        """Record on the loop that `take` has created the reserve file, if the file still exists."""
+        """Note that `take` has created the reserve file, if the file still exists. Call this on the event loop."""
         if self._files.exists(self._path):
             self.released, self.kept = False, True
 

@@ -34,7 +34,11 @@ class JobRunner(Protocol):
 
 
 class LoadedManifest(NamedTuple):
-    """A loaded manifest. A leader also gets its cluster's `claim`, or the reason why it may not write."""
+    """The result of loading a manifest.
+
+    For a leader, one more field is set: `claim` is the record that this cluster owns the storage location, and
+    `refusal` says why the leader may not write there.
+    """
 
     stored: StoredManifest | None
     claim: Claim | None = None
@@ -58,14 +62,16 @@ class LoadManifest(Job, frozen=True):
         except RemoteError as error:  # a store that is full or owned by another cluster can still be read
             bucket.stored_claim(self.writer)
             return LoadedManifest(bucket.manifest(self.path), refusal=str(error))
-        require_known_stamp(claim, self.writer)  # this node may be a clone that the controller has not detected yet
+        # This node may be part of a copy of the cluster, which the controller has not detected yet.
+        require_known_stamp(claim, self.writer)
         return LoadedManifest(bucket.manifest(self.path), claim)
 
 
 class CommitManifest(Job, frozen=True):
     """Writes a partition's manifest.
 
-    If the new manifest drops records that have not expired, `abandoned` is the old manifest, and a copy of it is kept.
+    `abandoned` is set if the new manifest drops records that have not expired. It holds the old manifest, which is
+    saved as a backup.
     """
 
     result = StoredManifest
@@ -77,9 +83,7 @@ class CommitManifest(Job, frozen=True):
     abandoned: Manifest | None = None
 
     def run(self, bucket: Bucket, files: Files) -> StoredManifest:  # noqa: ARG002
-        """Check that this cluster may write, save a copy of the abandoned manifest if any, and write the new
-        manifest.
-        """
+        """Write the new manifest, if this cluster may write. First save a backup of `abandoned`, if it is set."""
         bucket.claim(self.writer)
         if self.abandoned is not None:
             bucket.set_aside(self.path, self.abandoned)
@@ -126,13 +130,16 @@ def _current_manifest(bucket: Bucket, path: str, version: str) -> Manifest:
 
 
 class ClaimPrefix(Job, frozen=True):
-    """Confirms the cluster's claim on the prefix and updates its timestamp, for the active controller."""
+    """Renews the claim, the object that says that this cluster owns its location in the bucket.
+
+    The active controller runs this job.
+    """
 
     writes = True
     writer: Writer
 
     def run(self, bucket: Bucket, files: Files) -> None:  # noqa: ARG002
-        """Confirm the cluster's claim on the storage prefix and update the claim's timestamp."""
+        """Check that this cluster still owns the storage location, and update the timestamp of its claim."""
         bucket.claim(self.writer, uploads=False)
 
 

@@ -32,7 +32,9 @@ class LocalStart:
     def __init__(self, log: PartitionLog, in_background: Callable[[Work, DoneCallback], None]) -> None:
         self._log = log
         self._in_background = in_background
-        self._prepared = (0, log.fencing.files)  # the prepared offset, valid until these files are fenced
+        # The offset at which the producer state is saved. It is valid only while the log still uses the same
+        # `FencedFiles`.
+        self._prepared = (0, log.fencing.files)
         self._is_running = False
 
     def prepare(self, offset: int, retry: Callable[[], None]) -> int:

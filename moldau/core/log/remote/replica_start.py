@@ -1,4 +1,4 @@
-"""Makes a new, empty log continue the records in the bucket."""
+"""Sets up a new, empty log to start where its partition's records in remote storage end."""
 
 from __future__ import annotations
 

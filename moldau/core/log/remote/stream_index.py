@@ -27,7 +27,8 @@ def describes(copy: IndexCopy, log: PartitionLog) -> bool:
 def pruned(manifest: Manifest, log: PartitionLog) -> Manifest:
     """Return the manifest without obsolete copies of the stream index.
 
-    The newest valid copy within the uploaded segments stays, and so does the first copy beyond them.
+    At most two copies stay: the newest valid copy that ends within the uploaded segments, and the first copy that
+    extends past them.
     """
     valid = [copy for copy in manifest.stream_indexes if manifest.segments and describes(copy, log)]
     within = [copy for copy in valid if copy.end_offset <= manifest.end_offset]
@@ -35,9 +36,10 @@ def pruned(manifest: Manifest, log: PartitionLog) -> Manifest:
 
 
 def after_takeover(manifest: Manifest) -> Manifest:
-    """Return the manifest without the stream indexes that reach beyond its segments, keeping their objects.
+    """Return the manifest to use after taking over another cluster's remote storage.
 
-    The cluster that was taken over may have used the same leader epochs for other records.
+    Stream indexes that extend past the uploaded segments are unlisted, but their objects are kept. Such an index is
+    validated only by a leader epoch, and the other cluster may have used the same epochs for other records.
     """
     within = tuple(copy for copy in manifest.stream_indexes if copy.end_offset <= manifest.end_offset)
     names = [run.name for copy in manifest.stream_indexes[len(within) :] for run in copy.runs]
@@ -45,7 +47,7 @@ def after_takeover(manifest: Manifest) -> Manifest:
 
 
 def runs_to_upload(manifest: Manifest, log: PartitionLog) -> list[str]:
-    """Return the index files to upload if the newest uploaded index ends before the uploaded segments.
+    """Return the stream index files to upload, if the uploaded index does not cover all uploaded segments.
 
     If the files are not ready, start flushing the index and return an empty list.
     """

@@ -1,6 +1,7 @@
 """Implements the controller's admin operations, such as creating topics and altering configs.
 
-Each is decided by a pure function over the latest image, and completes when its records are committed.
+For each operation, a pure function computes the metadata records from the latest image. The operation completes when
+those records are committed.
 """
 
 from __future__ import annotations
@@ -202,7 +203,7 @@ class QuorumController:
         if timeout_ms <= 0:
             return completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
         decision = topic_records.decide_deletion(self.latest, doomed, admit)
-        # Errors such as "unknown topic" write no records, so an inactive controller can return them too.
+        # A result such as "unknown topic" needs no write to the log, so an inactive controller can return it too.
         if not decision.records and not self.writer.active:
             return completed(decision.answer)
         decision.records.extend(shares.ended_shares(self.latest, decision.records))
@@ -308,7 +309,7 @@ class QuorumController:
         return self._submit_within_caps(scram.decide_alteration(self.latest, deletions, upsertions, in_use))
 
     def decide(self, decide: Callable[[MetadataImage, int], Decision[A]]) -> Pending[A | Refusal]:
-        """Submit the decision that `decide` makes from the latest image and the wall clock."""
+        """Call `decide` with the latest image and the wall-clock time, and submit the records that it returns."""
         return self._submit_within_caps(decide(self.latest, self._clock.wall_ms()))
 
     def alter_quotas(

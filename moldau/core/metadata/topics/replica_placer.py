@@ -46,7 +46,8 @@ def place(
     placed: list[list[int]] = []
     for index in range(partitions):
         leader = leaders[(start + index) % len(leaders)]
-        # Each round of leaders shifts the followers by one, so that the same brokers are not always paired.
+        # Once every broker has had a turn as leader, shift the followers by one, so that the same brokers are not
+        # always paired.
         turn = start + index + index // len(leaders)
         other_racks = _rotated([rack for rack in sorted(racks) if rack != home[leader]], turn)
         followers = _round_robin([_followers(racks[rack], leader, turn) for rack in (*other_racks, home[leader])])

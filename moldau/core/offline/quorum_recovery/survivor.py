@@ -109,8 +109,8 @@ class StoppedNode:
         """
         copy = self._keep_copy(copy_id)
         marker = f"{self.own.directory}/{self_formatted.FILE}"
-        # Remove the marker that says that this node formatted itself. With the marker, the node would shut down if the
-        # lost nodes came back empty and with a new cluster id.
+        # Remove the marker file that says that this node formatted its own directory. A node with that marker shuts
+        # down when other nodes present a different cluster id, and the lost nodes may return empty with a new id.
         if self._files.exists(marker):
             self._files.unlink(marker)
         id = snapshot.SnapshotId(source.end.offset + OFFSET_JUMP, max(source.epoch, self.own.epoch) + EPOCH_JUMP)

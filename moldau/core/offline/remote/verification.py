@@ -23,7 +23,7 @@ def damaged_objects(catalog: Catalog, path: str, manifest: Manifest) -> list[str
     with ThreadPoolExecutor(catalog.config.reader_threads) as pool:
         results: Iterator[list[str]] = pool.map(list, checks.values())
         damaged = {name: problems for name, problems in zip(checks, results, strict=True) if problems}
-    # Ignore objects that were deleted meanwhile: segments expire, and the runs of the stream index are merged.
+    # Ignore objects that were deleted meanwhile, because a segment expired or stream index files were merged.
     if damaged and (latest := catalog.bucket.manifest(path)) is not None:
         listed = {*(segment.name for segment in latest.manifest.segments), *(run.name for run in latest.manifest.runs)}
         damaged = {name: problems for name, problems in damaged.items() if name in listed}
@@ -54,7 +54,7 @@ def _check(bucket: Bucket, path: str, segment: RemoteSegment) -> Iterator[str]:
 
 
 def _check_run(bucket: Bucket, path: str, run: RemoteRun) -> Iterator[str]:
-    """Download the pieces of a stream index file, and yield a message for each damaged piece."""
+    """Download the objects that make up a stream index file, and yield a message for each damaged object."""
     for number, checksum in enumerate(run.checksums):
         try:
             bucket.get(f"{path}/{run.name}", run_piece(number), run.key, checksum)

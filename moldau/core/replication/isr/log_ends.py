@@ -21,7 +21,7 @@ Key = tuple[bytes, int]  # topic id, partition
 
 
 class LogEndReporter:
-    """Follows the metadata to know which local replicas have no leader, and which are unconfirmed."""
+    """Tracks which local replicas have no leader, and which may have lost records in a crash (unconfirmed)."""
 
     def __init__(self, node_id: int, directories: LogManager) -> None:
         self._node_id = node_id
@@ -32,7 +32,7 @@ class LogEndReporter:
         self.on_leaderless: Callable[[], None] | None = None  # called when a partition has just lost its leader
 
     def apply(self, image: MetadataImage, before: MetadataImage | None) -> None:
-        """Update the leaderless and unconfirmed replicas from a newly committed metadata image."""
+        """Use newly committed metadata to update which replicas lack a leader or may have lost records."""
         known = {} if before is None else before.topics_by_id
         after_crash = not self._started and any(directory.unconfirmed for directory in self._directories.online)
         self._started = True

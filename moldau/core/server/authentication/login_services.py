@@ -73,8 +73,8 @@ class LoginServices:
     def initial_users(self) -> MetadataImage | None:
         """The metadata with the users from `storage format`, which controllers need to start a new cluster.
 
-        The value is None if this node's own login does not match those users. They are then outdated, because the
-        node's metadata was lost or removed.
+        The value is None if this node's own login does not match those users. In that case the cluster is not new: this
+        node has lost its metadata, and the users from `storage format` are outdated.
         """
         login = self._controller_login
         return self.initial if self.initial is not None and login is not None and login.works(self.initial) else None

@@ -187,7 +187,7 @@ def configs(operation: AclOperation) -> Guard:
 
 
 def _open_to(tenant: Tenant | None, operation: AclOperation, resource: Any) -> bool:
-    """Return whether a tenant may access a config resource other than a topic or a group.
+    """Return whether a tenant may access a config resource, such as a broker, that is not a topic or a group.
 
     A tenant may only describe such resources, and may not describe other tenants.
     """

@@ -231,7 +231,8 @@ def _note_refusal(
 def _original_error(partition: Partition, refusal: Refusal, records: Any) -> Refusal:
     """Return the error to report for a rejected batch, which is normally `refusal`.
 
-    If the batch is out of order only because an earlier batch was rejected, return that earlier batch's error.
+    If the batch has an unexpected sequence number only because an earlier batch was rejected, return the earlier
+    batch's error.
     """
     if refusal.code != ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER or partition.refused is None:
         return refusal
@@ -336,7 +337,8 @@ def _append(
         result = _original_error(partition, result, records)
         _refuse_batch(partition, _error_for_version(pending, partition, result), answer, records)
         if log.config.conditional and log.end_offset > partition.high_watermark:
-            # The conflict may be with an uncommitted record. Wait, so that the client finds it when it reads.
+            # The conflict may be with a record that is not committed yet. Delay the error until it is, so that the
+            # client finds that record when it reads the key again.
             pending.remaining += 1
             partition.wait_committed(log.end_offset, pending, answer)
         return

@@ -189,7 +189,7 @@ class ShareFetch(Pending[ShareFetchResponse]):
                         records_left -= offsets.last_offset - offsets.first_offset + 1
                     bytes_left -= len(acquired[0])
                     self._session.partitions[place] = self._session.partitions.pop(place)  # read it last next time
-                    if self._timer is None:  # a response's memory weight cannot change once it waits
+                    if self._timer is None:  # Once the response is waiting, its accounted memory must not change.
                         self.weight += len(acquired[0])
         return records_left < request.max_records
 

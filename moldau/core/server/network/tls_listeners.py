@@ -52,7 +52,7 @@ class PendingHandshakes:
         self._since[transport] = self._clock.monotonic_ms()
         if len(self._since) > self._limits.handshakes_max:
             oldest = next(iter(self._since))
-            # Remove it now, because it closes only later, and more connections may arrive before then.
+            # Remove the entry now. The connection closes only later, and more connections may arrive before then.
             del self._since[oldest]
             oldest.abort()
 

@@ -23,7 +23,8 @@ OVERDUE_MS = 5000
 class TopicPurge:
     """Deletes the folders of deleted topics from remote storage.
 
-    Each folder is deleted at once, and again after `purge_ms`, when no former leader can still be uploading.
+    Each folder is deleted twice: at once, and again after `purge_ms`. The second pass removes any objects that a former
+    leader was still uploading.
     """
 
     def __init__(self, controller: QuorumController, run: JobRunner, ownership: Ownership) -> None:
@@ -70,7 +71,8 @@ class TopicPurge:
     def _overdue(self, now_ms: int, config: RemoteConfig) -> str:
         """Return a message if the active controller is late in purging a deleted topic, and "" otherwise.
 
-        Brokers report this because health checks ask only brokers, and the controller may lack tiered storage.
+        The controller cannot be relied on to report this: health checks ask only brokers, and it may not have tiered
+        storage configured.
         """
         seen = self._seen_ms
         self._seen_ms = {folder: seen.get(folder, now_ms) for folder in self._controller.image.config(*DELETIONS)}
@@ -99,7 +101,8 @@ class TopicPurge:
                 log.info("the objects of the deleted topic %s stay until %s", folder, STAMP_WAIT)
             self._delayed, self._retry_ms = folder, now_ms + config.task_interval_ms
             return
-        # This cluster does not own the store. Give up for good, or a later takeover would delete the owner's objects.
+        # Another cluster owns the store, so give up for good. If the deletion stayed pending and this cluster later
+        # took over the store, it would delete the other cluster's objects.
         if failure is not None:
             log.warning(
                 "the objects of the deleted topic %s stay in the store, even after a takeover: this cluster does not "

@@ -37,7 +37,7 @@ log = logging.getLogger("moldau.groups")
 
 HEADER_PREFIX = "__dlq.errors."
 ORIGINAL_PREFIX = HEADER_PREFIX + "original."
-# Why a dead letter has no copy of its record.
+# The reasons why a dead letter may lack a copy of the failed record.
 DELETED = "The record was already deleted."
 TOO_LARGE = "The record is too large for this topic's max.message.bytes."
 BATCH_TOO_LARGE = f"The record's batch exceeds {COPY_BYTES}."
@@ -169,8 +169,9 @@ class DeadLetterQueue:
         for offsets in failed:
             reason = REJECTED if offsets.is_rejected else EXHAUSTED
             for offset in range(offsets.first, min(offsets.last, originals.last) + 1):
-                # An offset without a record may be a compaction gap, which needs no dead letter. But if a consumer
-                # rejected the offset, or it is below the log start, its record counts as deleted.
+                # The log may have no record at this offset. If a consumer rejected the offset, or it is below the log
+                # start, write a dead letter that says that the record was deleted. Otherwise assume a gap from
+                # compaction, and write nothing.
                 had_record = offsets.is_rejected or offset < self._partition.log.earliest_offset
                 original = originals.by_offset.get(offset, _Original(DELETED) if had_record else None)
                 if original is None:

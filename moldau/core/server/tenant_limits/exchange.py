@@ -83,8 +83,8 @@ class UsageExchange:
     def retain(self, is_current: Callable[[str], bool]) -> None:
         """Drop the usage of the tenants that do not pass `is_current`.
 
-        A dropped tenant may really be a new one that this broker does not know yet. The brokers that reported it are
-        therefore asked for a full report next time.
+        A tenant that looks deleted may really be new, and not yet known to this broker. The brokers that reported it
+        are therefore asked for a full report next time.
         """
         self._published = {key: entry for key, entry in self._published.items() if is_current(key)}
         for peer in self._peers.values():
@@ -154,7 +154,8 @@ class UsageExchange:
         except msgspec.DecodeError as error:
             return f"its response is malformed: {error}"
         incarnation = result.resource_name.partition(":")[0]
-        continues = incarnation == peer.incarnation  # a first report includes old usage, which is not charged
+        # The first report of a broker process has totals from the past, so it is only a baseline.
+        continues = incarnation == peer.incarnation
         if not continues:
             self._forget(peer)
         peer.cursor, peer.incarnation = result.resource_name, incarnation

@@ -1,7 +1,8 @@
 """Matches the stored steps of a process with the events that exist now, to detect repeats and data loss.
 
-A step is the handling of one event or timeout, called its trigger. A stream and a version do not identify an event,
-because a restore or a restarted stream can reuse them. Triggers therefore also carry a digest of the record.
+A process is one instance of a process manager's workflow. A step is its handling of one event or timeout, called the
+trigger. A stream and a version do not identify an event, because a restore or a restarted stream can reuse them.
+Triggers therefore also carry a digest of the record.
 
 After a loss, a process returns to its last valid step, and repeats the later steps whose events still exist.
 """
@@ -27,7 +28,10 @@ _CLOCK_SKEW_MS = 60_000
 
 
 class Unhandled(NamedTuple):
-    """The ids for a trigger's new step: the `id` of its final record, and its `key` and `command_names`."""
+    """The ids with which a process stores its handling of a new event or timeout.
+
+    `id` is the id of the step's final record. `key` and `command_names` have the same meaning as in `Step`.
+    """
 
     id: str
     key: str = ""
@@ -43,9 +47,10 @@ class StepHistory:
     basis: Basis
 
     async def unhandled(self, id: str, head: Head, trigger: Trigger) -> Unhandled | None:
-        """Return the ids for a new step that handles `trigger`, or None if process `id` has already handled it.
+        """Return the ids for storing that process `id` handles an event or timeout, or None if it already has.
 
-        If the usual record id belongs to an undone step or to a lost event, a new id is derived from it.
+        The record's id is normally `trigger.id`. After a data loss, that id may be taken by a step that was undone, or
+        by a step for a lost event. A new id is then derived from it.
         """
         if head.step is None:
             return Unhandled(trigger.id)
@@ -66,7 +71,7 @@ class StepHistory:
         return result
 
     async def require_same_split(self, id: str, last: Step | None, trigger: Trigger) -> None:
-        """Raise NeedsOperator if the process has seen this event split into a different number of parts."""
+        """Raise NeedsOperator if an upcaster has changed this event's number of parts since the process saw it."""
         newest = None if last is None else last.newest_events.get(trigger.partition)
         if newest is None or newest.offset < trigger.offset:
             return
@@ -106,7 +111,7 @@ class StepHistory:
         return events[0]
 
     async def loss(self, step: Step) -> str:
-        """Describe an event or command up to this step that no longer exists, or return ""."""
+        """Return a message if the log has lost an event or command of this step or an earlier one, or else ""."""
         for trigger in step.newest_events.values():
             if loss := await self._loss_of(trigger):
                 return loss
@@ -122,7 +127,11 @@ class StepHistory:
         return await self.basis.loss({trigger.partition: Place(trigger.offset + 1, trigger.anchor)})
 
     async def before_loss(self, id: str, last: Step, version: int) -> tuple[Step | None, int, list[int]]:
-        """Return a process's last valid completed step, its version, and the versions of the steps to run again."""
+        """Find the point from which a process continues after a data loss.
+
+        Return the last completed step that the loss does not affect, that step's version, and the versions of the later
+        steps that must run again.
+        """
         redo = [at for at in reversed(last.redo) if not await self._loss_of((await self.log.at(id, at)).trigger)]
         for at in filter(last.keeps, range(version, 0, -1)):
             step = await self.log.at(id, at)

@@ -1,9 +1,11 @@
 """Defines `ProcessManager`, which reacts to events and timeouts with commands, and keeps a state per process.
 
-Handling one event or timeout, with all its commands, is called a step. A process gets its events one at a time, in the
-order of their partition. Events of different partitions have no fixed order.
+A process is one instance of a workflow, such as one order. Handling one event or timeout, with all its commands, is
+called a step. A process gets its events one at a time, in the order of their partition. Events of different partitions
+have no fixed order.
 
-A parked event holds back its process's timeouts, and the process's later events in that partition.
+While an event is parked, the timeouts of its process wait. Later events for that process wait too, if they are in the
+same partition.
 """
 
 from __future__ import annotations

@@ -30,8 +30,8 @@ class PropertyValues(NamedTuple):
 class Discriminators(NamedTuple):
     """The property constraints that tell one branch of a union from the others.
 
-    For a writer's schema, `properties` describes exactly the allowed values. A reader's schema may allow fewer values
-    than described. `required` is None if the required properties are unknown.
+    For a writer's schema, `properties` is exact. For a reader's schema, it is an upper bound: the reader may reject
+    some of the values too. `required` is None if the required properties are unknown.
     """
 
     properties: Mapping[str, PropertyValues]
@@ -39,7 +39,11 @@ class Discriminators(NamedTuple):
 
 
 def of_writer(leaves: Sequence[SchemaNode]) -> Discriminators:
-    """Return the property constraints that identify data written with all the schemas in `leaves`."""
+    """Return which properties a writer's objects always have, and which values each property can have.
+
+    The writer's data satisfies every schema in `leaves`. If these schemas are too complex to summarize exactly, the
+    result has no constraints.
+    """
     telling = [leaf.schema for leaf in leaves if not leaf.schema.keys() <= _PLAIN]
     if len(telling) != 1 or not telling[0].keys() <= _OBJECT or "object" not in constraints.types(leaves):
         return Discriminators({}, None)
@@ -53,7 +57,10 @@ def of_writer(leaves: Sequence[SchemaNode]) -> Discriminators:
 
 
 def of_reader(parts: Iterable[SchemaNode]) -> Discriminators:
-    """Return the property constraints that data must meet to satisfy all the reader's `parts`."""
+    """Return which properties a reader requires, and which values it allows for each property.
+
+    The reader accepts only data that satisfies every schema in `parts`.
+    """
     allowed: dict[str, PropertyValues] = {}
     required: set[str] = set()
     for part in parts:

@@ -251,7 +251,7 @@ class Aggregator:
     def reduced_parts(self, frame: pl.DataFrame, groups: Groups, counts: Numbers) -> list[pl.Series] | None:
         """Compute the state columns of the groups without polars, or return None if that is not possible.
 
-        The columns of summaries are filled with nulls.
+        The columns of `Summary` aggregates, whose state is a byte string, are left null.
         """
         if not self._is_reducible(frame):
             return None
@@ -285,7 +285,7 @@ class Aggregator:
         return pl.DataFrame([*columns, *(firsts[name] for name in places)])
 
     def _summarized(self, parts: pl.DataFrame, rows: GroupedRows) -> pl.DataFrame:
-        """Fill the summary columns of `parts` with each group's state, computed from `rows`."""
+        """Compute each group's state for the `Summary` aggregates, such as sketches, and add it to `parts`."""
         groups = parts.drop_in_place(GROUP).to_list()
         for name, summary in self._summaries.items():
             states = pl.Series(name, list(map(summary.partial(rows).get, groups)), pl.Binary)
@@ -429,7 +429,7 @@ def _with_sums(parts: pl.DataFrame, sums: dict[str, ExactSums]) -> pl.DataFrame:
 def _numbered(
     frame: pl.DataFrame, by: Sequence[str], places: RecordPlaces | None, groups: Groups | None
 ) -> pl.DataFrame:
-    """Add the columns that summaries need: PARTITION, OFFSET, GROUP and SIGN."""
+    """Add the columns that `Summary` aggregates need: PARTITION, OFFSET, GROUP and SIGN."""
     if OFFSET not in frame.columns:
         origins = frame[ORIGIN].to_numpy().astype(np.intp)
         partitions, offsets = (

@@ -1,7 +1,7 @@
 """Finds the rows whose time to live has run out, in a table without windows.
 
-Each row holds the clock time of its last update. An index by that time would double the changelog. Instead, the table
-is scanned when its oldest row is due. Large tables are scanned less often.
+Each row holds the clock time of its last update. An index on that time would double the changelog. Instead, the table
+is scanned when its oldest row expires. Large tables are scanned less often.
 """
 
 from __future__ import annotations

@@ -23,7 +23,10 @@ Mask = npt.NDArray[np.bool_]
 
 
 def assign_panes(window: FixedWindow, grace_ms: int, times: Timestamps, now: Timestamps) -> tuple[Timestamps, Mask]:
-    """Return each record's pane, and whether any of the record's windows is open at its stream time `now`."""
+    """Return each record's pane, and whether any of the record's windows is open at its stream time `now`.
+
+    A pane holds the records that belong to the same set of windows.
+    """
     if isinstance(window, Hopping):
         last = times // window.every_ms
         earlier = last - (np.maximum(times, now - grace_ms) - window.size_ms) // window.every_ms - 1

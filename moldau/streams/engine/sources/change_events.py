@@ -65,7 +65,7 @@ class _CaptureHeaders(NamedTuple):
 
 @lru_cache(CACHED_SCHEMAS)
 def _capture_headers(cell: bytes | None) -> _CaptureHeaders:
-    """Parse the headers that capture has set, and separate the headers that results inherit."""
+    """Split a record's headers in two: parse the capture connector's headers, and keep the rest for the results."""
     headers = unpack_headers(cell)
     inherited = pack_headers(header for header in headers if not header[0].startswith(_OF_EVENT))
     writer = zlib.crc32(dict(headers).get(WRITER_HEADER) or b"")
@@ -202,7 +202,8 @@ class TableChanges:
         self._topic, self._partition = source.topic, partition
         self._decoder = _EventDecoder(source, row, formats, is_table=True)
         self._serde = ValueSerde(row, is_external=True)
-        self._reported: dict[int, SnapshotMark] = {}  # the latest finished snapshot, by writer
+        # The latest finished snapshot of each connector that writes to the topic.
+        self._reported: dict[int, SnapshotMark] = {}
         self._warnings = LogLimiter(logger)
 
     def convert(self, records: RecordColumns, reject: Reject) -> ConvertedRecords:
@@ -224,7 +225,10 @@ class TableChanges:
         return _converted(records, messages)
 
     def _snapshot_of(self, record: _Record) -> tuple[int, SnapshotMark | None]:
-        """Return a record's writer and snapshot mark. A mark that was copied from another topic is ignored."""
+        """Return the id of the connector that wrote a record, and the record's snapshot header.
+
+        The header is ignored if it names another topic, which means that the record is a copy.
+        """
         writer, mark, *_ = _capture_headers(record.cell)
         if mark is not None and mark.state is SnapshotState.KEPT:
             self._warnings.warn(
@@ -244,8 +248,8 @@ class TableChanges:
     def _progress(self, record: _Record, writer: int, mark: SnapshotMark, counted: int) -> _Record:
         """Return a message that reports `counted` rows of a snapshot, and its total if it has ended."""
         total = mark.rows if mark.state in _ENDED else None
-        # Take a truncate's time from the mark, because the record that carries the mark may have been written much
-        # later.
+        # A truncate is reported as a snapshot without rows. Use the snapshot's id, which is a timestamp, as its time.
+        # The record that reports the truncate may have been written much later.
         time = min(mark.id, record.timestamp) if total == 0 else record.timestamp
         origin = EventOrigin(writer, 0, mark.id, self._partition, record.offset, time, (record.timestamp, 0))
         return _message(record, None, SnapshotProgress(origin, counted, total))

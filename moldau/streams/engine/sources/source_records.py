@@ -15,7 +15,7 @@ from moldau.streams.engine.key_codecs import decoded_key, typed_key
 from moldau.streams.engine.sources.schema_headers import with_schema_prefixes
 from moldau.streams.engine.topic_formats import TopicFormats, keys_may_have_schemas
 
-JSON_NULL = b"null"  # JsonConverter writes this value for a delete event that a transform has unwrapped
+JSON_NULL = b"null"  # JsonConverter's output for a delete event whose envelope was removed by a transform
 
 Reject = Callable[[int, Exception], None]  # called with an invalid record's index and its error
 

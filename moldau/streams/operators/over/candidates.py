@@ -1,4 +1,6 @@
-"""Drops rows before a repartition if other rows of their batch already push them beyond the rank limit.
+"""Filters the input of a top-N query before it is repartitioned.
+
+A row is dropped if its batch already has N better rows of the same group. N is called the rank limit.
 
 Only the first sort key is compared. Ties, nulls and NaNs are kept for the operator to decide.
 """
@@ -35,7 +37,7 @@ def due_times(node: OverNode, times: pl.Series) -> pl.Series:
 
 
 class CandidateFilter:
-    """Drops the rows of a batch that cannot be within the rank limit of their group."""
+    """Drops the rows of a batch that cannot be among the top N of their group."""
 
     def __init__(self, node: OverNode, kind: str, limit: int) -> None:
         self._node = node
@@ -52,7 +54,7 @@ class CandidateFilter:
             self._leads_all, self._leads_group = rank <= limit, rank.over("group") <= limit
 
     def combine(self, batch: ColumnBatch) -> list[ColumnBatch]:
-        """Drop stream records that cannot be within the rank limit.
+        """Drop the stream records that cannot be among the top N of their group.
 
         Late records and records from the future are kept, so that later steps can count them as dropped.
         """
@@ -68,7 +70,10 @@ class CandidateFilter:
         return [batch]
 
     def candidates(self, frame: pl.DataFrame, sent: TimeProgress | None, progress: TimeProgress) -> pl.DataFrame:
-        """Drop window results that cannot be within the rank limit. Only final results can outrank others."""
+        """Drop the window results that cannot be among the top N of their group.
+
+        A result that may still change is not a reason to drop another.
+        """
         may_expire = sent is not None and sent.idle
         if frame.height < ROWS_MIN or may_expire or not set(frame.columns).issuperset(self._fields):
             return frame
@@ -77,7 +82,7 @@ class CandidateFilter:
         return self._leading(frame, [due_times(self._node, frame[TIME])], frame[STREAM_TIME] < progress.shown)
 
     def _leading(self, frame: pl.DataFrame, windows: Sequence[pl.Series], competes: pl.Series | None) -> pl.DataFrame:
-        """Return the rows within the rank limit of their group and window.
+        """Return the rows that are among the top N of their group and window.
 
         Rows for which `competes` is false are always kept, and outrank no others.
         """
@@ -126,13 +131,14 @@ def _is_constant(column: pl.Series) -> bool:
 
 
 def candidate_filter_of(node: TopologyNode, *, of_results: bool) -> CandidateFilter | None:
-    """Return a filter that drops outranked rows from the node's input, or None if that would be unsafe.
+    """Return a filter that drops input rows outside the node's top N, or None if filtering would be unsafe.
 
     `of_results` says whether the input consists of window results rather than stream records.
     """
     if not isinstance(node, OverNode) or node.limit is None or not node.order or node.takes_retractions != of_results:
         return None
-    # Allow only plain fields. A computed expression could fail for a record after that record has displaced others.
+    # Allow only plain fields. A computed expression could fail for a top record later, when the records that should
+    # take its place have already been dropped.
     if not all(isinstance(expr, FieldExpr) for expr in [*node.by, *node.expressions]):
         return None
     if node.calls_functions or (node.window is None and (of_results or node.is_timed)):

@@ -3,8 +3,8 @@
     a row's key     the encoded sort columns, the encoded tiebreak, and a hash of the value (16 bytes)
     its value       a `Row` in msgpack
 
-The tiebreak consists of timestamp, partition and offset. A retraction must get the same key as its row, so any of these
-that could differ in a retraction is omitted.
+The tiebreak consists of timestamp, partition and offset. A retraction must get the same key as the row that it
+retracts. So if one of the three could differ between them, it is left out of the key.
 """
 
 from __future__ import annotations
@@ -33,7 +33,8 @@ from moldau.streams.operators.over.folds import term_builder
 class Row(msgspec.Struct, array_like=True, gc=False):
     """A stored input row of the window functions, with its ranks and results.
 
-    For each function, `terms` holds the state of this row alone, and `totals` the state of all rows up to this one.
+    `terms` and `totals` have one aggregate state per function. `terms` covers this row alone, and `totals` all rows up
+    to this one.
     """
 
     value: bytes
@@ -90,7 +91,10 @@ class RowBuilder:
         return evaluated(frame, [to_polars(expr, self._node.of.schema).alias("value")]).to_series()
 
     def _terms(self, function: WindowFunction, frame: pl.DataFrame, values: Sequence[Any]) -> list[Any]:
-        """Return each row's state, as `folds` describes it, or None if the function skips the row."""
+        """Return the aggregate state of each row on its own, or None for a row that the function skips.
+
+        The module `folds` describes these states.
+        """
         kind, aggregate = function.kind, function.aggregate
         if aggregate is None:
             return [None] * frame.height

@@ -10,8 +10,8 @@ the results in `RowTimelines`, and these keys:
     "N"                                     msgpack [the number of the next change, the count of applied ones, floor]
 
 `order` is one byte (0 to add a row, 1 to retract it) followed by the change's number (u64). Additions sort first, so
-that no count is ever negative. `floor` is the time of the last pruned change. Earlier changes are moved up to that
-time.
+that no count is ever negative. `floor` is the time of the last pruned change. Pruned changes cannot be undone, so a
+change that arrives with an earlier time is applied at `floor` instead.
 """
 
 from __future__ import annotations
@@ -104,7 +104,8 @@ class GroupVersions(VersionsOperator):
     def _apply(self, before: int, most: int) -> int:
         """Aggregate up to `most` pending changes before a time, and return the number handled.
 
-        If later changes of the same groups were already applied, this call only undoes those.
+        Changes must be applied in time order. If the same groups already have later changes applied, this call only
+        undoes the later changes, and applies nothing.
         """
         entries = islice(self._store.range(_PENDING, _PENDING + time_key(before)), most)
         changes = [(entry[1:], _decode(row)) for entry, row in entries]

@@ -26,7 +26,10 @@ _TEXTUAL = (str, datetime, date, Decimal)
 
 
 def parse_query(given: Mapping[str, str], table: QueriedTable) -> RowQuery:
-    """Parse URL parameters into a query. The caller must have replaced `window=latest` or `window=closed`."""
+    """Parse URL parameters into a query.
+
+    The caller must first resolve `window=latest` or `window=closed` to a specific window.
+    """
     first, order = given.get("first", "100"), given.get("order", "desc")
     if not first.isdecimal() or len(first) > 9 or int(first) > MAX_ROWS:
         raise RestError(400, f"first must be a number up to {MAX_ROWS}, not {first!r}")

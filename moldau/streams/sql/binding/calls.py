@@ -104,7 +104,8 @@ class AggregateCalls:
             prepared = bare(self._prepare(value))
             name = prepared.name if isinstance(prepared, exp.Column) else self._new_field(like, prepared)
             self.groups[name] = prepared
-            # A constant key is not registered, so that equal constants elsewhere in the query stay constants.
+            # A constant in GROUP BY is not registered. Otherwise the same constant elsewhere in the query would be
+            # replaced by the group's field.
             if fields_in(prepared):
                 self._fields[identity(value)] = name
 

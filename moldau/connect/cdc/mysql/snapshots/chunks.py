@@ -97,7 +97,8 @@ class Chunks:
     def _lock(self) -> str:
         """The locking clause for a chunk's SELECT.
 
-        On MySQL without GTIDs, only a locking read is sure to see a transaction that was already streamed.
+        On MySQL without GTIDs, a plain SELECT may miss a transaction that the connector has already read from the
+        binlog. A locking read is sure to see it.
         """
         return "" if self._server.is_mariadb or self._streamed().gtids else " LOCK IN SHARE MODE"
 

@@ -54,11 +54,11 @@ def difference(
     """Return why the table has to be read again, or None.
 
     Args:
-        old: The state that the records so far are derived from.
+        old: The table's state when the records so far were produced.
         observed: The table now.
         layout: The columns of its latest records.
         is_empty: Tells whether the partition with a given oid has no data pages.
-        has_streamed_rows: Tells whether the topics are still complete for a table whose data file was replaced.
+        has_streamed_rows: Tells whether a table's data file was replaced without any change that the stream missed.
     """
     new = observed.state
     if new.oid != old.oid:
@@ -78,7 +78,10 @@ def has_new_expression(old: TableState, new: TableState) -> bool:
 
 
 def has_unreported_columns(old: Shape, new: Shape, layout: Layout) -> bool:
-    """Return whether selected columns were added, renamed or dropped, and no record has shown that yet."""
+    """Return whether the captured columns have changed since the table's latest record was produced.
+
+    Adding, renaming and dropping a column count as changes. `layout` has the columns of that record.
+    """
     before, now = ([(c.number, c.name) for c in shape.columns if c.is_selected] for shape in (old, new))
     return before != now and layout.columns != [(column.number, column.name) for column in new.columns]
 

@@ -35,7 +35,7 @@ class UncapturedTables:
         self._unlogged: set[TableId] = set()
 
     def report_unlogged(self, captured: Iterable[Observation]) -> None:
-        """Warn of selected tables and partitions that are unlogged, because the stream lacks their changes."""
+        """Warn about selected tables and partitions that are UNLOGGED, because PostgreSQL sends no changes for them."""
         settings = self._settings
         unlogged = set(filter(settings.captures, map(TableId._make, self._connection.execute(_UNLOGGED))))
         unlogged |= {leaf.table for table in captured for leaf in table.leaves.values() if not leaf.is_logged}

@@ -39,7 +39,7 @@ class Identities:
     def differs(self, table: Table, kind: str, index: str | None) -> bool:
         """Return whether a table's replica identity differs from the wanted `kind` and `index`.
 
-        If the table already uses an index, a wanted index that does not exist is ignored.
+        If the table's identity is already an index, and the wanted `index` does not exist, the result is False.
         """
         if kind[0].lower() != table.identity:
             return True

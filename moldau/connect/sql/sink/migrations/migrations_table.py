@@ -1,4 +1,4 @@
-"""Records in the target database which schema changes of its source each table has received.
+"""Records which of the source's schema changes have been applied to each target table.
 
     moldau_connect_migrations   id | content
 
@@ -40,9 +40,9 @@ class Moment(msgspec.Struct, frozen=True, array_like=True):
         return cls(record.timestamp, changed_ms if isinstance(changed_ms, int) else -1)
 
     def is_after(self, other: Moment) -> bool:
-        """Return whether this record was both written and changed later than the other.
+        """Return whether both the Kafka timestamp and the database's change time are later than in `other`.
 
-        Both times are compared, because a source writes old changes again after a crash.
+        The Kafka timestamp alone is not enough, because a source writes old changes again after a crash.
         """
         return self.written_ms > other.written_ms and (self.changed_ms < 0 or self.changed_ms > other.changed_ms)
 

@@ -38,7 +38,9 @@ def steps_in(record: SinkRecord, header: bytes) -> list[Step]:
 
 
 def shown_steps(record: SinkRecord, steps: Sequence[Step], *, is_envelope: bool) -> Sequence[Step]:
-    """Return the drops among `steps`, and the renames whose final name appears in the record.
+    """Return the migration steps that apply to a record.
+
+    Every dropped column applies. A rename applies only if the record has a field with the column's final name.
 
     A name can be missing because a transform has removed the field or restored its old name.
     """
@@ -87,10 +89,10 @@ def _parsed(header: bytes) -> list[tuple[str, str | None, str]]:
 
 
 class Renamer:
-    """Updates older records with the column renames and drops that their table has already received.
+    """Applies column renames and drops to late records, which were produced before their table was migrated.
 
-    A field whose type has changed is removed. It is kept if `takes(name, old_schema)` says that its column can still
-    store it.
+    If a column's type has changed, the field is kept only if `takes(name, old_schema)` says that the column can still
+    store the old type.
     """
 
     def __init__(
@@ -137,9 +139,10 @@ class Renamer:
         return step.old in schema.fields and self._takes(step.old, schema.fields[step.old])
 
     def _steps_after(self, record: SinkRecord, header: bytes | None) -> list[Step]:
-        """Return the table's migration steps that the record's header does not cover.
+        """Return the table's renames and drops that are missing from the record's header.
 
-        These are the later steps of the record's topic, and the renames from other topics that share the table.
+        From the record's own topic, these are the steps after the last one in the header. From other topics that write
+        to the same table, only renames are included.
         """
         listed = steps_in(record, header) if header else []
         topic, known, pairs = record.origin.topic, set(map(identity, listed)), {(step.old, step.new) for step in listed}

@@ -1,4 +1,7 @@
-"""Holds a sink's progress through the latest snapshot of a captured table, for `gone_rows`. It does no I/O."""
+"""Holds a sink's progress through the latest snapshot of a captured table. It does no I/O.
+
+The module `gone_rows` uses it to delete the rows that the snapshot does not contain.
+"""
 
 from __future__ import annotations
 
@@ -40,8 +43,8 @@ class SnapshotProgress(msgspec.Struct, omit_defaults=True):
     def precedes(self, record: SinkRecord, mark: SnapshotMark | None) -> bool:
         """Return whether a record was produced before the snapshot began, and has only arrived late.
 
-        The timestamp is checked too, because a newer record can have an older mark after the source's offsets were
-        reset or altered.
+        `mark` is the record's snapshot header. A lower snapshot id there is not proof, because new records can have one
+        after the source's offsets were reset or altered. The record's timestamp is therefore checked too.
         """
         if record.partition in self.begun or (mark is not None and mark.id >= self.id):
             return False

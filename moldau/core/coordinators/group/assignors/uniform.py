@@ -46,7 +46,8 @@ class _AssignmentBuilder:
             member = members[member_id]
             held = self.held[member_id] = {}
             for topic_id in sorted(member.owned.keys() & member.topics & free.keys()):
-                # Keep only partitions that are still free, so that each has one owner even if the log names two.
+                # Skip partitions that another member has already kept. Each then has one owner, even if the stored
+                # assignment gives it two.
                 held[topic_id] = sorted(member.owned[topic_id] & free[topic_id])
                 free[topic_id].difference_update(held[topic_id])
         self.free = {topic_id: sorted(partitions) for topic_id, partitions in free.items() if partitions}

@@ -231,7 +231,7 @@ class FetchReader:
             return partition_error(partition.index, ErrorCode.NOT_LEADER_OR_FOLLOWER)  # every client retries this
         if not log.end_offset and log.remote is not None and self._may_be_remote(partition, part.fetch_offset):
             return partition_error(partition.index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
-        # A closing partition wakes its waiting fetches before it is removed, so they can still find it.
+        # A waiting fetch can find a closed partition here, because fetches are woken before the partition is removed.
         if partition.closed:
             return self.not_leader(partition.topic, partition.topic_id, partition.index)
         if partition.in_sync is not None or self.follower >= 0:
@@ -257,7 +257,8 @@ class FetchReader:
             records=b"",
         )
         if damage is not None and damage.kind is DamageKind.HEAD and self.follower >= 0:
-            # Report the original start, or the follower would delete the records that are missing here.
+            # This log has lost its oldest records. Report the start offset from before the loss, or the follower would
+            # delete its own copies of them.
             answer.log_start_offset = damage.start
         if part.last_fetched_epoch >= 0:
             known, end_offset = log.end_offset_for(part.last_fetched_epoch, partition.leader_epoch)
@@ -311,9 +312,9 @@ class FetchReader:
         return answer
 
     def _may_be_remote(self, partition: LocalReplica, offset: int) -> bool:
-        """Return whether an empty tiered log may have remote records that it has not found yet.
+        """Return whether this log only seems empty, because its records in remote storage have not been found yet.
 
-        A normal response would then mislead the reader about where the log ends.
+        If that is possible, a normal response would mislead the reader about where the log ends.
         """
         if not isinstance(partition, Partition):
             return self.follower < 0 and offset > 0
@@ -351,7 +352,8 @@ class FetchReader:
     def _would_spread_damage(self, partition: LocalReplica, damage: Damage, offset: int) -> bool:
         """Return whether serving this offset would make the reader lose records that another replica has.
 
-        A consumer would skip the records that are missing here, and a follower would skip or truncate them.
+        This replica is damaged and lacks some records. A consumer would skip them, and a follower would skip them or
+        truncate its own copies.
         """
         if damage.kind is DamageKind.CORRUPT:
             return False  # the read itself stops at the broken batch
@@ -506,7 +508,7 @@ class DelayedFetch(Pending[FetchResponse]):
             self._look = self._loop.call_later(LOOK_INTERVAL_S, self._recheck)
 
     def committed(self) -> None:
-        """Ignore a new high watermark, because every response without a session contains it anyway."""
+        """Do nothing. Only fetch sessions must track a new high watermark; a full response always contains it."""
 
     def _recheck(self) -> None:
         """Measure the partitions that changed, and respond if `min_bytes` is reached or a read fails."""

@@ -94,8 +94,8 @@ def _common_type(left: exp.Expr, right: exp.Expr, translation: Translation) -> D
         common = translation.type_of(filled("coalesce(a, b)", a=left, b=right))
     except SqlError:
         return None
-    # If the common type needs more than 38 digits, coalesce drops decimal places. A comparison does not, so that type
-    # cannot be used.
+    # The common type comes from coalesce, which drops decimal places if it would need more than 38 digits. A comparison
+    # does not drop them, so such a type cannot be used.
     is_rounded = common.id == "decimal" and any(field_type(kind).scale > field_type(common).scale for kind in kinds)
     return None if is_rounded or "tuple" in type_ids(common) else common  # sqlglot cannot cast to a tuple
 
