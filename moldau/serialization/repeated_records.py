@@ -1,6 +1,6 @@
-"""Defines the header `moldau.repeated`, which marks records that a capture connector sends on its own.
+"""Defines the header `moldau.repeated`, which marks rows that a capture connector has decided to send again.
 
-Such a record does not come from a database change or from a user's request.
+Such a record is caused neither by a database change nor by a user's request.
 
 These records are for consumers that keep one row per key. A consumer that appends, counts or acts on each record must
 skip them.

@@ -141,9 +141,9 @@ class SchemaCache:
             raise SchemaRejected(f"subject {subject} has no schema to use: {error}") from None
 
     def latest_if_any(self, subject: str, topic: str = "", *, fresh: bool = False) -> CachedSchema | None:
-        """Return a subject's latest schema, or None if it has none. A missing subject is not checked twice.
+        """Return a subject's latest schema, or None if it has none.
 
-        The result does not expire. `fresh` bypasses the cache.
+        The result is cached and does not expire, even if it is None. `fresh` bypasses the cache.
         """
 
         def request(client: RegistryClient) -> int | None:

@@ -35,7 +35,7 @@ class Snapshots:
         self.words.update(re.findall(r"\w+", text.lower()), re.findall(r"[\w.-]+", text.lower()))
 
     def is_missing(self, topic: str) -> bool:
-        """Return whether the query may use a topic that has no snapshot yet."""
+        """Return whether the query may use this topic, and its offset range has not been fixed yet."""
         is_expected = topic.lower() in self.words or (self.has_all_topics and not topic.startswith("__"))
         return is_expected and topic not in self.topics
 

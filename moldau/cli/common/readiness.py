@@ -14,9 +14,9 @@ from moldau.core.server.process.systemd_notify import READY, SystemdNotifier, no
 SOURCES_STOPPED = "STATUS=sources stopped"
 # Sent because the exit code, 0, does not tell an interrupted run from a finished one.
 INTERRUPTED = "STATUS=stopped by a signal"
-# The notification field that says why a started part does not respond yet. It is empty once the part responds.
+# The notification field that says why a started service does not respond yet. It is empty once the service responds.
 WAITING = "X_MOLDAU_WAITING"
-PROBLEM = "X_MOLDAU_PROBLEM"  # The notification field that says why a responding part cannot do its work yet.
+PROBLEM = "X_MOLDAU_PROBLEM"  # The notification field that says why a service that responds cannot do its work yet.
 STARTING = "it is starting"
 
 _POLL_S = 0.02
@@ -27,8 +27,8 @@ _REASON_MAX = 500  # characters, so that a notification fits into a datagram
 class StartProgress(NamedTuple):
     """The reasons why a started service is not working yet.
 
-    Only `waiting` delays the line `ready` of `moldau up`. A `problem` does not, because a script may wait for that line
-    before it creates a missing topic or starts a database.
+    `moldau up` prints "ready" only when `waiting` is empty. It does not wait for `problem` to be empty, because a
+    script may fix the problem only after "ready", for example by creating a missing topic.
     """
 
     waiting: str = ""  # startup work that needs no outside help, such as restoring state

@@ -165,7 +165,7 @@ class CliConsumer:
     def _watch_topic_ids(self) -> None:
         """Start watching the topics' ids, to notice when a topic is deleted and recreated.
 
-        This needs a second client, so it is skipped for a short read: --exit without decoding.
+        This needs a second client. It is skipped with --exit if no records are decoded, because such a read is short.
         """
         if not self._stop or self.prepare is not None:
             # Read without the watch if the second client fails, for example at a connection limit.
@@ -345,7 +345,8 @@ class CliConsumer:
     def _on_revoke(self, _consumer: Consumer, partitions: list[TopicPartition]) -> None:
         revoked = {(at.topic, at.partition) for at in partitions}
         self._revoked |= revoked
-        # After an eager rebalance, set None. An empty set would make --exit stop before the new assignment arrives.
+        # An eager rebalance revokes all partitions. Use None (not assigned yet), because with an empty set --exit would
+        # stop before the new assignment arrives.
         self._open = (self._open or set()) - revoked if self._keeps_partitions else None
 
     def _records(self, messages: Sequence[Message]) -> list[Message]:
@@ -362,7 +363,10 @@ class CliConsumer:
         return records
 
     def _before_end(self, record: Message) -> bool:
-        """Return whether a record is before the end offset from startup. At that end, mark its partition as done."""
+        """Return whether a record is before the end offset that its partition had at startup.
+
+        Mark the partition as done once that offset is reached.
+        """
         key, offset = _key(record), record.offset() or 0
         end = self._ends.get(key, 0)  # a partition that was added later had no records
         if offset >= end - 1:

@@ -27,8 +27,8 @@ class _Pieces(dict[int, bytes]):
 
     Without `place_size`, an entry is the encoded key followed by the value's length.
 
-    With `place_size`, which is the size of the offset delta in bytes, an entry is the part of the record before its
-    offset delta. The entry is prefixed with the headers that end the previous record, so that there are fewer pieces to
+    With `place_size` (the size of the offset delta in bytes), an entry is everything from the end of the previous value
+    to this record's offset delta. That includes the previous record's headers, so that there are fewer byte strings to
     join.
     """
 

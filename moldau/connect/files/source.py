@@ -172,8 +172,8 @@ class FileSource(FileSettings, SourceConnector):
                     return None
                 time.sleep(max(0.0, min(max(_LOOK_S, self._look_s - now), max(deadline - now, _LOOK_S))))
         batch = self._batches.popleft()
-        # Advance the stored search time only with the last queued batch. Otherwise a restart could skip the files of
-        # batches that were still queued.
+        # Offsets include the time of the last search for files. Advance that time only with the last queued batch.
+        # Otherwise a restart could skip files whose batches were still queued.
         if not self._batches and self._follower is not None:
             self._searched_ms = self._follower.searched_ms or self._searched_ms
         generation = str(batch.partition.get("generation"))
@@ -272,8 +272,8 @@ class FileSource(FileSettings, SourceConnector):
     def _skips(self, file: FileStat, is_first_scan: bool) -> bool:
         """Return whether `read.from=end` or `ignore.older.ms` skips the existing lines of a new file."""
         modified_ms = file.modified_ns // 1_000_000
-        # The first start may have been interrupted before all end positions were stored. A file that has changed since
-        # then is read from its beginning, because its size at the first start is unknown.
+        # The first start stores each file's end as its offset, but may have been interrupted before it reached this
+        # file. If the file has changed since, its size at that time is unknown, so it is read from its beginning.
         since_ms = self._skipping_since_ms
         if is_first_scan and since_ms is not None and (self._skips_all or modified_ms < since_ms):
             return True
@@ -366,7 +366,7 @@ class FileSource(FileSettings, SourceConnector):
                 self._batches.append(self._with_hour(batch, printable(piece.key)) if self._hours.previous else batch)
 
     def _queue_joined(self, released: Iterable[Released], now_ms: int) -> None:
-        """Turn the records that the joiner has released into batches, and queue them for `poll`."""
+        """Turn completed multiline or container records into batches, and queue them for `poll`."""
         for path, records, positions in released:
             key = printable(path)
             most = self._most_value_bytes(key)
@@ -396,7 +396,7 @@ class FileSource(FileSettings, SourceConnector):
         return SameKeyRecords(self.topic, key, values)
 
     def _warn_of_files(self, notices: Notices) -> None:
-        """Log warnings and update counters for the follower's new notices, such as split lines or skipped files."""
+        """Log warnings and update counters for problems found while reading, such as split lines or skipped files."""
         while notices.split_lines:
             path, is_sure = notices.split_lines.popitem()
             self.counts.update(["split_lines"] if is_sure else [])

@@ -31,7 +31,7 @@ _NAME_MAX = 1024  # the maximum length of a tag or a chunk id
 _BATCHES_PER_QUEUE = 8
 _NOT_TOGETHER = "its parts did not come together; see container.partial.wait.ms and queue.max.bytes"
 _ACK_OF_EACH_PART = "the sender waits for an acknowledgement of each part; turn off Docker's fluentd-request-ack"
-# Tells a time that is sent as text from packed entries, which never begin with printable ASCII.
+# Matches a time that is sent as text. Packed entries can be in the same position, but never begin with printable ASCII.
 _TIME_AS_TEXT = re.compile(rb"[ -~]+")
 
 
@@ -68,8 +68,8 @@ class ForwardRequests:
 
         Stop after a request that needs an acknowledgement or fills a batch. Yield nothing if no request is complete.
 
-        An empty batch never follows other batches. The caller can therefore wait for the commit of the last batch to
-        know that all batches are committed.
+        If there are several batches, the last one is never empty. So once the last batch is committed, the caller knows
+        that all of them are.
         """
         batch, taken, most = Batch(), 0, self.queue_bytes // _BATCHES_PER_QUEUE
         try:

@@ -51,9 +51,10 @@ class HeldTopics:
         return self.failures.keys() - {self._retried}
 
     def blame(self, topics: Set[str], failure: TopicFailure) -> bool:
-        """Note a failure that one of these topics caused. Return whether the next run can make more progress.
+        """Record a failure that one of these topics has caused.
 
-        All the topics become suspects. If there is only one, it is held back.
+        If there is only one topic, it is paused. Otherwise each topic will be written alone, to find the cause. Return
+        False if that was already planned for all of them, so that the next run would do nothing differently.
         """
         is_new = not topics <= self.suspects
         self.suspects |= topics
@@ -66,7 +67,7 @@ class HeldTopics:
         return True
 
     def retry_if_due(self) -> None:
-        """Unpause the next held topic if its retry is due.
+        """Resume the next topic that was paused after a failure, if its retry is due.
 
         The delay starts at the first call, so that the time spent joining the group does not count.
         """
@@ -77,9 +78,10 @@ class HeldTopics:
             self._retried, self._due_s = next(iter(self.failures), None), math.inf
 
     def release(self, topic: str) -> None:
-        """Clear a suspected topic whose records were written.
+        """Treat a topic as healthy again, because its records were written.
 
-        If it was held, retry the next held topic at once, because the same repair may have fixed both.
+        If it had been paused after a failure, retry the next paused topic at once, because the same repair may have
+        fixed both.
         """
         self.suspects.discard(topic)
         if topic in self.failures:

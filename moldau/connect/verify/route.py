@@ -43,7 +43,8 @@ _MOVING_TRANSFORMS = frozenset({
 _SAME_IN_ALL_CHANGES = ("connector", "name", "db", "schema", "table")
 SAMPLE_ROWS = 100
 _FLAG_CHANGES = (("false", "true"), ("0", "1"))
-# This is added to times and positions to simulate a later change. As milliseconds, it changes every part of a date.
+# This is added to times and log positions to simulate a later change. Added as milliseconds, it changes every part of a
+# timestamp, from the year down.
 _LATER = 40_000_000_007
 
 
@@ -229,7 +230,7 @@ class Route:
         if self._only_moves:
             try:
                 [(_, marked)] = self.written(table, [list(map(_Marker, table.names))])
-            # A transform has rejected the markers because it needs real values. Fall back to matching by name.
+            # A transform has rejected the column names that stand in for real values. Fall back to matching by name.
             except (Incomparable, ValueError):
                 pass
             else:

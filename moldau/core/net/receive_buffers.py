@@ -5,8 +5,9 @@ are valid only during the call. A partial frame moves to a separate buffer that 
 buffer grows only as bytes arrive, so declaring a huge size allocates nothing.
 
 Bytes that were already received always count, even if they exceed the budget. While the budget is exceeded, connections
-read only small amounts. Part of the budget is reserved for one frame at a time, so that this frame can complete and
-partial frames cannot deadlock each other. No other frame's buffer grows meanwhile.
+read only small amounts. Partial frames could use up the whole budget and then wait for each other forever. To prevent
+that, part of the budget is a reserve, with which one frame at a time can complete. No other frame's buffer grows
+meanwhile.
 """
 
 from __future__ import annotations
@@ -120,7 +121,7 @@ class ReceivePool:
             self.room = self.small_room
 
     def give_back(self, size: int, who: object = None) -> None:
-        """Release `size` bytes, and the reserved part if the frame `who` holds it."""
+        """Return `size` bytes to the budget. If the frame `who` was using the reserve, free it for another frame."""
         if who is not None and self._first is who:
             self._first = None
         self.budget.give_back(size)
@@ -265,7 +266,8 @@ class UnhandledBytes:
     def keep(self, rest: memoryview) -> None:
         """Keep unhandled frames for later.
 
-        The bytes are copied, unless they are a view that covers more than half of an earlier copy.
+        The bytes are normally copied out of the shared buffer. A view of an earlier copy is kept as it is, as long as
+        it covers more than half of that copy.
         """
         if rest:
             whole = rest.obj

@@ -32,7 +32,7 @@ CLIENT_DISCONNECTED = "the client disconnected"
 PORTIONS_MAX = 16  # reads per loop turn; a peer may send tiny records that are costly to process
 RECEIVE_THRESHOLD_BYTES = 64 * KIB
 BULK_BYTES = 4 * KIB  # a read of this size suggests that more of the request follows
-POLL_SECONDS = 1.0  # poll interval while the threshold is raised, so that slow senders do not look idle
+POLL_SECONDS = 1.0  # the poll interval while SO_RCVLOWAT is raised, so that slow senders do not look idle
 UNSENT_PIECES_MAX = 100  # limit on alerts queued for a peer that does not read
 
 # OpenSSL's reasons for input that is not TLS.
@@ -258,7 +258,10 @@ class TlsTransport:
             self._loop.call_later(POLL_SECONDS, self._poll)
 
     def _poll(self) -> None:
-        """Read periodically while the wake-up threshold is raised, so that a slow sender does not look idle."""
+        """Read periodically while SO_RCVLOWAT is raised.
+
+        The kernel then does not report small amounts of data, so a slow sender would otherwise look idle.
+        """
         self._polling = self._receive_threshold > 1 and not self._closing
         if self._polling:
             self._loop.call_later(POLL_SECONDS, self._poll)
@@ -349,7 +352,10 @@ def _reason(error: Exception) -> str:
 
 
 class TlsAcceptor(asyncio.Protocol):
-    """Takes an accepted socket away from the loop's transport, so that `TlsTransport` can own it."""
+    """Takes an accepted socket away from the loop's transport, so that `TlsTransport` can own it.
+
+    `take` is called with a duplicate of the socket.
+    """
 
     def __init__(self, take: Callable[[socket.socket], None]) -> None:
         self._take = take

@@ -23,7 +23,7 @@ TRAFFIC_SECONDS = 10  # traffic differences of less than `min_bytes` per this ma
 # one sweep over all pairs of brokers, and the minimum number of attempts for each pair.
 FAILURES_MAX, FAILURES_PER_SWEEP, FAILURES_PER_PAIR = 150_000, 200_000, 16
 SWAP_PARTNERS = 4  # how many replicas are tried in a swap with one replica
-MIN_WEIGHT = 0.05  # replicas below this fraction of the giver's mean weight are not worth moving
+MIN_WEIGHT = 0.05  # replicas below this fraction of their broker's mean replica weight are not worth moving
 MIN_GAIN = 0.1  # a move must improve the balance by at least this fraction of the moved weight
 
 Candidate = tuple[int, int, int]  # a partition's weight, negated size, and number
@@ -180,9 +180,9 @@ class _Search:
         return False
 
     def _partners(self, number: int, giver: int, taker: int) -> Iterator[int]:
-        """Yield the replicas on broker `taker` that are the best candidates for a swap with `number`.
+        """Yield the replicas on broker `taker` that are the best candidates for a swap with partition `number`.
 
-        They belong to the same topic, are lighter, and are closest to the ideal weight.
+        They belong to the same topic and have less load. Those closest to the ideal load for the swap are chosen.
         """
         self._candidates_of(taker)
         partners = self._of_topic.get((taker, self._layout.partitions[number].topic), [])
@@ -204,7 +204,7 @@ class _Search:
         return max(levels) - min(levels) <= tolerance
 
     def _helps(self, giver: int, taker: int, number: int, partner: int | None = None) -> bool:
-        """Return whether a move or swap improves this measure enough, and worsens no earlier measure."""
+        """Return whether a move or swap improves the balance enough, without worsening a quantity balanced earlier."""
 
         def net(measure: Measure) -> int:
             return measure.weights[number] - (0 if partner is None else measure.weights[partner])

@@ -113,7 +113,7 @@ class NamedType:
         try:
             return self.json.decode(fields)
         except JsonMismatch as mismatch:
-            try:  # If the class has the tag as a field, another producer may have used one key for both.
+            try:  # The class may have its own field `type`, which another producer has also used for the stored name.
                 return self.json.decode(whole)
             except JsonMismatch:
                 raise mismatch from None

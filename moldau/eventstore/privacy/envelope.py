@@ -50,7 +50,7 @@ class Key(NamedTuple):
 
 
 class Entry(msgspec.Struct):
-    """One subject's encrypted values in an event, with their paths and masks."""
+    """One person's encrypted values in an event, with their paths and the masks that replace them once forgotten."""
 
     subject: str
     key: str
@@ -88,7 +88,7 @@ def entries_of(data: bytes) -> list[Entry]:
 
 
 def decrypt_event(stored: StoredEvent, entries: Sequence[Entry], keys: Mapping[str, Key | None]) -> bytes:
-    """Return an event's decrypted JSON, with masks for the subjects whose key is None.
+    """Return an event's decrypted JSON. The values of a person whose key is None are replaced by their masks.
 
     Invalid data raises an error listed in `DAMAGED`.
     """

@@ -35,10 +35,11 @@ class Resumer:
         self._checked: set[tuple[str, str, int, int]] = set()
 
     async def resume(self, source: Source, checkpoint: Position, *, is_recorded: bool) -> list[Recorded]:
-        """Update `source`, the record of what the view has read, and return any missed deletions to apply.
+        """Prepare the view to continue at `checkpoint`. Return the `Deleted` events that it has missed.
 
-        `checkpoint` is ahead of `source` if an earlier release of Moldau has advanced it, or if `source` is not stored
-        in the database. In the second case, `is_recorded` is false and no deletions are returned.
+        `source` describes what the view has read, and is updated here. It can be behind `checkpoint` in two cases: an
+        earlier release of Moldau has advanced only the checkpoint, or the database does not store `source`. In the
+        second case, `is_recorded` is false and the result is empty.
 
         Raise EventsLost if the store has lost events, and StoreError if the view needs a rebuild or a handler.
         """
@@ -64,7 +65,7 @@ class Resumer:
         return gaps
 
     async def _moved(self, position: Position, partition: int, offset: int) -> Position:
-        """Return `position` with one partition moved to `offset`, and its anchor updated."""
+        """Return `position` with one partition moved to `offset`, and with the checksum of the record before it."""
         anchor = await anchor_before(self._log, partition, offset)
         return position.behind(partition, offset, anchor and newer(position.anchors[partition], anchor))
 
@@ -102,7 +103,8 @@ class Resumer:
         """
         input = self._input
         kind = input.codec.class_of(decoded)
-        # If the earlier result still needs no handler, decode only one event, to test whether the upcaster has changed.
+        # `decoded` is the type that these events had when they were skipped. If that type still has no handler, decode
+        # only the first event, to test whether the upcaster has changed.
         is_sample = decoded == DROPPED or (kind is not None and not input.handles(kind))
         # An upcaster may turn one stored type into several types. Exclude the types that the view has already applied.
         applied = set() if decoded in (name, UNKNOWN, DROPPED) else source.applied.get(name, {}).keys() - {decoded}
@@ -146,9 +148,10 @@ class Resumer:
         return late
 
     async def _markers(self, partition: int, first: int, stop: int) -> list[StoredEvent]:
-        """Return a partition's deletion markers from the offset `first` up to `stop`.
+        """Return a partition's `Deleted` records from the offset `first` up to `stop`.
 
-        Only the pages around the entries of the deletion list are read, because each entry is next to its marker.
+        Each deletion also appends an entry to the list of deleted streams, right next to its `Deleted` record. So only
+        the offsets around these entries are read.
         """
         deletions = (await self._log.deleted_since(partition, max(0, first - 1))).streams
         markers, offset = [], first

@@ -25,7 +25,7 @@ class Checkpoint(msgspec.Struct, frozen=True, omit_defaults=True):
     `owner` is the token of the worker that wrote the checkpoint. Earlier releases of Moldau write no checkpoints. So if
     the partition's owner has another token, that owner ran an earlier release.
 
-    `undelivered` is the offset of the oldest event that a process manager has parked or postponed. That event may still
+    `undelivered` is the offset of the oldest event that a process manager has parked or skipped. That event may still
     be handled after this checkpoint.
     """
 

@@ -1,13 +1,16 @@
 """Delivers one partition's events to a subscription's handlers, for as long as this process owns the partition.
 
-Each stream or process, called a lane, has its own queue. Its events are handled in order, and lanes run concurrently.
+Each stream has its own queue, called a *lane*. A process manager has a lane for each of its processes (workflow
+instances) instead. A lane's events are handled in order, and lanes run concurrently. An event whose handler keeps
+failing is *parked*: set aside until a user replays or discards it.
 
 The committed offset is the offset of the oldest unfinished event. An event is finished when it is handled, parked, or
 held back by a parked event. Held events are not copied: a replay reads them from the log. Replaying and catching up
 never move the offset.
 
-A `Forgotten` handler starts only after all other handlers in this process have returned. They could otherwise copy a
-personal value after that handler has deleted it. It does not wait for timed-out threads or for other processes.
+A `Forgotten` handler starts only after all other handlers in this OS process have returned. They could otherwise copy a
+personal value after the `Forgotten` handler has deleted it. It does not wait for timed-out threads or for other OS
+processes.
 """
 
 from __future__ import annotations
@@ -64,7 +67,7 @@ class Handling:
         """Handle one event, which contains personal values of `subjects`."""
 
     async def has_begun(self, _entry: Parked, /) -> bool:
-        """Return whether a parked event has an unfinished step in the process under which it was parked."""
+        """Return whether a process manager began to handle a parked event, and left that step unfinished."""
         return False
 
     async def discard(self, entry: Parked) -> None:
@@ -97,7 +100,8 @@ class PartitionWorker:
         self._deliveries = Deliveries(run, partition, self._backlog)
         self.attempts = Attempts(run, self._ledger)
         self._next = 0  # the offset after the last queued event
-        # The stream of each unfinished event, keyed by the event's offset and part.
+        # The stream of each unfinished event, by (offset, part). An upcaster may split a record into several events,
+        # which `part` numbers.
         self._unfinished: OrderedDict[tuple[int, int], str] = OrderedDict()
         self._has_room = asyncio.Event()
         self._queues: dict[str, deque[Callable[[], Awaitable[None]]]] = {}
@@ -115,7 +119,11 @@ class PartitionWorker:
 
     @property
     def is_idle(self) -> bool:
-        """Whether the worker has no skipped events, replays or overdue timeouts left to process."""
+        """Whether the worker has finished all catch-up work.
+
+        That work consists of rereading events before the committed offset, replaying or discarding parked events, and
+        firing overdue timeouts.
+        """
         is_current = self.has_claimed and self._offset >= self._committed and not self.is_replaying
         return is_current and self._handling.is_idle
 
@@ -153,9 +161,9 @@ class PartitionWorker:
     async def _claim(self) -> None:
         """Become the partition's owner, fence earlier owners, and restore the state from which to continue.
 
-        Without fencing, an earlier owner could release a stream whose events this worker is holding back. The claim has
-        three steps: read the current owner, commit the offset to prove group membership, and replace the owner only if
-        it is unchanged.
+        Without fencing, an earlier owner could unblock a stream while this worker holds back its events behind a parked
+        event. Taking ownership has three steps: read the current owner, commit the offset to prove group membership,
+        and replace the owner only if it is unchanged.
         """
         run = self.context
         await self._ledger.refresh()
@@ -289,8 +297,8 @@ class PartitionWorker:
                     offsets = f"offsets {self._next} to {page.start_offset - 1}"
                     self._deliveries.report_trimmed(f"{offsets} of partition {self.partition}")
                 if reader.offset > known.offset:
-                    # Check that the records read before the rewind still exist. The reader checks only what it has read
-                    # itself.
+                    # This reader started at an earlier offset, and detects the loss only of records that it has read
+                    # itself. So check separately that the last record of the previous reader still exists.
                     if is_rereading:
                         await run.basis.require({self.partition: known})
                     run.basis.places[self.partition], is_rereading = Place(reader.offset, reader.anchor), False
@@ -316,11 +324,11 @@ class PartitionWorker:
             self._has_room.clear()
             await self._has_room.wait()
         for delivery in deliveries:
-            # The event may already be parked, by an earlier release or just before a crash. Restore its hold on later
-            # events.
+            # The event may already be parked, by an earlier release or just before a crash. In that case, make later
+            # events wait for it again.
             if entry := self._parked(delivery):
                 await self._backlog.hold(structs.replace(entry, process=self._entry(delivery).process), delivery)
-        # Nothing is awaited from here on, so a replay sees either all parts of the record or none.
+        # Nothing is awaited from here on, so a replay sees either all of this record's events or none.
         self._next = stored.offset + 1
         if is_marker:
             self._unfinished[stored.offset, -1] = ""
@@ -330,25 +338,26 @@ class PartitionWorker:
             self._enqueue(delivery.lane, partial(self._process, delivery, trace))
 
     def _enqueue(self, lane: str, work: Callable[[], Awaitable[None]]) -> None:
-        """Queue work for a stream or process, and start a task for that queue if none is running."""
+        """Queue work for one stream or workflow instance, and start a task for that queue if none is running."""
         if lane not in self._queues:
             self._queues[lane] = deque()
             self.spawn(self._drain(lane))
         self._queues[lane].append(work)
 
     async def _drain(self, lane: str) -> None:
-        """Run the queued work of a stream or process in order, and then remove its queue."""
+        """Run the queued work of one stream or workflow instance in order, and then remove its queue."""
         queue = self._queues[lane]
         while queue:
             await queue.popleft()()
         del self._queues[lane]
 
     async def _process(self, delivery: Delivery, trace: str) -> None:
-        """Deliver an event, or hold it back if its stream or process has a parked event."""
+        """Deliver an event, or hold it back if its stream or workflow instance has a parked event."""
         if delivery.stored.type == FORGOTTEN_TYPE:
             await self._outlast_readers(delivery.stored)
-        # An event that is older than a parked event was normally handled already. Deliver it only if it was skipped, or
-        # to a process manager, which may have lost its result.
+        # An event that is older than a parked event was normally handled already. It is still delivered in two cases:
+        # it was skipped earlier because of its type, or the receiver is a process manager, which may have lost its
+        # result.
         may_pass = delivery.is_late or self.context.process_id is not None
         holders = self._backlog.holders(delivery.lane).values()
         if delivery.is_routed and any(order <= delivery.order or not may_pass for order in holders):
@@ -410,7 +419,10 @@ class PartitionWorker:
     # -- parked events
 
     async def _release_deleted(self, marker: StoredEvent) -> None:
-        """Request a replay of a deleted stream's parked events, which drops them and releases the events they held."""
+        """Request a replay of a deleted stream's parked events.
+
+        The replay drops these events, and delivers the events that were waiting behind them.
+        """
         while marker.stream in self._unfinished.values():
             await asyncio.sleep(self.context.group.poll_s)
         await self.attempts.write(
@@ -423,9 +435,9 @@ class PartitionWorker:
         self._finish((marker.offset, -1))
 
     def _queue_requests(self) -> None:
-        """Queue the requested replays and discards, each behind the other work for its stream or process."""
-        # Postpone requests for events that the reader has not reached, because it would deliver them again after a
-        # discard.
+        """Queue the requested replays and discards, each behind the other work for its stream or workflow instance."""
+        # Postpone a request until the reader has passed its event. Otherwise the reader would deliver an event that was
+        # just discarded.
         requested = (entry for entry in parked_in(self._ledger) if entry.requested and entry.key not in self._resuming)
         entries = [self._backlog.with_process(entry) for entry in requested if entry.offset < self._next]
         if not entries:
@@ -453,11 +465,13 @@ class PartitionWorker:
     async def _replay(self, entry: Parked, deliveries: AsyncIterator[Delivery]) -> None:
         """Replay or discard a parked event, and then deliver the events that waited for it.
 
-        The first event that fails is parked in its place.
+        If one of these events fails, it becomes the new parked event, and the rest keep waiting.
         """
         has_begun = await self._handling.has_begun(entry)
         if entry.requested == "discard":
-            if has_begun:  # Discard the step in its original process, because `correlate` may have changed.
+            # A process manager has left this event half handled. Clean up in the workflow instance that `entry` names,
+            # because edited code may now route the event to another instance.
+            if has_begun:
                 await self._handling.discard(entry)
         elif problem := await self._deliveries.replay_problem(entry, has_begun=has_begun):
             await self.attempts.keep_parked(entry, problem)
@@ -473,10 +487,10 @@ class PartitionWorker:
             elif delivery.order < entry.order or not entry.holds_stream:
                 continue
             elif subject.key != entry.key and subject.key in self._backlog.holders(entry.lane):
-                break  # this event is parked too, and holds the remaining ones
+                break  # this event is parked too, so the remaining events wait for it
             if is_parked_as(delivery, entry) and (entry.process or not entry.holds_stream):
-                # Keep the original process and part, so that another failure parks the same parts and holds the same
-                # events.
+                # If the event fails again, it must be parked exactly as before, so that the same events wait for it. So
+                # keep the entry's workflow instance (`process`) and its place in a split record (`part`).
                 subject = structs.replace(subject, process=entry.process, part=entry.part, parts=entry.parts)
             if not await self.attempts.deliver(subject, partial(self._handle, delivery), replacing=entry):
                 await self._backlog.hold(successor := subject, delivery)

@@ -51,7 +51,8 @@ class ColumnType:
 
 
 UNKNOWN_TYPE = ColumnType()
-# The unknown type of a MessagePack value. It is separate because MessagePack has decimals as text, not as Base64.
+# Stands for a MessagePack value of unknown type. It differs from other unknown types because MessagePack has decimals
+# as text, not as Base64.
 MSGPACK_TYPE = ColumnType()
 
 

@@ -1,6 +1,6 @@
 """Builds the aggregations that cannot be computed by merging partial aggregates.
 
-This applies to an aggregation whose input rows can be updated, that keeps an entry for each value, or that emits a
+This applies in three cases: the input rows can be updated, the aggregation stores each individual value, or it emits a
 result for every record. When an input row changes, its old value is first retracted from its old group. With such an
 input, every aggregate must therefore support retractions.
 """
@@ -60,7 +60,7 @@ class StoredAggregationNode(OperatorNode):
         return self.aggregation.calls_functions
 
     def awaits_table(self, input: int, step: Step) -> bool:  # noqa: ARG002
-        """Return whether a later step waits for this step's input table, so that its progress must be tracked."""
+        """Return whether a later step needs to know how far the input table of this step has been read."""
         return self.aggregation.group.window is None and is_awaited(step)
 
     def __str__(self) -> str:

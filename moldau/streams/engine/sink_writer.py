@@ -96,7 +96,7 @@ class SinkWriter:
     def send(
         self, output: SinkNode | RouteNode, batch: ColumnBatch, rejections: DroppedRecords, *, is_table: bool
     ) -> None:
-        """Write each record to a sink's topic, or for a route to the topic in its TARGET.
+        """Write each record to the output topic. If the output is a route, the column TARGET has each record's topic.
 
         With `is_table`, a value that cannot be written is replaced by a tombstone, because the key's earlier value is
         out of date.
@@ -141,7 +141,10 @@ class SinkWriter:
                         write(topic, key, None, time, -1, None)
 
     def _writer(self, output: SinkNode | RouteNode) -> Callable[..., None]:
-        """Return the write function for an output, which also encodes its keys and marks its JSON strings."""
+        """Return the write function for an output.
+
+        The function also encodes the keys, and adds a header that lists the JSON columns whose values are strings.
+        """
         write: Callable[..., None] = self._write
         if output.key_format is not None:
             write = partial(self._write_with_key_format, output.key_format, output.key_type)

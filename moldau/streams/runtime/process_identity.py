@@ -49,7 +49,10 @@ class ProcessIdentity:
             logger.warning("a restart after a kill will wait for the session timeout: %s", error)
 
     def _claim(self, directory: str) -> None:
-        """Lock the first free identity file, and take over the ids that it holds."""
+        """Lock the first free file in `directory`, and reuse the transactional id that an earlier process left there.
+
+        If that process was killed, the file also has its member id, which is remembered for `remove_predecessor`.
+        """
         state_dir.make(directory)
         _remove_expired(directory)
         for path in _candidates(directory):

@@ -221,7 +221,7 @@ def _paired_children(original: Any, read: Any) -> Iterable[tuple[Any, Any, Any]]
 def _places(mapping: dict[Any, Any]) -> list[str | int]:
     """Return how a patch addresses each dict entry: by its key if that is a string, and otherwise by index.
 
-    An index is not safe for string keys, because a TypedDict may lose a field.
+    String keys cannot use an index: if a field is removed from a TypedDict, the later indexes shift.
     """
     return [key if type(key) is str else index for index, key in enumerate(mapping)]
 

@@ -5,8 +5,9 @@
     "w" + time + key    the same for wall-clock timers
     "x" + time + key    the same for the expiry of its state
 
-Most records only move timers to later times. An index entry is therefore left in place, and corrected when its time has
-come. Each key is decoded and encoded once between two calls of `save`.
+The "t", "w" and "x" entries are indexes by time. Most records only postpone a timer, so its index entry is not moved at
+once. The entry is corrected when its old time is reached. Each key's state is decoded and encoded once between two
+calls of `save`.
 
 Migrations apply to "lost" fields. A stored field is lost if it disappears when the state is decoded with the current
 type and encoded again. Detecting this needs no knowledge of earlier versions of the type. A migrated state is stored
@@ -156,7 +157,7 @@ class ProcessorStates:
         return data
 
     def decoded(self, data: bytes) -> KeyState[Any]:
-        """Decode a stored entry, applying migrations if it has a field that the type no longer has."""
+        """Decode a key's stored state. Apply the migrations if a stored field is missing from the current type."""
         try:
             if self._migrations and any(name in data for name in self._migrated_names):
                 return self._migrated(data)[0]
@@ -182,7 +183,10 @@ class ProcessorStates:
         return paths
 
     def _migrated(self, data: bytes) -> tuple[KeyState[Any], _Paths]:
-        """Decode an entry and apply the migrations that it needs. Also return the field paths that are still lost."""
+        """Decode a key's stored state, and apply the migrations that it needs.
+
+        Also return the paths of the stored fields that the current type would still drop.
+        """
         read = partial(_patched, data, self._decode, self._types)
         with suppress(Exception):  # If decoding fails, try the migrations below.
             if self._encode(entry := read()) == _split(data)[0]:
@@ -250,12 +254,12 @@ class ProcessorStates:
 
 
 def _split(data: bytes) -> Sequence[Any]:
-    """Return the msgpack of a stored entry, and its patch or None."""
+    """Split a stored entry into its msgpack data and the patch that restores its exact Python types, or None."""
     return msgspec.msgpack.decode(data[1:]) if data.startswith(_PATCHED) else (data, None)
 
 
 def _patched(data: bytes, decode: Callable[[bytes], KeyState[Any]], types: ExactTypes) -> KeyState[Any]:
-    """Decode a stored entry, and apply its type patch if it has one."""
+    """Decode a stored entry, and restore the exact Python types that msgpack has lost, such as tuples."""
     data, patch = _split(data)
     entry = decode(data)
     if patch is not None:

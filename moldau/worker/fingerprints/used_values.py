@@ -53,7 +53,7 @@ class UsedValue:
         return UsedValue(value, tuple(holders))
 
     def with_classes(self, classes: list[type]) -> UsedValue:
-        """Return a copy that also counts `self` in the methods of these classes as a holder of the value."""
+        """Return a copy whose `holders` also include the variable `self` in the methods of these classes."""
         holders = list(self.holders)
         for cls in classes:
             methods = [member for member in vars(cls).values() if isinstance(member, FunctionType)]

@@ -1,4 +1,4 @@
-"""The entry point of the process in which `moldau up` runs one part of a platform.
+"""The entry point of each child process of `moldau up`. It runs one *part*, such as the broker or a stream program.
 
 The arguments are the part's name, the descriptor of the control socket, and the descriptors of inherited locks. The
 module `messages` describes the protocol on the control socket.
@@ -25,7 +25,7 @@ _WITH_USER_CODE = (PartKind.CONNECT, PartKind.STREAMS, PartKind.PROJECTIONS, Par
 
 
 def main() -> int:
-    """Receive the part's spec, report the result of its check, and run the part when `up` requests it."""
+    """Receive a section of the platform file from `up`, check it, report the result, and run it on request."""
     gc.disable()  # the imports create no garbage, and collecting would cost a tenth of the startup time
     raise_low_open_files_limit()
     descriptors = [int(argument) for argument in sys.argv[2:]]

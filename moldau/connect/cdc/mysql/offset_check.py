@@ -1,8 +1,8 @@
 """Checks that a stored offset belongs to the server's binlog, so that resuming from it misses no change.
 
 Each offset has a fingerprint: the time when its binlog file was created, and the last transaction that the connector
-wrote. A server starts a new file whenever it is restored or reset, so an unchanged file proves that the offset is
-valid.
+has captured. A server starts a new binlog file whenever it is restored or reset. So if the server still has the same
+file, the offset is valid.
 
 With GTIDs, the file may be purged or belong to another server. The server must then have the offset's GTIDs, and the
 last GTID must still stand for the same transaction.
@@ -59,7 +59,7 @@ class ServerHistory:
                 self._place, self._fingerprint = place, fingerprint
 
     def begin(self, place: Place) -> None:
-        """Take the fingerprint of the place where the connector begins anew, and forget the earlier fingerprint."""
+        """Discard the stored fingerprint, and take a new one at the binlog position where the connector starts over."""
         self._place, self._trail = place, None
         created_s = last = None
         with suppress(BinlogGone):  # Ignore the error here, because `require` reports it before the binlog is read.
@@ -71,12 +71,12 @@ class ServerHistory:
         self._trail = binlog.trail
 
     def position(self, place: Place) -> Position:
-        """Return the fingerprint of `place`, as an entry to add to its offset."""
+        """Return the fingerprint that identifies the binlog at `place`, as an entry for the connector's offset."""
         self._move_to(place)
         return {_FINGERPRINT: pack(structs.replace(self._fingerprint, place_checksum=_checksum(place)))}
 
     def _move_to(self, place: Place) -> None:
-        """Update the fingerprint for a later place, from the events that the binlog reader has seen."""
+        """Update the fingerprint for a later binlog position, from the events that the binlog reader has seen."""
         if place != self._place and self._trail is not None:
             created_s = self._trail.created_s(place.file)
             last = self._trail.last_written(place) or self._fingerprint.last

@@ -50,7 +50,7 @@ JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname = %s AND relname = %s 
 
 
 class SnapshotOutdated(Exception):
-    """The snapshot cannot continue, because a table was altered or a migration waits for its locks.
+    """The snapshot cannot continue, because a table was altered, or DDL is waiting for the snapshot's locks.
 
     The caller opens a new snapshot for the remaining rows.
     """
@@ -73,8 +73,8 @@ class Snapshot:
     ) -> None:
         """Prepare to read the pending tables from their cursors.
 
-        `starts_again` means that the connector has abandoned an earlier offset. Readers may then have rows even of
-        tables that are marked as new.
+        `starts_again` means that the connector has discarded its earlier offset. A table that looks new may then have
+        been captured before, so consumers may already have rows of it.
         """
         self._starts_again = starts_again
         self._context = context
@@ -85,8 +85,8 @@ class Snapshot:
         [(xid,)] = connection.execute("SELECT txid_snapshot_xmax(txid_current_snapshot())").fetchall()
         self._provenance = Provenance(time.time_ns() // 1000, xid, snapshot="true")
         self._is_first = True
-        # If the connector does not stream, never give way to a migration. Only the stream could make the rows of two
-        # snapshot transactions consistent.
+        # A snapshot normally ends its transaction when DDL waits for its locks, and continues in a new one. That is
+        # consistent only if the changes in between are streamed, so it is turned off without streaming.
         timeout_ms = self._settings.yield_timeout_ms if context.watch.is_active else 0
         self._locks = LockWatch(context.connection, connection, timeout_ms)
         self._cursors = {entry.table: (entry, self._resumed_order(entry)) for entry in pending if entry.cursor}
@@ -108,7 +108,10 @@ class Snapshot:
         return read_table(self._connection, table, settings.publication, with_generated=settings.snapshots_generated)
 
     def _resumed_order(self, pending: PendingTable) -> RowOrder | None:
-        """Return the order of a table's stored cursor. If the key has changed, reset the cursor and return None."""
+        """Return the sort order in which to continue reading a table after its stored cursor.
+
+        If the table's key has changed, reset the cursor and return None.
+        """
         stored = self._stored(pending.table)
         order = RowOrder.resumed(stored, pending.cursor) if stored and pending.cursor else None
         if order is None:
@@ -155,8 +158,8 @@ class Snapshot:
     def _read_all(self) -> Generator[list[SourceRecord] | None]:
         """Yield the record batches of all pending tables, and None while no batch is ready."""
         if self._context.watch.is_active:
-            # Time out before the server's default deadlock_timeout. A migration that has locked the next table may
-            # itself be waiting for a table that the snapshot has locked.
+            # Time out before the server's default deadlock_timeout. A deadlock is possible: a migration may hold the
+            # lock on the next table while it waits for a table that this snapshot has locked.
             self._connection.execute("SET LOCAL lock_timeout = '500ms'")
             unread = [pending.table for pending in self._pending if pending.is_new and pending.cursor is None]
             self._context.watch.adopt(unread, self._connection)
@@ -253,8 +256,9 @@ class Snapshot:
             is_filtered = pending.condition is not None or settings.snapshot_select(table.id) is not None
             opening = settings.history.begin(table.events, source, is_new=is_new, is_filtered=is_filtered)
             records += self._context.finished(opening)
-            # If there are opening records, they empty the copies of this table, which has no key. From then on the
-            # table counts as new, so that a restart skips the changes of its unread rows.
+            # Only a table without a key has opening records, which tell sinks to empty their target tables. The sinks
+            # then have no rows, as for a new table. Marking it as new makes a restart skip the changes of its unread
+            # rows.
             pending.is_new |= bool(records)
         return records
 

@@ -1,8 +1,8 @@
 """Terminates the sessions that an earlier task of this connector has left, for example on a frozen worker.
 
-Such sessions hold the slot, and during a snapshot also table locks. They are recognized by their application_name. Two
-clusters may have connectors of the same name, so the application_name also depends on a random id that is stored in the
-offset.
+Such sessions hold the replication slot, and during a snapshot also table locks. They are recognized by their
+application_name. Two Connect clusters may have connectors of the same name, so the application_name also depends on a
+random id that is stored in the connector's offset.
 """
 
 from __future__ import annotations

@@ -53,7 +53,7 @@ class CsvHeaders:
         self._parser_of = lru_cache(_CACHED_HEADERS)(lambda text: parser.with_header(*text.split("\n")))
 
     def sections(self, block: LineBlock) -> Iterator[LineBlock]:
-        """Split a block before each header that changes the columns. That header applies from there on."""
+        """Split a block of lines before each header line that changes the columns of the following rows."""
         parser, own_starts = self.of(block)
         header = parser.table.header
         marks = [mark.encode(block.encoding, "replace") for mark in header_marks(header)]

@@ -163,8 +163,9 @@ class FileValues:
     ) -> list[dict[str, Any]]:
         """Return the values, with each value above `most` bytes replaced by pieces of its line.
 
-        A piece keeps only the common log fields and the fields in `own`, which the source adds. To save time, the
-        values of short lines are assumed to fit. `measure_all` turns this shortcut off.
+        To leave room for the text, a piece has only the standard log fields and the fields in `own`. `own` has the
+        fields that the connector adds to each record. To save time, the values of short lines are assumed to fit.
+        `measure_all` turns this shortcut off.
         """
         fitting, is_split = [], False
         short = -1 if measure_all else most // _GROWTH
@@ -209,7 +210,7 @@ def _repeated_name(cells: Sequence[str]) -> str | None:
 def _split_values(
     fitting: list[Any], texts: Sequence[str], values: list[dict[str, Any]], own: Mapping[str, Any], most: int
 ) -> list[Any]:
-    """Wrap the split values `fitting` together with the unsplit `values`, which transforms need."""
+    """Return the values after splitting (`fitting`), together with the original `values` for the transforms."""
     pairs = zip(texts, values, strict=True)
     are_lines = all(value["message"] == text or oversized.size_of(value) <= most for text, value in pairs)
     return oversized.SplitValues(fitting, values, most, own=own, are_lines=are_lines)

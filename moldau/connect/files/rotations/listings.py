@@ -92,9 +92,7 @@ class DirectoryListings:
         return [self.of(nearby) for nearby in dict.fromkeys(folders)]
 
     def rotations_around(self, key: str, *, wide: bool) -> Iterator[tuple[str, FileStat]]:
-        """Yield the files in nearby folders that are named like a rotated copy of the log `key`, such as
-        `app.log.1`.
-        """
+        """Yield the files near the log `key` that are named like its rotated files, such as `app.log.1`."""
         for listing in self.around(key, wide=wide):
             paths = listing.named_after(os.path.basename(key))
             yield from ((path, listing.files[path]) for path in paths if self.is_named_for(path, key))

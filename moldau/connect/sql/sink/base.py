@@ -1,8 +1,8 @@
 """The base of both SQL sinks, which writes a batch's rows and offsets in one transaction.
 
 A batch has the same effect as its records applied one by one. If the database rejects a batch, the sink finds the bad
-records by bisection, in a transaction that is rolled back. Errors that no record causes, such as a missing privilege or
-an exhausted sequence, fail the task and skip no record.
+records by bisection, in a transaction that is rolled back. Some errors are not the fault of any record, such as a
+missing privilege or an exhausted sequence. They fail the task, and no record is skipped.
 """
 
 from __future__ import annotations
@@ -423,8 +423,8 @@ class BaseSqlSink(FingerprintingSink):
     def _warn_of_new_tables(self, records: Sequence[SinkRecord]) -> None:
         """Warn if a table was just created for a topic whose earlier records were already consumed.
 
-        Call this method before updating the known offsets. Routed records cause no warning, because routing, for
-        example by date, may need a new table at any time.
+        Call this method before updating the known offsets. There is no warning if records are routed to tables, for
+        example by date, because new tables are then normal.
         """
         tables = self._writer.tables
         created, tables.new_tables = tables.new_tables, set()

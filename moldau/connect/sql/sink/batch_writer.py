@@ -1,7 +1,7 @@
 """Writes a batch of records: finds their tables, and turns change events into rows, deletes and truncates.
 
-Change events come from Moldau's capture or from Debezium. They are normally applied to the table, and heartbeats and
-other metadata records are skipped. A table that logs changes stores the events themselves as rows instead.
+Change events come from Moldau's capture connectors or from Debezium. They are normally applied to the table, and
+heartbeats and other metadata records are skipped. An audit table stores the events themselves as rows instead.
 
 A source sends a placeholder for a large value that did not change. Such a field is left out of the write, so that its
 column keeps its value. If a table has no key, the row to update or delete is found by comparing all columns with the
@@ -88,7 +88,7 @@ class BatchWriter:
         last = max(filter(_has_lost_key, reversed(records)), key=attrgetter("timestamp"), default=None)
         if last is not None and not self.gone.is_late(name, last):
             self.rows.wrong.add(name, "skipped_keyless_records", last, len(records) - len(kept))
-        else:  # The copy is still correct, because a newer snapshot covers the skipped records.
+        else:  # The target is still correct, because a newer snapshot covers the skipped records.
             self.counts["skipped_keyless_records"] += len(records) - len(kept)
         return kept
 
@@ -99,7 +99,7 @@ class BatchWriter:
         return table.traits.is_view or bool(self.rows.primary_keys.of(table))
 
     def _is_log(self, name: TableName, records: Sequence[SinkRecord]) -> bool:
-        """Return whether the records are change events that the table stores as rows instead of applying."""
+        """Return whether the records are change events that must be stored as rows, as in an audit table."""
         first = next((record for record in records if record.value is not None), None)
         if first is None or event_kind(first) is not EventKind.CHANGE:
             return False
@@ -139,8 +139,8 @@ class BatchWriter:
 
         An audit table, for example, stores the events themselves.
 
-        With `moldau.envelopes=auto`, the whitelist or the table's columns decide. For a new table, the key mode
-        decides.
+        With `moldau.envelopes=auto`, events are stored if the field whitelist, or else the table's columns, name fields
+        of the event itself, such as `op`. If the table does not exist yet, the primary key mode decides.
         """
         options, value = self._options, record.value
         if options.envelopes != "auto":
@@ -290,8 +290,8 @@ class BatchWriter:
     def _note_keyless_update(self, name: TableName) -> None:
         """Count an update that is appended as a second row because its table has no key.
 
-        Raise UnusableTable if truncates are enabled. That setting shows that the table should mirror its source, so a
-        second row would be wrong.
+        Raise UnusableTable if truncates are enabled. A user who enables them wants an exact copy of the source, in
+        which a second row would be wrong.
         """
         if self._options.truncates:
             raise UnusableTable(
@@ -338,14 +338,15 @@ def _is_keyless(record: SinkRecord) -> bool:
     """Return whether a record is from a captured table without a key."""
     if record.key is not None or (kind := event_kind(record)) is EventKind.METADATA:
         return False
-    # Truncate events have no key in any table. Count one only if it was sent just to carry a snapshot mark.
+    # A truncate event never has a key, even if its table has one. It counts as keyless only if it was sent just to
+    # carry the header `moldau.snapshot`.
     if kind is EventKind.CHANGE and record.value["op"] == "t":
         return (mark := find_mark(record.headers)) is not None and mark.carrier
     return is_captured(record) or AWAITS_SNAPSHOT in record.headers
 
 
 def _has_lost_key(record: SinkRecord) -> bool:
-    """Return whether a captured record has no key and belongs to, or waits for, a snapshot of its table."""
+    """Return whether a captured record has no key, and a snapshot of its table is running or announced."""
     return _is_keyless(record) and (find_mark(record.headers) is not None or AWAITS_SNAPSHOT in record.headers)
 
 

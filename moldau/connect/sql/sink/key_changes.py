@@ -86,7 +86,7 @@ class KeyChanges:
         return hashlib.sha256(msgspec.json.encode([self._connector, name, lsn])).hexdigest()
 
     def _row(self, table: SqlTable, record: SinkRecord) -> dict[str, Any] | None:
-        """Return the possibly large values in the stored row with the record's key, or None if there is no row."""
+        """Return the columns that can hold large values from the target row with the record's key, or None."""
         keys, key = self._rows.key_values(table, record)
         if not keys:
             return None

@@ -77,7 +77,8 @@ class _LogCompiler(ExpressionCompiler):
                 return applied(operations.item_of, self.compile(node.value), self.compile(node.slice))
             case ast.Name() | ast.Attribute() | ast.Subscript():
                 return self._field(node)
-            # Use Python's truth here: `or` supplies defaults, and a default must not replace the text "false".
+            # Use Python's truthiness, in which the text "false" is true. `a or b` supplies a default, which must not
+            # replace that text.
             case ast.BoolOp(op=ast.Or()):
                 return first_with_truth(list(map(self.compile, node.values)), True)
             case ast.BoolOp():
@@ -90,9 +91,9 @@ class _LogCompiler(ExpressionCompiler):
         return super()._value(node)
 
     def _reference(self, node: ast.expr) -> tuple[Expression | None, str, str]:
-        """Split a field reference into its owner, its dotted name as written, and its Unicode-normalized name.
+        """Split a field reference into (container, dotted name as written, Unicode-normalized name).
 
-        The owner is the expression that contains the field, or None for the record's value.
+        The container is the expression that holds the field, or None for the record's value.
         """
         names: list[tuple[str, str]] = []
         owner = None
@@ -158,7 +159,10 @@ class _LogCompiler(ExpressionCompiler):
         return (lambda one, other: not holds(one, other)) if is_negated else holds
 
     def _arguments(self, function: str, arguments: list[ast.expr]) -> list[Expression]:
-        """Compile a call's arguments. `exists` gets a field's owner and name, and `matches` a compiled pattern."""
+        """Compile the arguments of a function call.
+
+        `exists` receives a field's container and name instead of its value. `matches` receives a compiled pattern.
+        """
         if function == "exists":
             owner, name, normalized = self._reference(arguments[0])
             owner = owner or _ROOTS["value"]

@@ -82,9 +82,10 @@ def prune_checkpoint(
 
 
 class LogDirListing(NamedTuple):
-    """The content of a log directory: `left` are paths to delete, `unfinished` are partitions that were moving here.
+    """The content of a log directory.
 
-    `undecided` lists partitions whose move was interrupted and that may now be in an unavailable log directory.
+    `left` has leftover paths to delete. `unfinished` has the partitions that were being moved here. `undecided` has the
+    partitions whose move was interrupted, and that may now be in an unavailable log directory.
     """
 
     keys: list[Key]

@@ -8,7 +8,8 @@ A checkpoint runs these steps strictly in order: write index entries and produce
 durable logs; periodically write the recovery points; write the written points. A crash between two steps leaves the
 older points and every file that they refer to.
 
-For a page-cache log with only a few new batches, the index and snapshot files are not rewritten, and recovery scans the
+A "page-cache log" is a log whose durability is `page-cache`: it acknowledges records without syncing them.
+If such a log has only a few new batches, the index and snapshot files are not rewritten, and recovery scans the
 headers of these batches instead. With a thousand logs, rewriting the files would cost more than writing the records.
 The file of the written points looks like this:
 
@@ -156,7 +157,7 @@ def drop_obsolete_snapshots(log: PartitionLog) -> PartitionPaths:
 
 
 def remove_all(parts: Sequence[PartitionPaths]) -> None:
-    """Delete files of several partitions, skipping files that are missing or fenced."""
+    """Delete files of several partitions. Skip missing files, and logs that were deleted, moved or truncated since."""
     for part in parts:
         with ignore_files_gone:
             unlink_all(*part)
@@ -268,7 +269,7 @@ class Checkpointer:
 
     @property
     def files(self) -> FencedFiles:
-        """File access for background writes of checkpoints. `lower` fences it, so that stale writes fail."""
+        """File access for background writes of checkpoints. `lower` revokes it, so that outdated writes fail."""
         return self._worker_files
 
     @property
@@ -276,7 +277,7 @@ class Checkpointer:
         return self._stage == "idle"
 
     def start(self, scanned: int, recovery: PartitionOffsets, written: PartitionOffsets) -> None:
-        """Initialize the checkpointer with the points found at startup and the bytes that recovery scanned."""
+        """Begin with the checkpointed offsets found at startup, and the number of bytes that recovery scanned."""
         exposure = self._uncheckpointed
         exposure.cost = scanned
         exposure.due = self._next_due()
@@ -305,10 +306,10 @@ class Checkpointer:
         self._call_soon(self._capture_some)
 
     def set_recovery_point(self, key: Key, offset: int, then: Callable[[bool], None]) -> None:
-        """Persist the recovery point of a log that is moving here, then call `then` with whether that succeeded.
+        """Persist the recovery point of a log that is being moved into this directory.
 
-        The point must be durable before the log arrives. Compaction leaves gaps between segments, and recovery accepts
-        such gaps only below the recovery point.
+        Then call `then` with whether that succeeded. The recovery point must be durable before the log arrives.
+        Compaction leaves gaps between segments, and recovery accepts such gaps only below the recovery point.
         """
         self.recovery_points[key] = offset
         self.when_saved(then)
@@ -331,7 +332,7 @@ class Checkpointer:
             then(False)
 
     def forget(self, log: PartitionLog) -> None:
-        """Drop the points of a log that was deleted or moved away."""
+        """Drop the checkpointed offsets of a log that was deleted or moved away."""
         key = (log.topic, log.partition)
         for known in (self._unsynced_paths, self._filed, self._pointed):
             known.pop(log, None)
@@ -346,7 +347,7 @@ class Checkpointer:
         self.written_points.pop(key, None)
         self._pointed.pop(log, None)  # make the next checkpoint include this log
         self._call_soon(self.round_done)
-        # Queued writes of the points are now stale.
+        # Checkpoint writes that are already queued have the old offsets, so make them fail.
         self._worker_files.fence()
         self._worker_files = FencedFiles(self._files)
         vouched = self.recovery_points.get(key, 0) > offset
@@ -359,7 +360,7 @@ class Checkpointer:
         self._lower_cleaned(key, offset)
 
     def _lower_cleaned(self, key: Key, offset: int) -> None:
-        """Lower the checkpointed offsets up to which a log is compacted to `offset`.
+        """Record in the cleaner's checkpoints that the log is compacted at most up to `offset`.
 
         Otherwise recovery would accept missing records after `offset` as a result of compaction.
         """
@@ -369,7 +370,7 @@ class Checkpointer:
                 self._files.write_file(f"{self._root}/{name}", encode_offsets({**cleaned, key: offset}))
 
     def round_done(self) -> None:
-        """Continue a checkpoint that waits for a sync round, which has ended or will not happen."""
+        """Continue a checkpoint that was waiting for logs to be synced. The sync has ended, or is no longer needed."""
         if self._stage == "sync":
             self._write_points_when_synced()
 
@@ -388,7 +389,8 @@ class Checkpointer:
     def _capture(self, log: PartitionLog) -> LogCheckpoint:
         """Return what this checkpoint must write for `log`.
 
-        No files are written for a page-cache log with only a few new batches, because scanning them is cheaper.
+        If the log has `page-cache` durability and only a few new batches, no files are written. Scanning these batches
+        after a crash is cheaper.
         """
         batches, active = log.writes.batches, log.segments[-1]
         generation, filed = self._filed.get(log, (-1, 0))
@@ -533,9 +535,10 @@ def _write_points(
     points: bytes,
     stale: list[PartitionPaths],
 ) -> None:
-    """Write the recovery points, if given, and the written points. Then delete the `stale` snapshots.
+    """Write the checkpoint files: the recovery points, if given, and how far each log was written.
 
-    `sync` first makes the files durable that the recovery points depend on. This runs on a thread.
+    Before that, `sync` makes the files durable that the recovery points depend on. Afterwards, the `stale` producer
+    snapshots are deleted. This runs on a thread.
     """
     if recovery is not None:
         try:

@@ -1,6 +1,8 @@
-"""Reads and writes a cluster's data in remote storage: its claim, manifests and objects. Every method blocks.
+"""Reads and writes a cluster's data in remote storage. Every method blocks.
 
-The claim is the file that names the cluster that owns the prefix. Three rules keep writers apart:
+All objects are below one path of the store, the *prefix*. A file there, the *claim*, names the cluster that owns the
+prefix. Each partition has a *manifest*, which lists its uploaded segments, and each segment has a folder. Three rules
+keep writers apart:
 
 - Only the cluster named in the claim may write.
 - A manifest is replaced only if it is unchanged since it was read.
@@ -51,10 +53,10 @@ from moldau.core.log.remote.object_store import (
 class Writer(NamedTuple):
     """Identifies a cluster that wants to write to remote storage.
 
-    `is_restored` means that the cluster was restored from a backup or snapshot, and has not taken the prefix over
-    since. `has_seen_claim` means that the cluster has seen the claim since its last takeover. `stamps` holds the
-    timestamp that the cluster last wrote into the claim, and the timestamp that it will write next. `started_ms` is the
-    wall time at which this node started.
+    The *claim* is the file that names the owner of the storage location. `is_restored` means that the cluster was
+    restored from a backup or snapshot, and has not taken ownership since. `has_seen_claim` means that the cluster has
+    seen the claim since it last took ownership. `stamps` holds two timestamps: the last one that the cluster wrote into
+    the claim, and the next one. `started_ms` is the wall time at which this node started.
     """
 
     cluster_id: str
@@ -71,12 +73,12 @@ class StoredManifest(NamedTuple):
 
 
 def takeover_hint(token: str) -> str:
-    """Return the command with which an operator takes the prefix over, for use in error messages."""
+    """Return the command that makes this cluster the owner of the remote storage location, for error messages."""
     return f"`moldau cluster alter --default --set {TAKEOVER}={token}`"
 
 
 def require_known_stamp(claim: Claim, writer: Writer) -> None:
-    """Raise Superseded if the claim has a newer timestamp that this cluster did not write.
+    """Raise Superseded if the storage's ownership file (`claim`) has a newer timestamp than this cluster wrote.
 
     If a job has waited in the queue for a long time, `writer.stamps` is outdated and this check can fail wrongly. So
     call this only in jobs that are retried.
@@ -89,8 +91,8 @@ def require_known_stamp(claim: Claim, writer: Writer) -> None:
 def may_delete(claim: Claim, writer: Writer) -> bool:
     """Return whether this node may delete objects from remote storage.
 
-    The cluster must first have updated its claim on the storage after this node started. Until then, the node might be
-    a clone that runs on a disk snapshot, and the original cluster might still need the objects.
+    The cluster must first have updated the storage's ownership file (`claim`) after this node started. Until then, the
+    node might be a clone that runs on a disk snapshot, and the original cluster might still need the objects.
     """
     return claim.stamp >= writer.started_ms or claim.generation >= writer.started_ms // 1000
 
@@ -100,7 +102,8 @@ class Bucket:
     """Gives access to one cluster's objects in the store. All methods may raise RemoteError.
 
     `transferred` is called with the size of each object, and may sleep to limit the rate. `check_store` is called
-    before this cluster writes, and may reject the store. Its argument tells whether the prefix is already in use.
+    before this cluster writes, and may reject the store. Its argument tells whether the storage location already has an
+    owner.
     """
 
     store: ObjectStore
@@ -112,7 +115,9 @@ class Bucket:
     # -- the claim
 
     def claim(self, writer: Writer, *, uploads: bool = True) -> Claim:
-        """Return the cluster's claim on the prefix, writing it if the prefix is new or is being taken over.
+        """Check that this cluster owns the storage location, and return the claim (the file that names the owner).
+
+        A new claim is written if the location is unused, or if this cluster is taking it over.
 
         Raise NotOwner if this cluster may not write. A node that `uploads` must also have the cluster's encryption
         keys. The active controller passes `uploads=False` to confirm the claim and update its timestamp. It gets
@@ -124,7 +129,7 @@ class Bucket:
         return self._claim(writer, uploads)
 
     def stored_claim(self, writer: Writer) -> tuple[Claim | None, str | None]:
-        """Return the stored claim and its version, or two Nones for a new prefix.
+        """Return the claim (the file that names the storage's owner) and its version, or two Nones if there is none.
 
         Raise RemoteError if the store lacks a claim that the controller has seen, which suggests a wrong store.
         """
@@ -139,11 +144,14 @@ class Bucket:
         return claim, None if stored is None else stored.version
 
     def _claim(self, writer: Writer, uploads: bool) -> Claim:
-        """Make one attempt to check and update the claim. Raise Conflict if another node changed it meanwhile."""
+        """Make one attempt to check and update the file that names the storage's owner.
+
+        Raise Conflict if another node has changed the file meanwhile.
+        """
         known, version = self.stored_claim(writer)
         claim = known
         if claim is None or (claim.token == writer.takeover and not writer.is_restored):
-            # Use the time, so that the generation rises even if the file was lost.
+            # Each new owner needs a higher `generation`. Using the time ensures that even if the old claim was lost.
             generation = max(self.clock.wall_ms() // 1000, 0 if claim is None else claim.generation + 1)
             checks = () if claim is None else claim.key_checks
             claim = Claim(writer.cluster_id, generation, writer.takeover, self.keys is not None, checks)
@@ -170,7 +178,8 @@ class Bucket:
 
         Raise Conflict if the stored manifest no longer has `version`.
         """
-        if version is None:  # there is no manifest, so existing folders belong to a lost manifest and must be kept
+        # Without a stored manifest, any existing folders belong to a manifest that was lost, so keep them.
+        if version is None:
             manifest = replace(manifest, kept=tuple(sorted(self.store.folders(path))))
         if self.keys is not None:
             manifest = _rewrapped(manifest, self.keys)
@@ -188,7 +197,10 @@ class Bucket:
         self.store.put(f"{path}/{ABANDONED}{manifest.generation}-{manifest.revision}/{MANIFEST}", encode(manifest))
 
     def abandoned(self, path: str, manifest: Manifest) -> list[Manifest]:
-        """Return the old manifests that were set aside. They hold the keys of the folders in `manifest.kept`."""
+        """Return the old manifests that `set_aside` has saved.
+
+        They have the encryption keys for the folders in `manifest.kept`.
+        """
         names = [name for name in self.store.folders(path) if name.startswith(ABANDONED)] if manifest.kept else []
         return [stored.manifest for name in sorted(names) if (stored := self.manifest(f"{path}/{name}")) is not None]
 
@@ -255,10 +267,10 @@ def _rewrapped(manifest: Manifest, ring: KeyRing) -> Manifest:
 
 
 def _with_key_check(claim: Claim, ring: KeyRing) -> Claim:
-    """Return the claim with a test value for the current master key, by which other nodes can check their key.
+    """Add a test value for the current master key to the storage's ownership file (`claim`), and return the result.
 
-    Raise NotOwner if the claim knows a different key under the same name, because other nodes could not read this
-    node's objects.
+    Other nodes use the value to check that they have the same key. Raise NotOwner if the file has a value for a
+    different key of the same name, because other nodes could then not read this node's objects.
     """
     new = ring.new_key()
     name = new.partition(":")[0]
@@ -276,7 +288,7 @@ def _with_key_check(claim: Claim, ring: KeyRing) -> Claim:
 
 
 def _require_owner(claim: Claim, writer: Writer, *, lacks_keys: bool) -> None:
-    """Raise NotOwner, with advice for the operator, if the claim does not allow this node to write."""
+    """Raise NotOwner, with advice, if the storage's ownership file (`claim`) does not allow this node to write."""
     if claim.encrypted and lacks_keys:
         why = f"the objects are encrypted, but this node has no keys. Set {KEYS} or {KEY_FILE}. To end encryption,"
         if claim.cluster_id != writer.cluster_id or writer.is_restored or claim.replaces != writer.takeover:

@@ -110,7 +110,7 @@ def _last_epoch(end: ReplicaLogEnd) -> int:
 def _extends(longer: ReplicaLogEnd, shorter: ReplicaLogEnd) -> bool:
     """Return whether the log `longer` has all records of `shorter`, and more.
 
-    Two logs are identical up to a record that both have at the same offset in the same leader epoch.
+    If two logs have a record with the same offset and leader epoch, they are identical up to that record.
     """
     if longer.end_offset <= shorter.end_offset:
         return False

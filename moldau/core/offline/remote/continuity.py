@@ -21,9 +21,8 @@ class Findings(NamedTuple):
 def check_continuity(bucket: Bucket, path: str, only_remote: range | None) -> Findings:
     """Check that a partition's manifest has no gaps and lists all uploaded segments.
 
-    `only_remote` holds the offsets that the leader no longer has locally, or None if they are unknown. The caller
-    determines them before the manifest is read here, so a correct manifest lists them all. Raise RemoteError if the
-    store fails.
+    `only_remote` holds the offsets that the leader no longer has locally, or None if they are unknown. These offsets
+    were uploaded before this call, so a correct manifest lists them all. Raise RemoteError if the store fails.
     """
     folders = bucket.store.folders(path)
     try:

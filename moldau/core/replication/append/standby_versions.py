@@ -1,4 +1,4 @@
-"""Keeps the key versions of a followed partition current, so that a failover is fast.
+"""Indexes the current version of each key (event stream) on a follower, so that a failover is fast.
 
 Reading the versions from the log at failover would block writers for half a minute per gigabyte. So a follower indexes
 its log as it grows, a few milliseconds at a time. It reads only committed records. If an unclean election removes
@@ -25,7 +25,7 @@ SLICES_PER_TICK = 20  # each takes a few milliseconds
 
 
 class StandbyVersions:
-    """Builds the stream index of a follower's log. Call `follow` often."""
+    """Builds the index of event stream versions for a follower's log. Call `follow` often."""
 
     def __init__(
         self,
@@ -70,8 +70,8 @@ class StandbyVersions:
     def _handle_truncation(self) -> None:
         """Adjust the stream index after the log was truncated.
 
-        If the index covers truncated records or is closed, it is loaded again. Otherwise only the running replay is
-        restarted.
+        If the index covers truncated records or is closed, it is loaded again. Otherwise only the running scan of the
+        log is restarted.
         """
         least_end = self.log.replica.min_truncation_offset
         if least_end < self.keeper.covered_offset or self.keeper.closed:

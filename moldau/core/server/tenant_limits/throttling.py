@@ -24,7 +24,8 @@ from moldau.core.server.tenant_limits.account import MAX_FETCH, TenantAccount
 
 # One response holds at most a quarter of the tenant's bytes per second, so that its consumers take turns.
 FETCHES_PER_SECOND = 4
-# Stop looking for a trailing partial batch after this many batches. They are then so small that it wastes little.
+# Give up the search for a trailing partial batch after this many batches. With so many batches, each is small, so a
+# partial one wastes little.
 BATCHES_SCANNED = 32
 # The keys of the APIs that `apply_tenant_limits` charges, apart from Fetch.
 CHARGED_APIS = frozenset(key for key, api in APIS.items() if api.forwarded or api.request is ShareFetchRequest)

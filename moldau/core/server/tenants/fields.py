@@ -1,7 +1,7 @@
 """Defines how each kind of message field is mapped between a tenant's names and the stored names.
 
-Every string, bytes and UUID field needs a kind. The kind is either declared, or derived from the field's entity type or
-name.
+Every string, bytes and UUID field needs a `FieldKind`, which says how to map it, for example as a topic name. The kind
+is either declared, or derived from the field's name or its `entityType` in Kafka's message definition.
 """
 
 from __future__ import annotations

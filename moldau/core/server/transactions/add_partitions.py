@@ -1,10 +1,11 @@
 """Adds partitions to a transaction, or verifies them, at its coordinator: locally or by AddPartitionsToTxn.
 
 A transaction stores only topic names, which are ambiguous if a topic was recreated. The request therefore also carries
-topic ids, and the coordinator rejects the request while its own metadata still has the old topic. Without this check,
-the coordinator would send the marker to the old topic, or drop the marker when it learns of the deletion. A coordinator
-that takes over later needs no check: its election follows the topic's creation in the metadata log, so it knows the new
-topic.
+topic ids, and the coordinator rejects it while its own metadata still has the old topic. Without this check, the
+coordinator would send the transaction marker to the old topic, or drop the marker when it learns of the deletion.
+
+A coordinator that takes over later needs no check. In the metadata log, its election comes after the creation of the
+new topic, so it already knows that topic.
 """
 
 from __future__ import annotations
@@ -117,7 +118,7 @@ class AddPartitionsToTxnManager:
 
 
 def ended_since(producers: ProducerStateManager, caller: ProducerIdAndEpoch, known: ProducerTxnState | None) -> bool:
-    """Return whether the partition has received this producer's transaction marker since `known` was read.
+    """Return whether the producer's transaction has ended in this partition since its state was `known`.
 
     Only producers that keep one epoch across transactions need this check. With KIP-890, the log rejects late batches.
     """

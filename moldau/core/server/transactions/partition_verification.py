@@ -90,7 +90,8 @@ class PartitionVerifier:
 class TransactionalAppend:
     """The appends of one transactional Produce request.
 
-    Batches held while `gathering` are verified in one coordinator request; later ones are verified one by one.
+    Batches that need the coordinator's confirmation wait here. While `gathering` is true, they are collected for a
+    single request to the coordinator. Afterwards, each batch gets its own request.
     """
 
     __slots__ = ("_admissions", "_gathered", "_name", "_version", "gathering")
@@ -127,7 +128,7 @@ class TransactionalAppend:
         return None
 
     def ask(self) -> None:
-        """Ask the coordinator to verify or add the partitions of the held batches."""
+        """Ask the coordinator to verify or add the partitions of the batches that are waiting for it."""
         self.gathering = False
         gathered, self._gathered = self._gathered, {}
         coordinator = self._admissions.coordinator
@@ -182,7 +183,8 @@ class TransactionalAppend:
     def refusal(self, error: ErrorCode) -> VerificationFailure:
         """Translate a coordinator error into the error for the producer."""
         if error is ErrorCode.CONCURRENT_TRANSACTIONS and self._version >= ADDS_SINCE:
-            return VerificationFailure(error)  # these clients expect it while the previous transaction completes
+            # KIP-890 clients expect this error while their previous transaction completes.
+            return VerificationFailure(error)
         if error in _TRANSIENT_ERRORS:
             return VerificationFailure(
                 ErrorCode.NOT_ENOUGH_REPLICAS,

@@ -1,13 +1,14 @@
 """Stores the steps of each process in the stream `NAME/TOPIC_ID/process/ID` of `TOPIC-processes`.
 
-A step handles one event or timeout, called its trigger. The step's last record is marked `done` and holds the new
-state. That record's id is derived from the trigger, which is how a repeated delivery is recognized.
+A *process* is one instance of a process manager's workflow, such as one order. A *step* handles one event or timeout,
+called its trigger. The step's last record is marked `done` and holds the new state. That record's id is derived from
+the trigger, which is how a repeated delivery is recognized.
 
-A step with commands or new timeouts first appends a record that is not `done`, and another for each rejection. These
-records hold the state from before the step.
+If a step sends commands or sets timeouts, it first appends a record that is not `done`. It appends another such record
+for each rejected command. These records hold the state from before the step.
 
-A finished process is later shrunk to save space. One batch deletes its stream and copies its last step to a separate
-stream, whose name has the prefix of receipts.
+A finished process is later *shrunk* to save space. One batch deletes its stream, and copies its last step to a separate
+internal stream, which `receipt_name` names.
 
 Moldau 0.3 can share these streams, but ignores the newer fields and cannot read a shrunk process.
 """
@@ -51,7 +52,7 @@ class Trigger(msgspec.Struct, frozen=True, omit_defaults=True):
     digest: int = 0
     part: int = 0
     is_split: bool = False
-    parts: int = 0  # the number of parts, if an upcaster has split the event
+    parts: int = 0  # how many events an upcaster has split the stored event into, if it has
 
     @property
     def id(self) -> str:
@@ -70,16 +71,18 @@ class Timeout(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Step(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One stored record of a process's step.
+    """One stored record about how a process (a workflow instance) has handled an event or timeout.
 
     `rejections` holds each rejected command's error name and message, by command key. A `discarded` step has not
     changed the state.
 
-    The state is in `state`, or encrypted in `sealed` if it depends on personal values. If `base` is set, the state is
-    the one at that version plus all later patches. Earlier releases do not know patches, and rebuild the state.
+    The state is in `state`, or encrypted in `sealed` if it depends on personal values. If `base` is set, only a patch
+    is stored. The state is then the state at version `base`, with all later patches applied. Earlier releases do not
+    know patches, and rebuild the state.
 
-    A missing state is rebuilt from the triggers. A state is also rebuilt if `markers`, a digest of the events' personal
-    fields, has changed, because it may hold values that are now masked.
+    A missing state is rebuilt by handling the process's events and timeouts again. `markers` is a digest of which event
+    fields are personal. If it has changed, the state is also rebuilt, because the stored state may hold values that
+    must now be masked.
     """
 
     number: int
@@ -98,10 +101,12 @@ class Step(msgspec.Struct, frozen=True, omit_defaults=True):
     sealed_patch: bytes = b""
     patched_chars: int = 0  # the approximate total size of the steps since `base`
     state_digest: str = ""  # the cache key of a large unencrypted state
-    key: str = ""  # used instead of the trigger's id to derive command ids, if a lost event had the same id
+    # Command ids are derived from the trigger's id. If a lost event had the same id, they are derived from this key
+    # instead.
+    key: str = ""
     command_names: tuple[tuple[str, str], ...] = ()  # see `CommandKeys`
     events: tuple[Trigger, ...] = ()  # the newest handled event of each partition, except `trigger` itself
-    receipts: tuple[Written, ...] = ()  # the receipt of the newest command in each partition
+    receipts: tuple[Written, ...] = ()  # for each partition, the record that proves that the newest command ran
     # Identifies the run and the connection state in which `events` and `receipts` were last checked for losses.
     verified: str = ""
     undone: tuple[tuple[int, int], ...] = ()  # the version ranges of the steps that were undone after a data loss
@@ -117,7 +122,7 @@ class Step(msgspec.Struct, frozen=True, omit_defaults=True):
         return {trigger.partition: trigger for trigger in ordered if trigger.offset >= 0}
 
     def keeps(self, version: int) -> bool:
-        """Return whether the record at `version` is still valid, and was not undone after a loss."""
+        """Return whether the step at `version` is still valid, and was not undone after a data loss."""
         return not any(first <= version <= last for first, last in self.undone)
 
 
@@ -143,7 +148,7 @@ class Overtaken(Exception):
 
 
 class StepLog:
-    """The steps of one manager's processes, by process id."""
+    """Reads and appends the steps of a process manager's workflow instances ("processes"), by process id."""
 
     def __init__(self, log: EventLog, prefix: str, basis: Basis) -> None:
         self._log = log
@@ -209,9 +214,10 @@ class StepLog:
         return version + 1
 
     async def shrink(self, id: str, last: Step, version: int) -> None:
-        """Delete a process's steps, and keep only `last` as a marker. Raise Conflict if `version` is outdated.
+        """Delete the steps of a finished workflow instance, and keep only `last`, in a separate stream.
 
-        The list of deleted streams gets no entry, because no subscription or projection reads this log.
+        Raise Conflict if `version` is outdated. The deletion is not added to the list of deleted streams, because no
+        subscription or projection reads this log.
         """
         writes = [
             StreamWrite(self.stream(id), version, [EncodedEvent(DELETED_TYPE, msgspec.json.encode(Deleted()))]),
@@ -220,7 +226,7 @@ class StepLog:
         await self._log.commit(writes, {self.stream(id): version}, new_id())
 
     def _marker(self, id: str) -> str:
-        """Return the name of the stream that holds the last step of a shrunk process."""
+        """Return the name of the stream that keeps a finished process's last step after its other steps are deleted."""
         return receipt_name(self._log.partition_of(self.stream(id)), "finished", self.stream(id))
 
 

@@ -134,7 +134,7 @@ def items(schema: dict[str, Any]) -> tuple[list[Any], Any]:
 def item(nodes: Iterable[SchemaNode], index: int | None) -> list[SchemaNode]:
     """Return the schemas for the array item at `index`.
 
-    If `index` is None, return the schemas for the items after the leading items that have their own schemas.
+    With None, return the schemas for all items after `prefixItems`, or after a list in `items`.
     """
     schemas = []
     for node in nodes:

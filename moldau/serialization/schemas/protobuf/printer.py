@@ -98,8 +98,8 @@ class _ProtoPrinter:
     def _members(self, message: Any, nested: dict[str, Any], groups: set[str]) -> Iterator[list[str]]:
         """Yield groups of source lines for a message's fields outside oneofs, and for its nested messages.
 
-        Records name a nested message by its index, and a map also takes an index. To keep the indexes, a message that
-        was declared before a map is printed before that map.
+        Records refer to a nested message by its index. A map field defines a hidden nested message, which also has an
+        index. To keep all indexes, a message that was declared before a map is printed before that map.
         """
         waiting = deque(inner for inner in message.nested_type if inner.name not in groups)
         left = {inner.name for inner in waiting}

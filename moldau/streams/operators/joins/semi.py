@@ -39,5 +39,9 @@ class SemiJoinOperator(StreamJoinOperator):
             self._retracted.append(self._alone(LEFT, unmatched))
 
     def _is_awaited(self, side: int) -> bool:
-        """Return whether rows of `side` must be kept so that the other side can look for partners again."""
+        """Return whether rows of `side` must be kept for the other side.
+
+        This is the case for right rows that can be retracted. After a retraction, a left row needs the remaining right
+        rows to find out whether it still has a partner.
+        """
         return side == RIGHT and self._node.sides[RIGHT].is_updating

@@ -154,7 +154,7 @@ class OverOperator:
         return changes
 
     def _forget(self, closed: int, now_ms: int, most_groups: int) -> int:
-        """Delete rows that are final, or that have been kept for corrections long enough."""
+        """Delete rows whose results are final, or whose time for corrections (`revise_ms`) has passed."""
         count = 0
         stop = _APPLIED + time_key(max(closed, self._expired_before))
         for key, data in islice(self._store.range(_APPLIED, stop), most_groups):

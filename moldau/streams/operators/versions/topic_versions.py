@@ -1,6 +1,6 @@
-"""Turns the records of a table's topic into row versions with time spans.
+"""Reads a topic as a table with history: each record becomes a version of its key's row, valid for a time span.
 
-The versions are the same as a direct lookup in the topic would see. A `RowHistory` stores each record as one version.
+The versions are the same as a direct lookup in the topic would see. A `RowHistory` stores them.
 """
 
 from __future__ import annotations
@@ -92,8 +92,8 @@ class TopicVersions(VersionsOperator):
     def _timeline(self, key: bytes, time: int) -> list[Version]:
         """Return the part of a key's history that new versions after `time` can change.
 
-        With backdating, the key's oldest row is also valid from the beginning of time. The result may then start with
-        an extra version for that period.
+        If backdating is on, a key's oldest row counts as valid from the beginning of time. The result may then start
+        with an extra version for the time before that row's record.
         """
         versions = self._history.versions_from(key, time)
         if self._backdating is Backdating.NONE or not versions:

@@ -86,8 +86,8 @@ class DeclaredTable:
             self.time_column = self._time_column(*statement.options["timestamp"])
         required = [declaration.name for declaration in declarations if declaration.is_required]
         form = self._take_format()
-        # In these two cases, a JSON column never arrives as an unmarked string. If the columns come from the registry,
-        # a string field becomes a TEXT column.
+        # In these two cases, the reader never has to guess whether a string in a JSON column is JSON text. If the
+        # columns come from the registry, a string field becomes a TEXT column.
         has_decoded_json = "changes" in self.options or not statement.columns
         self.rows = SqlRows(
             "Row",
@@ -99,8 +99,9 @@ class DeclaredTable:
             key_form=self.options.get("key_format", JSON),
             schema=schema,
         )
-        # Start the fingerprint with only the key and time columns, so that adding an unused column needs no rebuild. A
-        # keyed table with declared columns keeps them all, and `FieldEdits` handles changes to them.
+        # `significant` lists the columns whose change needs a rebuild. Start with only the key and time columns, so
+        # that adding an unused column needs none. In a table with a primary key and declared columns, all columns
+        # count, and `FieldEdits` handles changes to them.
         if schema is not None or not self.primary_key:
             self.rows.significant = {*self.primary_key, *filter(None, [self.time_column])}
 
@@ -150,8 +151,8 @@ class DeclaredTable:
         """Return the row attribute of a declared column, or the expression for a metadata column."""
         if column in self.columns:
             return self.rows.attributes[column]
-        # In a stream, the time column replaces the record timestamp, so read the original from the source. A keyed
-        # table's rows keep their original timestamps.
+        # In a stream, the record timestamp was overwritten with the time column, so read the original timestamp from
+        # the source record. In a table with a primary key, it is not overwritten.
         if column == TIMESTAMP and self.time_column and not self.primary_key:
             return SOURCE_TIMESTAMP.cast(datetime)
         return RECORD_COLUMNS[column][1]

@@ -130,7 +130,7 @@ def _own_broker_setting(scope: TenantScope, entry: ConfigEntry) -> ConfigEntry |
 def _own_tenant_setting(entry: ConfigEntry) -> ConfigEntry:
     """Return a tenant's setting as read-only.
 
-    The value of a shared topic's setting is hidden, because it names the tenant that owns the topic.
+    A setting that shares another tenant's topic has its value hidden, because the value names that other tenant.
     """
     if entry.name.startswith(SHARE):
         return changed(entry, read_only=True, value=None, is_sensitive=True)
