@@ -1,7 +1,7 @@
 """Resolves the table names in a query to topics, declared tables and table functions.
 
-Each table function is a DuckDB macro. The macro reads a table whose name contains the function's name and arguments,
-and the catalog decodes that name. This avoids rewriting the statement's text.
+Each table function is a DuckDB macro. The macro encodes the function's name and arguments as a table name, and selects
+from that table. The catalog then decodes the name. This avoids rewriting the statement's text.
 """
 
 from __future__ import annotations

@@ -98,8 +98,8 @@ def _confirm_event_store(topic: StoredTopic, *, yes: bool) -> None:
 def _check_tenants(connection: Connection, topic: StoredTopic) -> None:
     """Raise CliError if the user belongs to a tenant, or if the topic's tenant is not known to exist.
 
-    For a tenant's user, the broker would add the tenant's prefix to the topic name. The topic's tenant must exist
-    first, because a tenant cannot be created once topics with its prefix exist.
+    A tenant's user cannot restore a topic, because the broker would add the tenant's prefix to its name. The topic's
+    tenant must exist first, because a tenant cannot be created once topics with its prefix exist.
     """
     with BrokerPool(connection) as brokers:
         user_tenant, tenants = own_tenant(brokers), visible_tenants(brokers)

@@ -107,10 +107,10 @@ def connection_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def deferred_connection_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the connection options to a command, without defaulting to the platform in the current folder.
+    """Add the connection options to a command, without defaulting to the broker of this folder's `moldau up`.
 
-    This is for commands that may find a cluster's address in the user's program or files. Such a command looks for the
-    platform itself if it finds no address there.
+    This is for commands that may find a cluster's address in the user's program or files. Such a command falls back to
+    that broker itself if it finds no address there.
     """
     return client_overrides(connection_options_without_x(command, finds_platform=False))
 
@@ -196,7 +196,8 @@ def warn_of_overridden_profile(option: str, variable: str, in_profile: str) -> N
 def _explain_address(error: Exception, used: str, in_file: str | None, file: str | None) -> None:
     """After a connection error, print a note if the address in the settings file was overridden.
 
-    MOLDAU_BOOTSTRAP or the current profile may have sent the file's login to the wrong listener.
+    MOLDAU_BOOTSTRAP or the current profile can override that address. The file's credentials may then have gone to the
+    wrong listener.
     """
     from moldau.client.config import with_hosts
 

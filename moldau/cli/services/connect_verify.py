@@ -108,7 +108,8 @@ def verify(
     if report.result is Result.DIFFERENT:
         steps = verification.repair(settings.client.get("bootstrap.servers"))
         for platform in platforms_in(Path.cwd()):
-            # Remove -b from the suggested commands, because a command with -b does not get the platform's login.
+            # Remove -b from the suggested commands. Without it, they use both the address and the login of the running
+            # platform.
             if Path(platform.file).name == DEFAULT_FILE:
                 steps = steps.replace(f" -b {platform.addresses['bootstrap']} ", " ")
         message(f"hint: {steps}")

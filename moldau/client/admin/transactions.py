@@ -194,7 +194,7 @@ def abort_hanging(connection: Connection, partition: PartitionKey, start_offset:
     """Abort and return the hanging transaction that starts at an offset of a partition.
 
     Raise NotFound if no open transaction starts there. Raise KafkaError if the coordinator still knows the transaction.
-    Its producer could then commit successfully although the records in this partition were aborted.
+    Aborting it here would be unsafe, because its producer could still commit the other partitions.
     """
     with BrokerPool(connection) as brokers:
         wanted = partition, start_offset

@@ -239,8 +239,8 @@ def unread_records(
 ) -> dict[PartitionKey, RecordCount]:
     """Count the records after a group's committed offsets, in the partitions that `ends` has.
 
-    For a `share_group`, only unfinished records count. If our codec does not support the login, the counts are upper
-    bounds. Raise Unreachable, LoginFailed, KafkaError or ConfigError on failure.
+    For a `share_group`, only unfinished records count. If Moldau's own client does not support the login method, the
+    counts are upper bounds. Raise Unreachable, LoginFailed, KafkaError or ConfigError on failure.
     """
     counts = {key: RecordCount(0) for key in committed if key in ends}
     behind = {key: offset for key, offset in committed.items() if offset < ends.get(key, 0)}

@@ -1,6 +1,6 @@
 """Encodes the records of the config topic and replays them into a state, without any I/O.
 
-The records have Kafka Connect's format, so that Kafka Connect can take a cluster back. Names that start with "moldau"
+The records have Kafka Connect's format, so that a user can switch back to Kafka Connect. Names that start with "moldau"
 are extensions, which Kafka Connect skips.
 
     connector-NAME            {"properties": {...}}                           null deletes the connector
@@ -100,8 +100,8 @@ class ConfigState:
     def tasks(self) -> list[TaskId]:
         """Return the tasks to assign to workers.
 
-        The result includes the tasks of a reconfigured connector whose work has not been divided again yet, so that
-        these tasks stay on their workers.
+        After a connector is reconfigured, its old tasks are included until its new tasks are known. This keeps the
+        tasks on their workers.
         """
         live = [stored for stored in dict(self.connectors).values() if stored.state is not TaskState.STOPPED]
         return [TaskId(stored.name, number) for stored in live for number in range(stored.task_count)]

@@ -9,7 +9,7 @@ from moldau.connect.parsing.parsed_line import ParsedLine
 from moldau.connect.parsing.severity import severity_of_level, severity_of_status
 from moldau.connect.parsing.timestamps import TimestampParser
 
-# [^ ] and [^"] are several times as fast as \S and sets of two characters.
+# [^ ] and [^"] are several times as fast as \S, or as a class that excludes two characters.
 _QUOTED = r'"([^"]*(?:(?<=\\)"[^"]*)*)"'
 _ACCESS = re.compile(
     r"(?:([^ :]+:\d+) )?([\w.:%\[\]-]++)((?:, ?[\w.:%\[\]-]++)*) (?:- (?!- )([^\[]+?)|[\w-]++ ([^ ]+)) "

@@ -92,7 +92,7 @@ def _place(
     formats: Mapping[str, FileFormat],
     is_open: Callable[[int], bool] = lambda _: True,
 ) -> int:
-    """Choose a file for the chunks, and return its index in `files`.
+    """Choose a file for encoded records, and return its index in `files`.
 
     `files` holds each file's schemas and is updated in place. An existing file's schemas are widened if possible.
     Otherwise a new file is appended.

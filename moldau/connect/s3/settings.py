@@ -318,7 +318,7 @@ class S3Settings(Connector):
 
     @property
     def formats(self) -> dict[str, str]:
-        """The format of each part of a record that is stored."""
+        """The file format for the records' values, and for their keys and headers if they are stored."""
         keys = {"keys": self.keys_format} if self.stores_keys else {}
         return {"values": self.format} | keys | ({"headers": self.headers_format} if self.stores_headers else {})
 

@@ -89,7 +89,7 @@ class TableTraits(NamedTuple):
 
 
 class SqlTable:
-    """The description of a table. It is valid until the table's fingerprint differs from `shape`."""
+    """The description of a table. `shape` is a fingerprint of its columns, which shows whether it was altered."""
 
     def __init__(self, name: TableName, columns: Mapping[str, TypeEngine[Any]], shape: object = None) -> None:
         self.name = name
@@ -461,10 +461,10 @@ class Database(ABC):
     def written_offset(
         self, table: SqlTable, time: Column, column: TypeEngine[Any], now: datetime, offsets_s: Sequence[int]
     ) -> timedelta:
-        """Guess the UTC offset of a timestamp column without a zone: either zero or the server's offset.
+        """Guess whether a timestamp column without a zone holds UTC or the server's local time. Return that offset.
 
-        If the smaller offset would put an existing row in the future, the larger offset is chosen. Otherwise the
-        smaller offset is chosen, which neither skips nor delays a row. `now` is in UTC.
+        The smaller of the two UTC offsets is chosen, because it neither skips nor delays a row. The larger is chosen
+        only if an existing row would otherwise be in the future. `now` is in UTC.
 
         `offsets_s` has the server's UTC offsets an hour ago, now, and in an hour. They differ around the end of
         daylight saving time. Recent rows may then still use the old offset. One local hour also occurs twice, and its

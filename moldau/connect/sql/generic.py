@@ -118,10 +118,10 @@ class GenericDatabase(Database):
         return field(column, values)
 
     def writers(self, name: TableName, counting: str | None = None) -> frozenset[str]:
-        """Warn that this dialect cannot list running transactions, and return placeholders for them.
+        """Warn that this dialect cannot list running transactions, and return made-up transaction ids instead.
 
-        If there is an incrementing column, the placeholders make the caller wait a fixed time. Otherwise the result is
-        empty.
+        The caller waits for these ids to disappear, which takes a fixed time. Without an incrementing column, the
+        result is empty.
         """
         del name
         self._warnings.warn(

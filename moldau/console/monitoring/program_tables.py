@@ -1,9 +1,9 @@
 """Queries a table of a stream program, and masks and formats its rows.
 
 The masking rules for the table's changelog and for the program's input and output topics all apply. A column is masked
-if a rule matches its name, or any part of an input field that it is computed from. Field names are compared
-case-insensitively, and a rule also covers a field's other names in the topic's schemas. If a column's inputs are
-unknown, as for the result of a Python function, any rule masks the column.
+if a rule matches its name. It is also masked if it is computed from an input field that a rule masks, even in part.
+Field names are compared case-insensitively, and a rule also covers a field's other names in the topic's schemas. If a
+column's inputs are unknown, as for the result of a Python function, any rule masks the column.
 
 A masked column can be neither sorted nor looked up, because either would reveal its values.
 """

@@ -1,4 +1,4 @@
-"""Runs the shards of one coordinator on their log partitions.
+"""Runs the shards of one coordinator. A shard holds the state of one partition of its internal topic.
 
     decide -> append -> replay at append -> respond at commit
 
@@ -148,7 +148,7 @@ class CoordinatorRuntime(Generic[S]):
     def run(self, index: int, decide: Decide[S]) -> ErrorCode:
         """Run `decide` on a shard and apply the result. Return an error if the shard is unavailable.
 
-        Each reply in the result is completed, with an error if the log fails later.
+        Every reply in the result is eventually sent. If writing to the log fails, an error is sent instead.
         """
         slot = self._slots.get(index)
         if slot is not None and slot.shard is None and slot.log.stalled:
@@ -310,7 +310,7 @@ class CoordinatorRuntime(Generic[S]):
         slot.retry_at_ms = self._clock.monotonic_ms() + LOAD_RETRY_MS
 
     def _drop_lost_waits(self, slot: _ShardSlot[S]) -> None:
-        """Fail the replies that wait for records that the log has lost, before the offsets are reused."""
+        """Fail the requests whose records the log has lost, before new records reuse their offsets."""
         for wait in list(self._waits):  # iterate over a copy, because a reply may trigger a request that adds a wait
             if wait.slot is slot and wait.end_offset > slot.log.end_offset:
                 self._finish(wait, ErrorCode.KAFKA_STORAGE_ERROR)

@@ -109,7 +109,7 @@ class _TransactionIndexCheck:
     def _blame(self, base: int, marker: ScannedMarker) -> None:
         """Record which segment's transaction index contradicts a marker in the segment `base`.
 
-        An abort needs an entry only in the index of its own segment.
+        An abort must be listed in the index of the segment that has its marker, but not in the other indexes.
         """
         elsewhere = marker._replace(first_offset=None) if marker.is_abort else marker
         for suspect in chain([base], self._problems, self._stored):
@@ -120,7 +120,7 @@ class _TransactionIndexCheck:
     def finish(self) -> None:
         """Report the transaction indexes that contradict the log, and prepare their rebuilt content.
 
-        An index that only differs from the rebuilt content is not reported, because compaction causes harmless
+        An index is not reported just because it differs from a rebuilt one, since compaction causes harmless
         differences.
         """
         for base, derived in self._derived.items():

@@ -1,7 +1,7 @@
-"""Finds snapshots for loads, and writes new snapshots in the background.
+"""Finds the snapshot from which to load a stream's state, and writes new snapshots in the background.
 
-Snapshots are optional, so failures are logged and never reach a caller. After a failed read, loads skip snapshots for a
-while. A failed write is retried after `every` more events.
+Snapshots are optional, so failures are logged and never reach a caller. After a failed read, states are loaded without
+snapshots for a while. A failed write is retried when the next snapshot is due.
 
 A new snapshot is built from the previous snapshot and the log. It is never taken from a state that a caller has seen
 and may have changed.
@@ -38,7 +38,7 @@ _Key = tuple[Snapshots, str]
 class _Known(NamedTuple):
     """The newest snapshot of a stream that this process has seen.
 
-    The next snapshot is due `every` events after `version`.
+    The next snapshot is due at `version` plus the interval `Snapshots.every`.
     """
 
     snapshot: Snapshot | None

@@ -1,8 +1,8 @@
-"""Calls a subscription's handlers with a timeout and retries, and parks events that keep failing.
+"""Calls a subscription's handlers with a timeout and retries, and parks (sets aside) events that keep failing.
 
-If the store has `keys`, only an error's type, file and line are stored and logged, because its message may quote
-personal values. The logger `moldau.eventstore` adds the stack at the level DEBUG. A missing key stops the subscription
-and parks nothing.
+If the store encrypts personal data, only an error's type, file and line are stored and logged, because its message may
+quote that data. The logger `moldau.eventstore` adds the stack at the level DEBUG. A missing encryption key stops the
+subscription and parks nothing.
 """
 
 from __future__ import annotations
@@ -48,9 +48,10 @@ class NotHandlersFault(Exception):
 
 
 class Attempts:
-    """Calls the handlers for one partition, with retries and parking.
+    """Calls the handlers for one partition with retries, and parks (sets aside) events that keep failing.
 
-    `ledger` is the table of parked events. It may be changed only while it names `token` as the owner.
+    `ledger` is the table of parked events. It also stores the id of the partition's owner. This object may change the
+    table only while that id equals its `token`.
     """
 
     def __init__(self, run: RunContext, ledger: Ledger) -> None:
@@ -89,7 +90,8 @@ class Attempts:
     async def deliver(self, subject: Parked, call: Call, replacing: Parked | None = None) -> bool:
         """Run `call` with retries, and return whether it succeeded.
 
-        If it keeps failing, the entry `subject` is parked, in place of `replacing` if that is given.
+        `subject` describes the event. If the call keeps failing, `subject` is stored in the table of parked (failed)
+        events. It replaces the entry `replacing`, if that is given.
         """
         options = self._run.options
         backoff = Backoff(options.backoff, options.max_backoff)
@@ -115,7 +117,7 @@ class Attempts:
         return True
 
     async def keep_parked(self, entry: Parked, why: str) -> None:
-        """Reject the request to replay an event."""
+        """Reject an operator's request to retry a failed event. The event stays in the table of parked events."""
         await self._park_or_wait(structs.replace(entry, requested="", error=why), entry, 0, may_retry=False)
 
     def report_dropped(self, entry: Parked, why: str) -> None:
@@ -158,7 +160,7 @@ class Attempts:
             async with limit:
                 await call()
         except (KeyMissing, KeysUnavailable):
-            raise  # Stop instead of retrying, because without the keys every event would be parked.
+            raise  # Stop instead of retrying, because every event would fail without the encryption keys.
         except NotHandlersFault as error:
             raise error.__cause__ or error from None
         except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - a handler may raise anything
@@ -173,9 +175,9 @@ class Attempts:
         return failure
 
     async def _park_or_wait(self, entry: Parked, replacing: Parked | None, pause_s: float, *, may_retry: bool) -> bool:
-        """Park an event, and return whether it was parked.
+        """Store a failed event in the table of parked events, and return whether it was stored.
 
-        While `max_parked` is reached, wait for room. With `may_retry`, return False after one pause instead.
+        If the table has `max_parked` events, wait for room. With `may_retry`, return False after one pause instead.
         """
         run = self._run
 

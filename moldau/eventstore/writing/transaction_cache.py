@@ -1,7 +1,7 @@
-"""Caches the states that transactions leave behind, which saves a busy store most of its reads.
+"""Caches the state of each stream after a transaction, so that a busy store can skip most reads.
 
-A commit checks every stream anyway, so a transaction may start from the state that an earlier one left, without asking
-the broker. If that guess is stale, the commit fails and the function runs again on loaded states.
+A commit checks the version of every stream anyway. A transaction may therefore start from a cached state, without
+asking the broker. If that state is stale, the commit fails, and the transaction runs again with freshly loaded states.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ _WAITS_MAX = 3
 class Guess(NamedTuple):
     """A stream's state after an earlier transaction, which is probably still current.
 
-    That transaction wrote its events and `receipt` in one batch, which ends at the offset `end` of `partition`. A
-    commit checks that the receipt still exists. Checking `version` is not enough, because a stream whose events have
-    expired can start again and reach the same version.
+    That transaction wrote its events in one batch, which ends at the offset `end` of `partition`. The batch also had a
+    record of the transaction's id, in the stream `receipt`. A commit checks that this record still exists. Checking
+    `version` is not enough, because a stream whose events have expired can start again and reach the same version.
     """
 
     decider: Decider[Any, Any]
@@ -35,7 +35,7 @@ class Guess(NamedTuple):
     receipt: str
     partition: int
     end: int
-    history: int  # the log's loss counter at that time
+    history: int  # how often the log had lost records until then
 
 
 class TransactionCache:
@@ -47,7 +47,7 @@ class TransactionCache:
         self.committing: dict[str, asyncio.Event | None] = {}
 
     def guess(self, decider: Decider[Any, Any], stream: str, history: int) -> Guess | None:
-        """Return a stream's cached state, or None if there is none or too many recent guesses were stale."""
+        """Return a stream's cached state, or None if there is none or too many cached states were stale recently."""
         guess = self._guesses.get(stream)
         return guess if guess and guess.history == history and guess.decider is decider and self._credit > 0 else None
 

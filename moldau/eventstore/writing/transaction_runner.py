@@ -1,10 +1,11 @@
 """Runs the function of `Store.atomically` until its transaction commits.
 
-Transactions are optimistic. Only the last run counts, and earlier runs may see stale or inconsistent states. The
-function's exception reaches the caller only if the states that it saw were all current at one moment.
+Transactions are optimistic: after a conflict, the function runs again. Only the last run counts, and earlier runs may
+see stale or inconsistent states. The function's exception reaches the caller only if the states that it saw were all
+current at one moment.
 
-Each commit includes a receipt record. The receipt shows the outcome after a lost response, and lets only one of several
-runs with the same id commit.
+Each commit includes a *receipt*: an extra record that has the transaction's id. If the broker's response is lost, the
+receipt shows whether the commit succeeded. It also keeps a second transaction with the same id from committing.
 """
 
 from __future__ import annotations
@@ -62,11 +63,12 @@ class TransactionRun:
         self._metadata = metadata
         self._id = id or new_id()
         self._caller_gave_id = bool(id)
-        # Without a caller's id, the receipt goes to the partition of the first write.
+        # The stream for the receipt, an extra record which proves that this transaction has committed. If the caller
+        # gave no id, the stream is chosen later, in the partition of the first write.
         self._receipt = receipt_name(writer.parts.log.partition_of(id), id) if id else ""
         self._touched: Mapping[str, TouchedStream] = {}
         self._is_consistent = True  # whether the states that the function saw were all current at one moment
-        self._history = 0  # the log's loss counter when the function was called
+        self._history = 0  # how often the log had lost records before the function was called
 
     async def run(self) -> Committed:
         self._cache.running += 1
@@ -76,11 +78,14 @@ class TransactionRun:
             self._cache.running -= 1
 
     async def _first_outcome(self) -> Committed | Conflict:
-        """Make the first attempt. A busy store tries cached states first, and loads them if they were stale."""
+        """Make the first attempt at the transaction.
+
+        If many transactions are running, try cached stream states first. If they are stale, load them and try again.
+        """
         if self._cache.running < BUSY:
             return await self._earlier() or await self._attempt()
-        # Skip the lookup of the id, because a repeated id causes a conflict at the commit anyway. Use no cached states
-        # with personal data, because they could hold erased values.
+        # Do not check whether this id has already committed, because the commit would then fail with a conflict anyway.
+        # If the store has personal data, use no cached states, because they could hold erased values.
         outcome = await self._attempt(may_guess=self._parts.privacy is None)
         if isinstance(outcome, Conflict) and self._guessed:
             self._cache.saw(outcome.stream, outcome.actual)
@@ -124,8 +129,8 @@ class TransactionRun:
         try:
             return await self._commit(writes, value)
         except Conflict as conflict:
-            # Check whether the transaction has committed after all. If the caller gave an id, another call may have
-            # committed it, so this call's value does not apply.
+            # Check whether the transaction has committed after all. If the caller gave an id, the commit may be from
+            # another call, so do not return what the function returned in this call.
             earlier = await self._earlier()
             if earlier is None:
                 return conflict
@@ -147,7 +152,10 @@ class TransactionRun:
             _RUNNING.reset(token)
 
     async def _commit(self, writes: list[StreamWrite], value: Any) -> Committed:
-        """Commit the writes with a receipt, checking the streams that were only read, and update the caches."""
+        """Commit the writes together with a record of the transaction's id, and update the caches.
+
+        The commit also checks the versions of the streams that were only read.
+        """
         log = self._parts.log
         self._receipt = self._receipt or receipt_name(log.partition_of(writes[0].stream), self._id)
         checks = {name: seen.version for name, seen in self._touched.items() if not seen.events}
@@ -175,7 +183,7 @@ class TransactionRun:
         return Committed(versions, Position(offsets, log.identity).of_write(self._id), value)
 
     async def _earlier(self) -> Committed | None:
-        """Return the result of an earlier commit with this id, or None if there is no receipt."""
+        """Return the result of an earlier commit with this id, or None if there was none."""
         if not self._receipt:
             return None
         log = self._parts.log

@@ -36,7 +36,7 @@ _FINISHED = (SnapshotState.LAST, SnapshotState.READ, SnapshotState.TRUNCATED)
 
 
 class CapturedDeletes:
-    """Decides which rows of a captured topic no longer exist.
+    """Decides which rows in a change data capture topic no longer exist in the source table.
 
     Pass the whole topic to the `note_*` methods before calling `are_gone`.
     """
@@ -82,7 +82,7 @@ class CapturedDeletes:
         return are_gone
 
     def _are_missing_from_snapshot(self, batch: TopicBatch) -> Mask:
-        """Return a mask of the rows that count as deleted because the last snapshot did not repeat them."""
+        """Return a mask of the rows that count as deleted because the table's last snapshot did not contain them."""
         if self._snapshot_ms:
             times = zip(_marks(batch), batch.records.timestamps.tolist(), strict=True)
             are_older = np.array([(mark.id if mark else time) < self._snapshot_ms for mark, time in times])
@@ -129,7 +129,7 @@ def _warn(batch: TopicBatch, problem: str) -> None:
 
 
 def _marks(batch: TopicBatch) -> list[SnapshotMark | None]:
-    """Return each record's snapshot mark or None. Ignore marks that were passed on from other topics."""
+    """Return each record's parsed snapshot header, or None. Ignore headers that were copied from other topics."""
     if not batch.may_have_header(SNAPSHOT_HEADER):
         return [None] * len(batch)
     return [mark if mark and mark.topic == batch.reader.log.name else None for mark in map(find_mark, batch.headers)]

@@ -96,7 +96,8 @@ class _Output:
 
     def finish(self) -> Octets:
         """Return the filled part of the buffer. A large buffer is reused once nothing refers to the result."""
-        # `used` is built on a memoryview, so all NumPy views of it keep `used` itself alive.
+        # Build `used` on a memoryview. NumPy views of `used` then keep it alive, so the buffer is not reused while a
+        # view exists.
         used = np.frombuffer(self._array.data[: self.size], np.uint8)
         if len(self._array) in _REUSED_BYTES:
             weakref.finalize(used, _unused.append, self._array)

@@ -1,8 +1,8 @@
 """Builds the steps of a table that is read from Debezium change events. Does not import polars.
 
-The events may be envelopes, or flattened by `ExtractNewRecordState`. Such a table is always stored, because some events
-depend on earlier rows. A truncate removes the earlier rows, a repeated snapshot removes the rows that it did not find,
-and an update may omit an unchanged large value.
+The events may be envelopes, or flattened by `ExtractNewRecordState`. The table's rows are always stored, because some
+events cannot be applied without them. A truncate removes the earlier rows, a new snapshot removes the rows that it does
+not contain, and an update may omit an unchanged large value.
 """
 
 from __future__ import annotations

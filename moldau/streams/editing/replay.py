@@ -60,9 +60,10 @@ class ReplayResources:
     checkpoint_s: float = math.inf  # the minimum time between checkpoints
 
     def memory(self, scope: RebuildScope) -> MemoryBudget:
-        """Return one share of the memory budget.
+        """Return the memory budget for one component of the replay.
 
-        The engine, the `ReplayStore` and the stored table that is being read each get an equal share.
+        The memory is divided equally among the engine, the `ReplayStore` and, if there is one, the existing table that
+        is being read.
         """
         return MemoryBudget(self.memory_bytes // (3 if scope.seeds else 2), self.directory)
 
@@ -72,10 +73,11 @@ class ReplayResources:
 
 
 class Replay:
-    """Runs one round of a rebuild: restores an engine from the store, and feeds it the input records.
+    """Replays input records for a rebuild, continuing from the state in the store.
 
-    `since` has, for each stream output, the stream time from which its results are kept. None discards them all.
-    `on_settled` is called whenever the store can be saved as a checkpoint.
+    A rebuild may need several such replays. `since` maps each stream output to a stream time, before which its results
+    are discarded. None discards all its results. `on_settled` is called whenever the store can be saved as a
+    checkpoint.
     """
 
     def __init__(
@@ -139,10 +141,10 @@ class Replay:
     def finish(
         self, stored: Mapping[Partition, TaskProgress], written: Mapping[Step, int], since: Mapping[str, int | None]
     ) -> dict[Partition, TaskProgress]:
-        """End the last round, and return the offsets and metadata that belong to the new state.
+        """End the rebuild's last replay, and return the offsets and metadata that belong to the new state.
 
-        First, each step in `written` is advanced to its time in that mapping, and emits the results up to that time.
-        `since` has a start time for each output. Results before that time are discarded.
+        `written` has the time up to which each step had emitted results in the old program. The steps first emit their
+        results up to that time. `since` has a start time for each output, and earlier results are discarded.
         """
         engine, sources = self.engine, self._history.tables | self._history.streams
         # Save no more checkpoints. They would be wrong if the old version of the program ran again.
@@ -191,7 +193,7 @@ class Replay:
         self._settle()
 
     def _replay_stored(self, table: StoredTable, changelog: Ranges) -> None:
-        """Restore a kept table from its changelog, and run the steps after it on its rows."""
+        """Restore a table that is not rebuilt from its changelog, and pass its rows to the downstream steps."""
         reading = self._new_engine({})
         with closing(reading.memory):
             for place, offsets in changelog.items():
@@ -260,7 +262,7 @@ class Replay:
         self._positions[place] = end
 
     def _settle(self) -> None:
-        """Commit and feed the queued internal records until no work is left. Then update the replay's position."""
+        """Process and commit the queued records of internal topics until none is left. Then update the position."""
         engine, has_fed = self.engine, True
         while has_fed or engine.has_more_work:
             engine.reached(self._positions)
@@ -287,10 +289,10 @@ class Replay:
         self._on_settled()
 
     def _has_tables(self, place: Partition) -> bool:
-        """Return whether a queued partition may be fed, because the tables that it looks up have caught up.
+        """Return whether a partition's queued records can be processed, because their lookup tables have caught up.
 
-        Only the partitions of operators have to wait. Other joins either have their tables from the start, or do not
-        run in this replay.
+        Only the input partitions of stateful operators have to wait. Other joins either have their tables from the
+        start, or do not run in this replay.
         """
         tables, history = self.engine.join_tables, self._history
         ranges = history.global_tables | history.streams | history.tables
@@ -342,14 +344,14 @@ def first_time(
 def _writing_steps(scope: RebuildScope, topic: str) -> list[Step]:
     """Return the steps that write a stream output.
 
-    A route writes to its topics directly, so the route is returned instead of its sink steps.
+    For a topic that a `route` step writes, return that step. Its sink steps do not write anything themselves.
     """
     pairs = ((scope.graph.inputs[sink][0], sink) for sink in scope.graph.stream_sinks(topic))
     return [before if isinstance(before.what, RouteNode) else sink for before, sink in pairs]
 
 
 def _first_times(writers: Mapping[str, list[Step]], since: Mapping[str, int | None]) -> dict[Step, int]:
-    """Return the earliest time from which each writing step's results are kept."""
+    """Return, for each step that writes an output, the time before which its results are discarded."""
     times: dict[Step, int] = {}
     for topic, time in since.items():
         for step in writers[topic]:

@@ -16,8 +16,8 @@ class Frontier(NamedTuple):
     `idle` and `ended` have the same meaning as in `TimeProgress`. `time` advances with the clock while the input is
     idle, and can decrease when records arrive again.
 
-    `written` never decreases. It is the stream time just after the newest emitted result, limited to the highest `time`
-    so far. It is unknown for sources, and in state from earlier releases.
+    `written` is the stream time just after the newest emitted result, capped at the highest value that `time` has had.
+    It never decreases. It is unknown for sources, and in state from earlier releases.
     """
 
     time: int = UNKNOWN
@@ -26,13 +26,13 @@ class Frontier(NamedTuple):
     written: int = UNKNOWN
 
     def advanced(self, root: Step, progress: TimeProgress, newest: int) -> Frontier:
-        """Return the frontier of `root` after a commit. `newest` is the highest stream time of its results."""
+        """Return the progress of the step `root` after a commit. `newest` is the highest stream time of its results."""
         time, group = progress.closing, grouping_of(root)
         if time != UNKNOWN and group is not None and isinstance(group.window, FixedWindow):
             # Go back to the start of the first open window, because a rebuild may split it into smaller windows.
             time = group.window.start(time)
-        # Limit `written` to the frontier. Early results and join matches can be newer than the frontier, while older
-        # results are still pending.
+        # Cap `written` at `time`. Early results and join matches can be later than `time`, although older results have
+        # not been written yet.
         written = newest + 1 if UNKNOWN < newest <= time else min(newest, time)
         return Frontier(time, progress.idle, progress.ended, max(self.written, written))
 
@@ -46,9 +46,9 @@ def flow_name(root: Step) -> str:
 
 
 def frontier_key(name: str) -> str:
-    """Return a short checksum of a step's name, under which its frontier is stored.
+    """Return a short checksum of a step's name, under which the step's progress is stored.
 
-    Frontiers are stored in offset metadata, whose size the brokers limit.
+    The key must be short, because it goes into offset metadata, whose size the brokers limit.
     """
     return f"{zlib.crc32(name.encode()):x}"
 

@@ -92,8 +92,8 @@ def _searches_for(step: Step) -> list[_FieldSearch]:
         return []
     schema = node.of.schema
     names = {column: ".".join(schema.split(column)[0]) for column in node.columns if not column.startswith(RECORD_MARK)}
-    # Only directly aggregated fields are required. A field in a count, a condition or a larger expression may be rare
-    # on purpose.
+    # Check only fields that are aggregated directly, as in a sum. A field in a count, a condition or a larger
+    # expression may be rare on purpose.
     required = {
         names.get(column)
         for aggregate in node.aggregates.values()

@@ -1,4 +1,7 @@
-"""Reads the rows of several panes in pages, sorted by group. Restarts and spills do not change the order."""
+"""Reads the rows of several panes (time slices of a window) in pages, sorted by group.
+
+The order stays the same after a restart, and when rows move from memory to disk.
+"""
 
 from __future__ import annotations
 
@@ -19,9 +22,10 @@ _PAGE_PANES = 16
 def group_pages(
     panes: Sequence[LayeredFrame], aggregator: Aggregator, after: bytes = b""
 ) -> Iterator[tuple[pl.DataFrame, bytes]]:
-    """Yield the rows of the panes in pages, each with the sort key of its last group. No group is split.
+    """Yield the rows of the panes (time slices of a window) in pages. No group is split between pages.
 
-    The iterator may be kept across commits and spills, as long as the panes get no new rows.
+    Each page comes with the sort key of its last group. The iterator stays valid as long as the panes get no new rows,
+    even across commits and moves of rows to disk.
     """
     size = max(1, _PAGE_ROWS // min(len(panes), _PAGE_PANES))
     runs = []

@@ -39,8 +39,8 @@ class QueuePosition(msgspec.Struct, array_like=True):
     first_chunk: int = 0
     end_chunk: int = 0
     skipped: int = 0  # consumed rows of the first chunk
-    # Tracks out-of-order rows. In each (row, time) pair, `time` is a lower bound for the stream times of out-of-order
-    # rows before `row`.
+    # One (row, time) pair for each group of appended rows that were out of order. `time` is their lowest stream time.
+    # The pair is removed once the queue has been consumed up to `row`.
     dips: list[tuple[int, int]] = []
 
 

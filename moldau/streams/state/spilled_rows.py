@@ -45,7 +45,10 @@ class SpilledRows:
         return self._decoded(values) if values else None
 
     def slices(self, start: pl.DataFrame | None = None) -> Iterator[pl.DataFrame]:
-        """Yield the rows in group order. `start` is an optional lower bound: one row of leading group columns."""
+        """Yield the rows in group order.
+
+        `start` is an optional lower bound, with values for the first grouping columns.
+        """
         entries = self._disk.scan(self._prefix if start is None else self._keys(start)[0], self._end)
         most = _FIRST_SLICE
         while values := [value for _, value in islice(entries, most)]:

@@ -1,4 +1,7 @@
-"""The messages between `moldau up` and the process of a part. Each is one line of JSON, sent over a socket pair.
+"""Defines the messages between `moldau up` and its child processes.
+
+Each child runs one *part* of the platform, such as the broker or a stream program. A message is one line of JSON, sent
+over a socket pair.
 
     up                            part
     PartSpec        ------->      imports its code and checks its section
@@ -26,7 +29,7 @@ M = TypeVar("M", bound=msgspec.Struct)
 
 
 class PartKind(StrEnum):
-    """The kinds of parts that a platform can have. The values are the section names in the platform file."""
+    """The kinds of process that `moldau up` runs. The values are the section names in the platform file."""
 
     BROKER = "broker"
     REGISTRY = "registry"
@@ -39,7 +42,7 @@ class PartKind(StrEnum):
 
 
 class PartSpec(msgspec.Struct, frozen=True):
-    """The complete configuration of one part's process. `--watch` restarts a part whose spec has changed."""
+    """The configuration of one part (one child process of `moldau up`). `--watch` restarts it after a change."""
 
     kind: PartKind
     name: str  # the name of its section, such as streams.errors
@@ -59,12 +62,12 @@ class PartSpec(msgspec.Struct, frozen=True):
 
     @property
     def own_name(self) -> str:
-        """The part's name without its kind, such as `errors` for `streams.errors`."""
+        """The section's name without its kind, such as `errors` for `streams.errors`."""
         return self.name.partition(".")[2] or self.name
 
 
 class CheckResult(msgspec.Struct, frozen=True):
-    """What a part's process reports after checking its section of the platform file.
+    """What a part (a child process of `moldau up`) reports after checking its section of the platform file.
 
     Each of the `problems` starts with the offending key. `inputs` and `outputs` are the topics that are known before
     the part runs.
@@ -88,7 +91,7 @@ class CheckResult(msgspec.Struct, frozen=True):
 
 
 class StartRequest(msgspec.Struct, frozen=True):
-    """Tells a part's process to start running, after its check has passed."""
+    """Tells a child process of `moldau up` to start running, after it has checked its settings."""
 
     connectors: list[str] | None = None  # the connectors that a worker runs; by default all
 

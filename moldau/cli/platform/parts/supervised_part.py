@@ -1,4 +1,7 @@
-"""Keeps one part of a platform running, by restarting its process after a delay that grows with each failure."""
+"""Keeps one part of a platform running. A part is a child process of `moldau up`, such as the broker.
+
+The process is restarted after a delay that grows with each failure.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ _STABLE_S = 10.0  # the restart delay is reset after a process has run this long
 
 
 class PartState(StrEnum):
-    WAITING = "waiting"  # the part has passed its check, and waits for its dependencies
+    WAITING = "waiting"  # the process has validated its settings, and waits for its dependencies
     STARTING = "starting"
     RUNNING = "running"
     RESTARTING = "restarting"
@@ -31,10 +34,10 @@ class PartState(StrEnum):
 
 
 class SupervisedPart(ProcessSupervisor):
-    """One part of a platform, whose process is restarted when it ends.
+    """One part of a platform: a child process of `moldau up` that is restarted when it ends.
 
-    The initial `process` must have passed its check. `spawn` creates a replacement, and `note` prints a message.
-    `may_restart` waits until the part's dependencies are running.
+    The initial `process` must already have validated its settings. `spawn` creates a replacement, and `note` prints a
+    message. `may_restart` waits until the part's dependencies are running.
     """
 
     process: PartProcess
@@ -67,7 +70,7 @@ class SupervisedPart(ProcessSupervisor):
 
     @property
     def checked(self) -> CheckResult:
-        """The result of the part's latest successful check."""
+        """What the process reported when it last validated its settings successfully."""
         latest = self.process.checked
         if latest is not None and not latest.problems:
             self._checked = latest
@@ -75,7 +78,7 @@ class SupervisedPart(ProcessSupervisor):
 
     @property
     def waits_for(self) -> str:
-        """The reason why the part is not ready, or "" if it is ready or has finished."""
+        """The reason why the process is not ready, or "" if it is ready or has finished."""
         if self.state is PartState.FINISHED:
             return ""
         reason = self.process.waiting if self.state is PartState.RUNNING else STARTING
@@ -83,17 +86,17 @@ class SupervisedPart(ProcessSupervisor):
 
     @property
     def delays_ready(self) -> bool:
-        """Whether `moldau up` must wait for this part before it prints `ready`.
+        """Whether `moldau up` must wait for this process before it prints `ready`.
 
-        `up` stops waiting for a part that keeps exiting. Such a part may need something, such as a topic, that the
-        user's script creates only after `ready`. However, `up` always waits for a service that has a listener.
+        `up` stops waiting for a process that keeps exiting. Such a process may need something, such as a topic, that
+        the user's script creates only after `ready`. However, `up` always waits for a service that has a listener.
         """
         must_listen = self.spec.kind is PartKind.SERVICES and bool(self.spec.url)
         keeps_ending = self.was_ready.is_set() and self.restarts >= _RESTARTS_BEFORE_READY
         return bool(self.waits_for) and (must_listen or not keeps_ending)
 
     async def run_to_end(self, request: StartRequest) -> int:
-        """Run the part for --once, without restarts. Return its exit code, which is negative after a signal."""
+        """Run the process for --once, without restarts. Return its exit code, which is negative after a signal."""
         if self.state is PartState.WAITING or await self._replace_process():
             self.state = PartState.RUNNING
             await self.process.start(request)
@@ -108,9 +111,9 @@ class SupervisedPart(ProcessSupervisor):
         return (self.process.exit_code or 1) if self.error else 0
 
     async def stop_in_time(self) -> bool:
-        """Stop the part, and return whether it stopped cleanly.
+        """Stop the process, and return whether it stopped cleanly.
 
-        The result is False if the part had to be killed, or if it is the broker and exited with an error.
+        The result is False if it had to be killed, or if it is the broker and exited with an error.
         """
         self.state = PartState.STOPPING
         was_running = self.process.exit_code is None
@@ -124,7 +127,7 @@ class SupervisedPart(ProcessSupervisor):
         return is_orderly
 
     def _should_restart(self, delay_s: float) -> bool:
-        """Record that the part's process has ended, tell the user, and return whether to restart it."""
+        """Record that the process has ended, tell the user, and return whether to restart it."""
         if self._has_passed_check and self.spec.kind is PartKind.SERVICES and self.process.exit_code == 0:
             self.state, self.error = PartState.FINISHED, ""
             self._note(f"{self.spec.name} has finished")
@@ -143,14 +146,14 @@ class SupervisedPart(ProcessSupervisor):
         self._has_passed_check = await self._replace_process()
 
     async def _run_process(self) -> None:
-        """Start the checked process, wait until it is ready, and then wait until it exits."""
+        """Tell the spawned process to start its work, wait until it is ready, and then wait until it exits."""
         if not self._has_passed_check:
             return
         process = self.process
         self.state = PartState.STARTING
         is_service = self.spec.kind is PartKind.SERVICES
         if is_service and self.spec.url and await asyncio.to_thread(is_listening, self.spec.url):
-            await process.kill()  # do not start: the other program would be mistaken for this service
+            await process.kill()  # the port is taken, and its owner would be mistaken for this service
             self.error = f"another program listens on {self.spec.url}"
             return
         await process.start(StartRequest())
@@ -188,7 +191,7 @@ class SupervisedPart(ProcessSupervisor):
             process.waiting = ""
 
     async def _replace_process(self) -> bool:
-        """Spawn a new process, and return whether it passes its check. The user's code may have changed."""
+        """Spawn a new process, and return whether it finds its settings and the user's current code valid."""
         self._checked = self.checked
         try:
             self.process = self._spawn(self.spec)

@@ -1,11 +1,11 @@
-"""Reads a table again when a change of another table may have changed its rows without binlog events.
+"""Reads a table again if a change in another table may have changed its rows without binlog events.
 
 Before MySQL 9.6, the binlog lacks the rows that a foreign key's `CASCADE` or `SET NULL` changes. If a session logs
 statements instead of rows, the binlog also lacks the changes made through views, triggers and functions.
 
-The tables that wait to be read are stored in the offset. The foreign keys come from the current catalog, so a key that
-caused an earlier cascade may be gone by now. The `migrations` module therefore tells this module about each statement
-that can remove a foreign key or rename its table.
+The names of the tables that wait to be read are stored in the offset. Foreign keys are looked up in the current
+catalog, but the binlog may be older: a foreign key that caused a cascade may have been dropped since. The `migrations`
+module therefore reports each statement that can remove a foreign key or rename its table.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _WITHOUT_HIDDEN_CHANGES = 0x02 | 0x10
 
 
 class Parent:
-    """Tells which child tables the row events of a parent table may change through foreign key actions.
+    """Finds the child tables that a change in a parent table may affect through foreign key actions.
 
     An instance is valid for one definition of the parent. `table` is None if the parent's rows cannot be decoded.
     """
@@ -72,8 +72,8 @@ class Parent:
                     images = images or row_images(event, self._name, self._readers)
                     if all(old[at] == new[at] for old, new in zip(images[::2], images[1::2], strict=True)):
                         continue
-            # Assume that the column has changed. Unreadable rows of a table that is not captured must not stop the
-            # task.
+            # If the rows cannot be decoded, assume that the column has changed. The parent table may not even be
+            # captured, so it must not stop the task.
             except Unreadable:
                 pass
             tables |= children
@@ -105,7 +105,7 @@ class Cascades:
 
     @property
     def position(self) -> Position:
-        """The waiting tables, as entries that the connector adds to each position that it stores."""
+        """The tables that wait for a snapshot, as entries for the connector's stored offset."""
         return self._paced.position
 
     @property
@@ -136,7 +136,7 @@ class Cascades:
             self.changed(keys.reached(parent, None) | keys.reached(parent, columns))
 
     def changed_by_statement(self, table: TableId) -> None:
-        """Handle a change that was logged as a statement, by scheduling all captured tables of its database.
+        """Handle a change that was logged as a statement: schedule snapshots of all captured tables in its database.
 
         The statement may have run views, triggers or functions, which a read-only user cannot inspect.
         """

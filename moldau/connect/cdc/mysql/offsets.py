@@ -115,7 +115,7 @@ class GtidSet:
         return [*self._last.values(), *(f"{server}:{ranges[-1][1]}" for server, ranges in self._intervals.items())]
 
     def without(self, gtid: str) -> str:
-        """Return this set without `gtid`, so that a server which resumes from the result sends that transaction.
+        """Return this set without `gtid`. A stream that resumes from the result gets that transaction again.
 
         For MariaDB, the previous GTID is guessed by subtracting 1 from the sequence number.
         """
@@ -137,8 +137,8 @@ class GtidSet:
     def missing_from(self, executed: str, last: str | None) -> str | None:
         """Check that a server has executed this set and the GTID `last`. Return a missing GTID, or None.
 
-        `executed` is the server's GTID set. Transactions older than the oldest that the server knows are ignored,
-        because the server may have been set up after them.
+        `executed` is the server's GTID set. Transactions before the server's first known transaction are ignored,
+        because the server may have been set up later.
         """
         # The ranges of executed transaction numbers, by server UUID (MySQL) or by domain and server id (MariaDB).
         known: dict[str, list[tuple[int, int]]] = {}
@@ -152,8 +152,8 @@ class GtidSet:
         domains = {origin.partition("-")[0] for origin in known}
         needed = [gtid for domain, gtid in self._last.items() if domain in domains]
         for server in self._intervals.keys() & known.keys():
-            # Parallel replication can leave gaps in the server's ranges. It is enough to check the numbers at which a
-            # gap can begin: just after each range of the server, and at the start of each range of this set.
+            # Parallel replication can leave gaps in the server's ranges. A run of missing numbers can begin in only two
+            # places: just after a range of the server, or at the start of a range of this set. Check only these.
             starts = [*(end + 1 for _, end in known[server]), *(first for first, _ in self._intervals[server])]
             later = (start for start in starts if start > known[server][0][0])
             needed += (f"{server}:{start}" for start in later if _covers(self._intervals[server], start))

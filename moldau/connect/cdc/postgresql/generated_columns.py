@@ -122,7 +122,8 @@ class GeneratedColumns:
     ) -> tuple[RawRow | None, RawRow | None]:
         """Return a change's old and new row with the generated `values` inserted.
 
-        The old row gets these values only if the change has left their inputs the same. Otherwise it gets NULLs.
+        The old row gets these values too if the columns that they are computed from have not changed. Otherwise it gets
+        NULLs.
         """
         is_same = old is not None and new is not None and all(old[at] == new[at] for at in self._inputs)
         return (

@@ -3,8 +3,8 @@
 Lines end with LF or CR LF. In a file without any LF, they end with CR.
 
 A last line without a line end is returned only on request. If the writer continues it later, the rest becomes a
-separate line. A line longer than `line_max_bytes` is returned in marked pieces. If such a partial line or piece is
-followed by just a newline, that newline is skipped and does not become an empty line.
+separate line. A line longer than `line_max_bytes` is returned in several pieces, each flagged as such. In both cases,
+the rest may be just a newline. That newline is skipped, and does not become an empty line.
 """
 
 from __future__ import annotations
@@ -31,8 +31,8 @@ _EDGE_BYTES = 1 << 16  # how far from a file's start or end to look for its firs
 class LineReader:
     """Reads blocks of lines from followed files.
 
-    If a file no longer has the content that was read from it, its tracker is dropped. The next scan finds the file
-    again.
+    If a file no longer has the content that was read from it, its read state (`TrackedFile`) is dropped. The next scan
+    finds the file again.
     """
 
     def __init__(self, context: FollowContext, losses: Losses) -> None:
@@ -59,7 +59,10 @@ class LineReader:
         self._guarded(tracker, lambda _tracker, _handle: None)
 
     def resume(self, tracker: TrackedFile, handle: int, generation: str) -> None:
-        """Set a tracker to continue at a generation's stored position. Raise OSError if the file is unreadable."""
+        """Make a tracked file continue at a stored position. Raise OSError if the file is unreadable.
+
+        `generation` identifies the file content that the position belongs to.
+        """
         tracker.generation, tracker.position = generation, self._context.generations.positions[generation]
         self._losses.note_found(tracker.key, generation)
         tracker.encoding, tracker.offset = self._encoding_of(self._files.pread(handle, 2, 0)), tracker.position.end
@@ -77,8 +80,8 @@ class LineReader:
     def _guarded(self, tracker: TrackedFile, read: Callable[[TrackedFile, int], LineBlock | None]) -> LineBlock | None:
         """Call `read` on a file if its earlier content is intact. Otherwise return None.
 
-        A moved or overwritten file triggers a search for rotations. An overwritten or unreadable file is no longer
-        tracked.
+        If the file was moved or overwritten, a search for its rotated files is requested. An overwritten or unreadable
+        file is no longer tracked.
         """
         context = self._context
         try:
@@ -246,8 +249,8 @@ class LineReader:
                 return b""
             skipped = 2 * width if after == crlf else width if after[:width] == crlf[width:] else 0
             is_after_cr = self._files.pread(handle, width, max(0, tracker.offset - width)) == crlf[:width]
-            # Warn if a normal line was split, but not for a piece of an overlong line. After a restart, only the length
-            # of the last block tells these cases apart.
+            # Warn if a normal line was split, but not if the line was too long anyway. After a restart, the only sign
+            # of a long line is that the last block was large.
             is_short = tracker.position is not None and tracker.offset - tracker.position.start < _READ_BYTES
             if is_short and not (skipped or is_after_cr) and tracker.long_line is None:
                 self._context.notices.split_lines[tracker.path] = True
@@ -277,8 +280,8 @@ class LineReader:
     def _block_at(self, tracker: TrackedFile, handle: int, data: bytes, newline: str = "\n") -> LineBlock:
         """Return a block for `data`, which was just read at the tracker's offset.
 
-        For a file's first block, `generation` is an empty string. Raise FileNotFoundError if the file was truncated
-        meanwhile.
+        The block's `generation` identifies the file's content. It is still empty for a file's first block. Raise
+        FileNotFoundError if the file was truncated meanwhile.
         """
         if (tracker.position is not None or tracker.searched_head) and not self._is_intact(tracker, handle):
             raise FileNotFoundError(tracker.path)  # `data` may have been written after the truncation
@@ -290,7 +293,10 @@ class LineReader:
         return LineBlock(*place, tracker.encoding, newline, tracker.header, long_line=tracker.long_line)
 
     def _advance(self, tracker: TrackedFile, handle: int, block: LineBlock) -> LineBlock:
-        """Move a file's position past a block, and return the block. The first block starts a new generation."""
+        """Move a file's position past a block, and return the block.
+
+        At the first block, the file's content gets its id, the `generation`.
+        """
         generations, now_ms = self._context.generations, self._context.clock.now_ms
         if tracker.generation is None:
             end = block.start + len(block.data)

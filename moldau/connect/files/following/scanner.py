@@ -78,7 +78,7 @@ class FileScanner:
                 self._new_files.track(tracker.path, tracker.id, tracker.key, None)
                 changed.add(tracker.key)
         changed |= self._keys_with_history(new, listings)
-        # Search each log before the folder into which it is rotated.
+        # Handle app.log before old/app.log, because the files in old/ may turn out to be rotated files of app.log.
         in_order = sorted(changed, key=lambda key: (key not in matched, key.count("/"), key))
         doubtful = [key for key in in_order if not self._search(key, listings, retry=key in retries)]
         listings = self._listings() if doubtful else listings
@@ -106,7 +106,7 @@ class FileScanner:
             self._forget_gone(listings)
 
     def close_if_deleted(self, tracker: TrackedFile) -> None:
-        """Mark a file's generation as closed if the file is deleted and fully read, so that no loss is reported."""
+        """Mark a file as finished if it is deleted and fully read, so that no loss of lines is reported."""
         trackers = self._context.trackers
         if not tracker.matched and tracker.generation is not None and tracker.id in trackers.handles:
             is_complete = tracker.stat.size == tracker.offset and trackers.is_deleted(tracker)
@@ -119,7 +119,7 @@ class FileScanner:
         return DirectoryListings(self._context.plain_files, finder.selection.excluded_folders, selected)
 
     def _concerned(self, places: dict[FileId, str], paths: set[str], changes: Changes) -> list[TrackedFile]:
-        """Return the tracked files that a partial scan must check: the changed files and their rotations."""
+        """Return the tracked files that a partial scan must check: the changed logs and their rotated files."""
         tracked = self._context.trackers.by_id
         if changes.folders:
             paths = paths | {file.path for file in tracked.values() if file.path.startswith(changes.folders)}
@@ -147,10 +147,10 @@ class FileScanner:
         return keys | (set(filter(listings.has_rotations, new_keys)) if clock.was_watching else new_keys)
 
     def _has_changed(self, tracker: TrackedFile, place: str | None, touched: list[TrackedFile]) -> bool:
-        """Update a tracker from the scan, and return whether its log may have been rotated.
+        """Update a tracked file's state from the scan, and return whether its log may have been rotated.
 
-        `place` is the selected path at which the scan saw the file, or None. If the file may have been rewritten with
-        the same lines, the tracker is appended to `touched`.
+        `place` is the path at which the scan saw the file, or None. If the file may have been rewritten with the same
+        lines, `tracker` is appended to `touched`.
         """
         moved = tracker.matched if place is None else place != tracker.path
         stat = self._finder.matched[place] if place is not None else self._stat_of_unmatched(tracker)
@@ -195,7 +195,7 @@ class FileScanner:
         return is_idle and clock.was_watching and not (tracker.matched and tracker.path in self._finder.matched)
 
     def _stat_of_unmatched(self, tracker: TrackedFile) -> FileStat | None:
-        """Return the stat of a tracked file that is not at a selected path, or None if the file is gone."""
+        """Return the stat of a tracked file whose path the settings do not select, or None if the file is gone."""
         files, handle = self._context.plain_files, self._context.trackers.handles.get(tracker.id)
         if handle is not None:
             self.detached.add(tracker.id)
@@ -236,7 +236,7 @@ class FileScanner:
         return True
 
     def _confirm_searches(self) -> None:
-        """Check each search of this scan against fresh directory listings.
+        """Check each of this scan's searches for rotated files against fresh directory listings.
 
         If a log's files moved during its search, an older file may have been missed. The log's unread files must then
         wait for another search, so that lines stay in order.

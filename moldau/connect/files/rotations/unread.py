@@ -1,4 +1,4 @@
-"""Finds the rotations of a log from which no line has been read.
+"""Finds a log's rotated files, such as app.log.1, from which no line has been read.
 
 No stored position describes their content, so they are chosen by name and time. Copies of known files are skipped.
 """
@@ -20,14 +20,17 @@ from moldau.connect.files.rotations.search_state import ExaminedFiles, SearchedL
 
 
 class UnreadRotations:
-    """Starts to track a log's unread rotations, after `GenerationLocator` has found the files that were read."""
+    """Starts to track a log's unread rotated files, after `GenerationLocator` has found the ones that were read."""
 
     def __init__(self, log: SearchedLog, files: ExaminedFiles, locator: GenerationLocator) -> None:
         self._context, self._log, self._files, self._locator = log.context, log, files, locator
         self.rotations: set[str] = set()  # all files that were recognized as rotations, read or not
 
     def track(self, *, retry: bool) -> list[str]:
-        """Track the unread rotations. Return the recent files that were skipped for their name or compression."""
+        """Start to track the unread rotated files.
+
+        Return the recent files that were skipped because their name or compression is not recognized.
+        """
         context, log, files, locator = self._context, self._log, self._files, self._locator
         candidates = self._candidates(locator.known_rotations())
         for path in files.oldest_first(list(candidates)):
@@ -58,7 +61,7 @@ class UnreadRotations:
         return [*skipped, *self._unrecognized()] if was_rotated and log.generations and log.exists else skipped
 
     def _unrecognized(self) -> Iterator[str]:
-        """Yield the recent, untracked files that are named after the log, but were not recognized as rotations."""
+        """Yield the recent, untracked files whose names are like the log's, but match no known rotation scheme."""
         target, files = self._log.target, self._files
         for path, stat in files.stats.items():
             if path.startswith(target) or (self._locator.missing and target in rotation_names.without_numbers(path)):
@@ -67,7 +70,7 @@ class UnreadRotations:
                     yield path
 
     def _candidates(self, known: set[str]) -> set[str]:
-        """Return the files that have a usual rotation name, or follow the naming scheme of a `known` rotation."""
+        """Return the files that have a usual name for a rotated file, or are named like the `known` rotated files."""
         log, stats = self._log, self._files.stats
         candidates = {path for path in stats if log.has_usual_name(path) or log.is_in_olddir(path)}
         if not log.exists and not os.path.splitext(log.key)[1][1:].isalpha():
@@ -91,7 +94,7 @@ class UnreadRotations:
         return {path for path in candidates if not self._files.is_current(path)}
 
     def _later_dated_folders(self, folder: str) -> list[str]:
-        """Return the sibling folders for later dates, if rotations are in a folder with a name such as `2026-01`."""
+        """Return the sibling folders with later dates, if `folder` has a name such as `2026-01`."""
         parent, name = os.path.split(folder)
         if not rotation_names.has_month(name) or folder in self._log.folders:
             return []
@@ -100,7 +103,7 @@ class UnreadRotations:
         return [other for other in siblings if other > folder and scheme.fullmatch(os.path.basename(other))]
 
     def _is_unread(self, path: str, *, was_rotated: bool) -> bool:
-        """Return whether a rotation has lines of its own, and is not just a copy of a known file."""
+        """Return whether a rotated file has lines of its own, and is not just a copy of a known file."""
         if self._files.is_being_compressed(path):
             return False
         with self._files.open(path) as (handle, stat):
@@ -116,12 +119,12 @@ class UnreadRotations:
             if any(self._is_older_copy(name, handle, head, stat) for name in self._log.generations):
                 self._context.older_copies[stat.id] = stat
                 return False
-            # Even if the log does not look rotated, it may have been truncated and given the same header again. This
-            # file then holds the last generation.
+            # Even if the log does not look rotated, it may have been copied, truncated, and given the same first lines
+            # again. This file is then the copy, and has the content that was read last.
             return was_rotated or self._context.generations.is_in(self._log.generations[-1], handle)
 
     def _has_unread_original(self) -> bool:
-        """Return whether the log has a tracked file that is not at a selected path and has not been read yet."""
+        """Return whether the log has an unread tracked file whose path the settings do not select."""
         return any(file.generation is None and not file.matched for file in self._context.trackers.of(self._log.key))
 
     def _arrived_late(self, path: str, *, after_known: bool) -> bool:
@@ -138,7 +141,7 @@ class UnreadRotations:
         return after_known or any(stat.modified_ns > original.stat.modified_ns for original in originals)
 
     def _is_copy_of_current(self, handle: int, stat: FileStat) -> bool:
-        """Return whether an open rotation may be a copy of the beginning of the log's current file."""
+        """Return whether an open rotated file may be a copy of the beginning of the log's current file."""
         if self._log.current is None:
             return False
         self._files.stats[self._log.key] = self._log.current
@@ -146,9 +149,9 @@ class UnreadRotations:
             return may_be_copy(self._context.generations, handle, stat, current)
 
     def _is_older_copy(self, name: str, handle: int, head: bytes, stat: FileStat) -> bool:
-        """Return whether a file was copied from a generation before the generation's last lines were written.
+        """Return whether a file is an early copy of a log file, made before the last lines were written.
 
-        A generation with such a copy no longer counts as missing.
+        `name` identifies the log file's content. If the result is True, that content is no longer reported as missing.
         """
         position, original = self._log.positions[name], self._locator.paths.get(name)
         if stat.size >= position.end or head[:1] == b"\0" or not has_head(name, head):

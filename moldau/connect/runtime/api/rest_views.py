@@ -1,7 +1,7 @@
 """Limits what the REST API shows to what the caller's ACLs allow, and hides secrets.
 
 Configurations and error messages need `describe-configs` or `alter` on the cluster. Literal secrets are always shown as
-`[hidden]`, even without logins. Placeholders are shown as they were written.
+`[hidden]`, even without logins. References such as `${env:NAME}` are shown as they were written.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Divides a connector's work among its tasks, and fences the tasks of earlier divisions (KIP-618).
+"""Divides a connector's work among its tasks, and fences its previous tasks (KIP-618).
 
 A new task fences only its own transactional id. After the work is divided again, an old task with another id could
 still commit the same source partitions. All old tasks are therefore fenced before any new task starts.

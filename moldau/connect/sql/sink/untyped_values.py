@@ -1,9 +1,9 @@
-"""Rejects the values of captured rows that are ambiguous without their types.
+"""Rejects values in change data capture records that are ambiguous without type information.
 
 Plain JSON and Protobuf encode a date, time or timestamp as a number, whose unit depends on the source's column. Plain
-JSON also uses Base64 for bytes, and sometimes for decimals. Moldau's capture sends the types in a header, but Debezium
-and earlier releases do not. The type of an existing column often resolves the ambiguity. For a new column, only the
-value can be examined.
+JSON also uses Base64 for bytes, and sometimes for decimals. Moldau's capture connectors send the types in a header, but
+Debezium and earlier releases do not. The type of an existing column often resolves the ambiguity. For a new column,
+only the value can be examined.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ _ADVICE = (
 
 
 class UntypedValues:
-    """Checks captured rows that have no type information for ambiguous values."""
+    """Looks for ambiguous values in change data capture rows that have no type information."""
 
     def __init__(self, options: SinkOptions) -> None:
         self._options = options
@@ -133,8 +133,8 @@ class UntypedValues:
 def _is_flattened(record: SinkRecord) -> bool:
     """Return whether the record is a flattened change event without a types header.
 
-    If a record has that header but no schema, its values did not match the header's types. It is then not treated as a
-    captured row.
+    A record with that header may still lack a schema, if its values did not match the header's types. The result is
+    False for such a record too.
     """
     names = {name for name, _ in record.headers}
     return CAPTURE_HEADER in names and TYPES_HEADER not in names and event_kind(record) is None
@@ -197,7 +197,7 @@ def _doubt_for_column(value: Any, column: TypeEngine[Any]) -> str | None:
 
 
 def _has_milliseconds(table: SqlTable, column: str, record: SinkRecord) -> bool:
-    """Return whether change capture encodes times in milliseconds for a column of this type.
+    """Return whether the capture connectors encode times in milliseconds for a column of this type.
 
     MySQL's TIME is never encoded in milliseconds.
     """

@@ -76,8 +76,8 @@ class ShareState:
         self.leader_epoch = max(self.leader_epoch, update.leader_epoch)
         self.complete_count = update.delivery_complete_count
         merge(self.ranges, ranges_of(update.state_batches), self.start_offset)
-        # Take the log epoch only from an update that adds offsets. Any other update may have been delayed, and carry an
-        # outdated log epoch.
+        # `log_epoch` is the leader epoch in which the newest tracked records were written. Take it only from an update
+        # that adds offsets. Any other update may have been delayed, and have an outdated value.
         if self.end_offset > end_offset:
             self.log_epoch = LogEpoch.of(update)
         self.updates += 1

@@ -1,9 +1,9 @@
 """Loads the stream index of a partition, and keeps it on disk as a few sorted files, called runs.
 
-Each replica derives the index from its own log. A full memtable is flushed to a new run. When the runs after a run have
-together reached its size, all of them are merged, so the number of runs grows logarithmically. Loading opens the runs
-and replays the log after the last run. The inputs of a merge are deleted only after its result is durable. Entries that
-are lost in a crash are replayed from the log.
+Each replica derives the index from its own log. A full memtable is flushed to a new run. A run is merged with all newer
+runs once their total size reaches its own, so the number of runs grows logarithmically. Loading opens the runs and
+replays the log after the last run. The inputs of a merge are deleted only after its result is durable. Entries that are
+lost in a crash are replayed from the log.
 
 A stream keeps its version, or stays deleted, even after all its records have been trimmed from the log. This
 information then exists only in the index, so a replica stores its index before it trims the log. If that write fails,
@@ -52,7 +52,8 @@ FLUSH_BYTES = 8 * MIB
 SLICE_BYTES = 32 * KIB  # how much of the log is replayed without a pause
 RECORD_BYTES = 64  # a record counts as at least this size, because compression does not speed up a replay
 RETRY_MS = 1_000  # the pause before a failed write of a run is retried
-MERGE_PAUSE_ENTRIES = 100_000  # a failed merge waits RETRY_MS per this many entries, as retries may fill the disk
+# After a failed merge, wait RETRY_MS for every so many entries, because retries may fill the disk.
+MERGE_PAUSE_ENTRIES = 100_000
 THREAD_MEMORY_BYTES = MIB  # the size of the private page cache of `read_on_thread`
 
 UNREAD = -1  # the value of `offset` until the runs are opened
@@ -108,14 +109,14 @@ class VersionIndexStore:
         self._remote = RemoteSource(log, in_background, self._wake)
         self._remote_failure: KafkaError | None = None  # cleared whenever the replay makes progress
         self._earliest_offset = 0  # the log's earliest offset at the last tick
-        self.runs: list[Run] = []  # oldest first
+        self.runs: list[Run] = []  # the index files, oldest first
         self._frozen: tuple[Memtable, RunScope] | None = None
-        self._outdated: set[Run] = set()  # runs with an old kind of anchor; rewritten before the cleaner runs
+        self._outdated: set[Run] = set()  # index files with an old kind of checksum; rewritten before the cleaner runs
         self._flushing = False
         self._merging: set[Run] = set()  # includes the runs in `_failed_merges`
         self._failed_merges: dict[tuple[Run, ...], int] = {}  # the time at which each merge may be retried
-        self._end = 0  # the end offset of the runs and the frozen memtable
-        self._resumed: Mapping[int, int] = {}  # the transactions that were open at the end of the loaded runs
+        self._end = 0  # the end offset of the index files and the memtable that is being flushed
+        self._resumed: Mapping[int, int] = {}  # the transactions that were open at the end of the loaded index files
         self._flushed_bytes = log.writes.size
         self._frozen_at = self._recounted_at = 0  # log start offsets at the last flush and the last key recount
         self._counted = 0  # how many of this index's entries `memory` has counted
@@ -291,7 +292,7 @@ class VersionIndexStore:
             return True
         failure = self._remote_failure
         if failure is not None and failure.code is ErrorCode.CORRUPT_MESSAGE and offset <= self._log.start_offset:
-            return True  # allow trimming a damaged remote object, because it blocks the replay
+            return True  # let retention delete a damaged remote object, which would otherwise block the replay
         self.memory.retry_later(retry)
         return False
 
@@ -373,7 +374,7 @@ class VersionIndexStore:
         return len(self._index) >= self._log.config.append_keys_max
 
     def _freeze(self) -> None:
-        """Move the final entries into a frozen memtable, and start flushing it to an index file."""
+        """Move the entries that can no longer change into a read-only memtable, and start flushing it to a file."""
         log, index = self._log, self._index
         end = index.settled_offset
         truncated = log.truncation is not None or log.replica.min_truncation_offset < end
@@ -399,7 +400,7 @@ class VersionIndexStore:
     def _runs_to_merge(self) -> list[Run]:
         """Return the index files that should be merged next, or an empty list.
 
-        When the files after a file have together reached its size, all of them are merged.
+        A file is merged with all newer files once their total size reaches its own.
         """
         runs = self.runs
         if runs and not self._merging and self._needs_rewrite():
@@ -415,7 +416,10 @@ class VersionIndexStore:
 
     @property
     def _has_moved(self) -> bool:
-        """Whether the log has moved to another directory without its index files, which stay readable while open."""
+        """Whether the log has moved to another directory.
+
+        The index files do not move with it, but they stay readable while they are open.
+        """
         return any(run.path.rpartition("/")[0] != self._log.directory for run in self.runs)
 
     def _needs_rewrite(self) -> bool:
@@ -433,7 +437,10 @@ class VersionIndexStore:
 
     @property
     def _deleted_are_stored(self) -> bool:
-        """Whether the final entries of all trimmed records have been flushed to disk."""
+        """Whether the index entries of all records that were trimmed from the log are on disk.
+
+        Entries that can still change are not required.
+        """
         return self._frozen is None and (self._frozen_at >= self._log.earliest_offset or not self._index.final)
 
     def _flush(self, table: Memtable, scope: RunScope) -> None:

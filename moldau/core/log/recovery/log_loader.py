@@ -1,9 +1,9 @@
 """Loads one partition's log after a clean shutdown or a crash. It blocks.
 
-Below the checkpoint, the batches are complete, and their index entries and a producer snapshot exist. From the
-checkpoint on, the header, offset order and CRC of every batch are verified. The log is truncated at the first invalid
-batch, which results from an interrupted write or from data that never reached the disk. Index entries, leader epochs
-and producer state are rebuilt from the verified batches. After a clean shutdown, the checkpoint is the log end.
+Below the checkpoint, the batches are complete and indexed, and a producer snapshot covers them. From the checkpoint on,
+the header, offset order and CRC of every batch are verified. The log is truncated at the first invalid batch, which
+results from an interrupted write or from data that never reached the disk. Index entries, leader epochs and producer
+state are rebuilt from the verified batches. After a clean shutdown, the checkpoint is the log end.
 """
 
 from __future__ import annotations
@@ -178,7 +178,8 @@ class LogLoader:
         if log.end_offset < self._synced:
             log.mark_missing(missing_records(DamageKind.TAIL, log.end_offset, self._synced))
         doubt = self._headers.damage(log.end_offset) if log.end_offset > self._settled else None
-        # Do not report a replica's unfinished first copy. It may have gaps from compaction, and is copied again anyway.
+        # Report nothing for a new replica that had not caught up yet. Its gaps may come from compaction, and it is
+        # copied from the leader again anyway.
         if doubt is not None and not self._files.exists(f"{log.directory}/{FIRST_COPY_FILE}"):
             log.mark_missing(doubt)
         if expected_start < log.start_offset:
@@ -419,7 +420,8 @@ class LogLoader:
     def _replay_batch(self, header: BatchHeader, segment: LogSegment, position: int, size: int) -> None:
         """Apply a scanned batch to the producer state and the leader epochs."""
         offset, epoch = header[BASE_OFFSET], header[LEADER_EPOCH]
-        # Replay batches below the log start offset too, because the snapshot may have an older sequence.
+        # Replay batches below the log start offset too. They may have newer sequence numbers than the producer
+        # snapshot.
         if header[PRODUCER_ID] >= 0 and offset >= self._replayed_to:
             content = partial(transactions.content_at, self._files, segment.opened().handle, position, size)
             transactions.replay_batch(self._log.producers, segment, header, content)
@@ -447,7 +449,10 @@ class LogLoader:
         return True
 
     def _keep_originals(self, segments: list[LogSegment], end: int) -> None:
-        """Save copies of `segments` if truncating them at `end` loses synced records, which indicates damage."""
+        """Save copies of `segments` if truncating them at `end` would remove synced records.
+
+        A crash alone does not destroy synced records, so such files are damaged.
+        """
         if self._checks_losses and end < self._synced:
             for segment in segments:
                 keep_original(self._files, segment.path())

@@ -39,7 +39,8 @@ class LivenessProbe:
         self._own_host_is_local = _is_loopback(own_host)
         self._ended = ended
         self._refused: dict[BrokerEpoch, NodeAddress] = {}
-        self._heard_once: dict[BrokerEpoch, NodeAddress] = {}  # brokers that sent one heartbeat after the refusal
+        # Brokers that have sent one heartbeat since they refused a connection.
+        self._heard_once: dict[BrokerEpoch, NodeAddress] = {}
         self._unreliable_addresses: set[NodeAddress] = set()
 
     def check_address(self, broker: BrokerImage) -> None:

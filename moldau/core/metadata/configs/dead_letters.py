@@ -47,7 +47,7 @@ class DeadLetterConfig:
         8 * MIB,
         at_least=1,
         update=CLUSTER_WIDE,
-        doc="A record is not copied into its dead letter if its batch decompresses to more than this many bytes."
+        doc="A record is not copied into its dead letter if its batch decompresses to more than this many bytes. "
         "The batch's record count is limited too, to this value divided by 100.",
     )
 

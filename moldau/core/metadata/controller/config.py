@@ -26,7 +26,7 @@ class ControllerConfig:
         "moldau.leader.recovery.wait.ms",
         30_000,
         at_least=0,
-        doc="If all eligible replicas of a partition have crashed, the replica with the longest log becomes leader."
+        doc="If all eligible replicas of a partition have crashed, the replica with the longest log becomes leader. "
         "This is how long to wait for replicas that are still down. 0: compare only the running replicas.",
     )
     rebalances_leaders: bool = option(

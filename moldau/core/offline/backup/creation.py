@@ -12,8 +12,8 @@ them with hard links. A stopped broker's files are used as they are. Closed segm
 hard-linked from the log directory or from an earlier backup where possible. All other files are copied.
 
 The nodes of a cluster are backed up at slightly different instants. If the backup of a share group's state were newer
-than the backup of its dead-letter topic, a restore would lose dead letters. So each node captures `__share_group_state`
-first, waits for the other nodes to do the same, and then captures everything else.
+than the backup of its dead-letter topic, a restore would lose dead letters. So each node backs up `__share_group_state`
+first, waits for the other nodes to do the same, and then backs up everything else.
 """
 
 from __future__ import annotations
@@ -99,9 +99,11 @@ def back_up(
 ) -> BackupManifest:
     """Back up one node to `target` and return the manifest. Raise StorageError or OSError on failure.
 
-    For a stopped broker `paths` must name all log directories. A running broker reports its own, so one is enough.
-    In a cluster with share groups, `wait_for_others` gives the backups of the other nodes time to begin. It returns how
-    many seconds it has waited.
+    For a stopped broker, `paths` must name all log directories. For a running broker one is enough, because the broker
+    reports the others.
+
+    In a cluster with share groups, `wait_for_others` is called to give the backups of the other nodes time to begin. It
+    must return how many seconds it has waited.
     """
     known = [os.path.abspath(path) for path in paths]
     for path in known:

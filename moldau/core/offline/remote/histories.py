@@ -1,9 +1,10 @@
 """Groups a topic's leftover remote segments into earlier versions of its log, called histories.
 
-When another cluster takes over a bucket, segments that are not part of the new log are kept. Each takeover starts a new
-generation for all partitions. A history is named after the generation in which it was last written, and its segments do
-not overlap. Segments that no stored manifest describes go into a history named `lost-GENERATION`. Their generation is
-read from the name of their folder.
+When another cluster takes over a bucket, it keeps the segments that are not part of its own log. It also saves the old
+manifest (the list of segments) as an *abandoned* manifest. Each takeover raises a number, the *generation*.
+
+A history is named after the generation in which it was last written, and its segments do not overlap. Segments that no
+stored manifest lists go into a history named `lost-GENERATION`. Their generation is read from the name of their folder.
 
 All functions block, and raise RemoteError if the store fails.
 """
@@ -40,12 +41,13 @@ class History:
 
 
 def kept_histories(bucket: Bucket, topic: StoredTopic) -> list[History]:
-    """Group a topic's kept segments into histories, the earlier versions of its log, and return them oldest first.
+    """Return the earlier versions of a topic's log, oldest first.
 
-    Raise DamagedObject if the copy of an abandoned manifest is damaged.
+    They consist of the segments that were left over when another cluster took over the bucket. Raise DamagedObject if
+    the saved manifest of such a version is damaged.
     """
-    # The key is (generation, -rank). A generation's abandoned manifest has rank 0. Segments without a manifest have
-    # rank 1, or a higher rank if they would overlap.
+    # The key is (generation, -rank), where the generation rises with each takeover. Rank 0 has the segments that a
+    # saved manifest lists. Other segments get rank 1, or the first higher rank in which they overlap no other segment.
     histories: dict[tuple[int, int], History] = {}
 
     def history(generation: int, rank: int) -> History:
@@ -80,10 +82,10 @@ def starting_at(segments: Iterable[RemoteSegment], offset: int) -> list[RemoteSe
 
 
 def _abandoned_segments(manifest: Manifest, abandoned: list[Manifest]) -> dict[int, list[RemoteSegment]]:
-    """Return the segments that were kept from abandoned manifests, by generation.
+    """Return the leftover segments that the `abandoned` manifests list, by the manifest's `generation`.
 
-    A takeover can split a segment, so that the next manifest lists only its first part. Only the remaining part is
-    returned then.
+    A manifest is abandoned when another cluster takes over the bucket. The new log may then include only the first part
+    of a segment. In that case, only the rest of the segment is returned.
     """
     kept = set(manifest.kept)  # all other old segments have expired, or belong to the current log
     listed_ends = {segment.name: segment.end_offset for segment in manifest.segments}

@@ -1,8 +1,8 @@
-"""Conditional append: a log wrapper that accepts records only if they continue the versions of their keys.
+"""Implements conditional append: a record is accepted only if it has the next version of its key.
 
-The wrapper is used as `Partition.appends` only for conditional topics, so other topics have no overhead. Versions are
-checked against the log end, not the high watermark, so two writers that expect the same version cannot both succeed.
-The response still waits for the commit.
+`ConditionalLog` wraps the log as `Partition.appends` only for topics with this feature, so other topics have no
+overhead. Versions are checked against the log end, not the high watermark, so two writers that expect the same version
+cannot both succeed. The response still waits for the commit.
 
 A new leader has already built most of the `VersionIndex` as a follower. It loads the rest in slices, and rejects
 appends until loading is complete. The index is also reloaded if one of its files is damaged. On a tiered topic, loading
@@ -58,7 +58,7 @@ TRANSACTION_SHARE = 4  # one transaction may fill a quarter of the memtables, so
 
 
 class ConditionalLog:
-    """Wraps a partition's log, and appends a validated batch only if it continues the versions of its keys."""
+    """Wraps a partition's log, and appends a validated batch only if each record has its key's next version."""
 
     __slots__ = (
         "_end_offset",
@@ -99,7 +99,10 @@ class ConditionalLog:
         self._begin_loading(at_once=at_once, has_time=has_time or not partition_log.end_offset)
 
     def _begin_loading(self, *, at_once: bool = False, has_time: bool = False) -> None:
-        """Take over the standby index and start replaying the rest of the log. Appends are rejected meanwhile."""
+        """Take over the index that was built as a follower, and start replaying the rest of the log.
+
+        Appends are rejected meanwhile.
+        """
         partition_log = self._log
         self.index, self._keeper = self._standby.take_over()
         self._keeper.on_tick = self._on_tick
@@ -213,7 +216,7 @@ class ConditionalLog:
         return outcome
 
     def _is_too_large(self, claims: list[VersionClaim]) -> bool:
-        """Return whether the keys that `claims` write or expect exceed the limit for one batch."""
+        """Return whether the total size of the keys that a batch writes or checks exceeds the limit."""
         limit_bytes = EXPANSION_MAX * self._log.config.max_message_bytes
         keys = chain((claim.key for claim in claims), (key for claim in claims for key, _ in claim.checks))
         return any(total > limit_bytes for total in accumulate(len(key) + KEY_OVERHEAD for key in keys))

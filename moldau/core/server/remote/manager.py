@@ -147,7 +147,10 @@ class RemoteLogManager:
         return Manifest(name, len(partitions), kept, tenant="" if tenant is None else tenant.name)
 
     def tick(self, now_ms: int) -> None:
-        """Check one slice of the tasks and start the rounds that are due. Also renew the claim on the store."""
+        """Check the next few partitions, and start the tiered storage work that is due.
+
+        Also renew this cluster's ownership of the remote store.
+        """
         if not self._is_running:
             return
         config = self.context.config
@@ -170,7 +173,8 @@ class RemoteLogManager:
     def _assigned(self) -> Iterator[tuple[bytes, int]]:
         """Yield the topic id and index of each tiered partition that is assigned to this broker.
 
-        A replica can appear without a metadata change, once its outdated log has been deleted.
+        This includes partitions that have no local replica yet. A replica is created only after any outdated log has
+        been deleted, and no metadata change announces that.
         """
         for topic in filter(None, map(self._image.topics_by_name.get, self._topics)):
             for index, state in enumerate(topic.partitions):
@@ -178,7 +182,7 @@ class RemoteLogManager:
                     yield topic.id, index
 
     def _queue(self, task: PartitionTask) -> None:
-        """Queue a task for its next round. A task that blocks appends goes first."""
+        """Queue a partition's task for its next run. It goes first if appends are waiting for it."""
         if task not in self._queued:
             self._queued.add(task)
             (self._due.appendleft if task.holds_appends else self._due.append)(task)

@@ -12,10 +12,10 @@ that it has seen the claim. From then on, a store without a claim is treated as 
 mount point), and not as a new one. A copy of the store contains the claim too, so the controller also records the
 store's URL. A node with a different URL neither uploads nor deletes.
 
-Disk snapshots: a node cannot tell that it was started from a snapshot. The controller therefore keeps writing a
-timestamp (a "stamp") into the claim, after first committing that stamp to the metadata. A cluster that finds a later
-stamp than it has issued knows that it was restored. This takes some minutes, so a node deletes no remote records until
-there is a stamp later than its own start.
+Disk snapshots: a node cannot tell that it was started from a snapshot. The controller therefore regularly commits a
+timestamp (a "stamp") to the metadata, and then writes it into the claim. If the claim has a later stamp than the
+metadata, the cluster was restored. Detecting this takes some minutes, so a node deletes no remote records until there
+is a stamp later than its own start.
 """
 
 from __future__ import annotations
@@ -40,14 +40,17 @@ if TYPE_CHECKING:
 log = logging.getLogger("moldau.server")
 
 STAMPS = "stamps"
-# A controller waits this many claim intervals before its first stamp. If it runs on a snapshot and the original cluster
-# is still running, the original then writes a stamp first.
+# A controller waits this many intervals before it first writes a timestamp into the claim. If it was started from a
+# disk snapshot, this gives the original cluster time to write one first, which reveals the restore.
 FIRST_STAMP_INTERVALS = 3
 STAMP_WAIT = "the cluster has made sure that it does not run on a disk snapshot, a few minutes after a start"
 
 
 class Ownership:
-    """Tracks whether this cluster owns the remote store, and renews its claim on the active controller."""
+    """Tracks whether this cluster owns the remote store.
+
+    On the active controller, it also renews the claim: the object in the store that names the owner.
+    """
 
     def __init__(
         self, controller: QuorumController, run: JobRunner, files: Files, clock: Clock, directory: str, url: str
@@ -69,7 +72,7 @@ class Ownership:
         self._restored_at = files.read_file(self._path).decode(errors="replace") if files.exists(self._path) else None
 
     def note_restored(self, image: MetadataImage) -> None:
-        """Record on disk that this node was restored, which blocks remote writes until the next takeover.
+        """Record on disk that this node was restored, which blocks remote writes until an operator allows them.
 
         Raise OSError if the file cannot be written.
         """
@@ -78,7 +81,7 @@ class Ownership:
 
     @property
     def writer(self) -> Writer:
-        """This cluster's identity and restore state, which jobs compare with the store's claim before writing."""
+        """This cluster's identity and restore state. Before a write, they are compared with the store's owner."""
         image = self._controller.image
         takeover = _takeover(image)
         is_restored = takeover in (self._restored_at, image.config(*RESTORED).get(TAKEOVER))
@@ -110,7 +113,7 @@ class Ownership:
                 controller.writer.append([remote_record(RESTORED, TAKEOVER, self._restored_at)])
 
     def claim(self, now_ms: int, wall_ms: int, config: RemoteConfig) -> None:
-        """Renew the cluster's claim on the remote store when it is due, if this is the active controller."""
+        """Rewrite the object that names the remote store's owner, if that is due and this is the active controller."""
         controller = self._controller
         if not controller.writer.active:
             self._claimed_for, self.problem = None, ""
@@ -161,16 +164,16 @@ class Ownership:
 
 
 def _stamps(image: MetadataImage) -> tuple[int, int]:
-    """Return the timestamp last written into the store's claim, and the timestamp to write next."""
+    """Return the timestamp last written into the remote store's ownership file, and the one to write next."""
     written, following = image.config(*CLAIMED).get(STAMPS, "0,0").split(",")
     return int(written), int(following)
 
 
 def _has_seen_claim(image: MetadataImage) -> bool:
-    """Return whether the cluster has seen a claim in the remote store since the last takeover."""
+    """Return whether the cluster has seen the remote store's ownership file since the last change of owner."""
     return image.config(*CLAIMED).get(TAKEOVER) == _takeover(image)
 
 
 def _takeover(image: MetadataImage) -> str:
-    """Return the cluster-wide value of the takeover setting."""
+    """Return the value of the setting with which an operator lets this cluster take over the remote store."""
     return image.config(ResourceType.BROKER, CLUSTER_DEFAULT).get(TAKEOVER, "").strip()

@@ -18,7 +18,7 @@ class WriteRequest:
     """One waiting call of `append` or `commit`.
 
     `sent` holds the request's end offsets in the latest transaction that tried to commit. If the commit's outcome is
-    unknown, finding the events at these offsets proves that it succeeded.
+    unknown, the log is read at these offsets. If the events are there, the commit succeeded.
     """
 
     writes: Sequence[StreamWrite]
@@ -27,7 +27,7 @@ class WriteRequest:
     trace: str
     is_append: bool
     sent: Ends | None = None
-    history: int = 0  # the index's loss counter when the request was made
+    history: int = 0  # how often the index had detected data loss when the request was made
 
     def expectations(self) -> list[tuple[str, int]]:
         return list(expectations(self.writes, self.checks).items())
@@ -37,9 +37,9 @@ class WriteRequest:
 class Plan:
     """The contents of one Kafka transaction.
 
-    `positions` holds the offset up to which each partition was checked. `accepted` holds each request's end offsets,
-    assuming that the batches start at those positions. `settled` requests need no write. All other requests wait for
-    the next transaction.
+    `positions` holds the offset up to which each partition was checked. `accepted` holds the requests to write, with
+    the end offsets that they get if the batches start at `positions`. `settled` holds the requests that already have a
+    result. All other requests wait for the next transaction.
     """
 
     positions: dict[int, int] = field(default_factory=dict)

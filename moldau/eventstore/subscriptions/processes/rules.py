@@ -1,4 +1,7 @@
-"""Applies a process manager's handlers to one process. It does no I/O, so tests need no store."""
+"""Applies a process manager's handlers to one process (one instance of its workflow, such as an order).
+
+It does no I/O, so tests need no store.
+"""
 
 from __future__ import annotations
 

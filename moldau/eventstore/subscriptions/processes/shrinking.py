@@ -1,11 +1,12 @@
-"""Replaces the steps of a finished process with a marker, `keep_finished` seconds after its end.
+"""Deletes the stored history of a process manager's finished processes, after `keep_finished` seconds.
 
-The marker keeps the final state, so later events are still ignored. The process can then no longer be rebuilt or
-repaired. Steps are kept on Apache Kafka, and if the state is encrypted.
+A process is one instance of a workflow, and its history is a stream of step records. A marker with the final state
+replaces them, so that later events for the process are still ignored. The process can then no longer be rebuilt or
+repaired. Nothing is deleted on Apache Kafka, or if the state is encrypted.
 
-The owner of an event partition reads the partition with the same number in `TOPIC-processes`. It stays `keep_finished`
-seconds behind, so waiting processes need not be kept in memory. Its offset is stored in the table
-`NAME/TOPIC_ID/shrunk/PARTITION`.
+The worker that handles partition N of the events also scans partition N of `TOPIC-processes`. The scan stays
+`keep_finished` seconds behind, so each finished process that it finds is due and need not be kept in memory. The scan's
+offset is stored in the table `NAME/TOPIC_ID/shrunk/PARTITION`.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ class Shrinker:
         self._offset = 0
 
     async def shrink_due(self) -> None:
-        """Delete the steps of processes that finished long enough ago. A failure only postpones this."""
+        """Delete the stored history of workflows that finished long enough ago. A failure only postpones this."""
         try:
             if self._steps.log.removes_deleted:
                 await self._shrink()
@@ -41,7 +42,7 @@ class Shrinker:
                 logger.warning("process manager %s keeps the steps of finished processes: %s", self._steps.name, error)
 
     async def _shrink(self) -> None:
-        """Scan the steps from the stored offset, and shrink finished processes until one is too recent."""
+        """Continue the scan for finished workflows, and delete their history. Stop at the first that is too recent."""
         steps = self._steps
         await self._table.refresh()
         stored = self._table.get(_OFFSET_KEY) or 0

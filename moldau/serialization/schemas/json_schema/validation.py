@@ -30,7 +30,7 @@ _lookups: ContextVar[list[int]] = ContextVar("lookups")
 def validation_error(document: SchemaDocument, value: Any, length: int) -> str | None:
     """Return a message that says where and how a value violates the schema, or None if it is valid.
 
-    `length` is the size of the value's JSON. The limit on how many `$ref`s the validation may follow grows with it.
+    `length` is the size of the value's JSON. The larger it is, the more `$ref`s the validation may follow.
     """
     validator = _bounded(document.validator_class)(document.contents, registry=document.registry)
     token = _lookups.set([limits.MAX_LOOKUPS + 10 * length])

@@ -1,4 +1,4 @@
-"""Writes the changelog of one partition of a table of partial aggregates, and restores the table from it."""
+"""Writes the changelog of an aggregation's state for one partition, and restores the state from it."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from moldau.streams.state.formats.internal_formats import (
 
 
 class TableChangelog:
-    """Writes and restores the changelog of one partition of a table of partial aggregates.
+    """Writes and restores the changelog of an aggregation's state, for one partition.
 
     `inputs` maps the table's input topics to their ids. `retracts` says that a later operator needs retractions.
     """

@@ -1,6 +1,6 @@
 """Implements the as-of join, which pairs each left row with the nearest right row before it in sort order.
 
-Rows are sorted by their "place".
+Rows are sorted by a byte string, their "place". The store's keys are made from it as follows.
 
 A place is key_prefix(join key) + the sort key of the compared value + one byte. That byte puts a left row after the
 right rows with an equal value, or before them if the comparison is strict. A left row's id is its place + digest(value
@@ -95,8 +95,9 @@ class AsofJoin:
         self._now_ms, before = now_ms, _encode(self._state)
         time, grace_ms = progress.combined, self._node.grace_ms or 0
         time = time._replace(shown=max(time.shown - grace_ms, UNKNOWN), closing=max(time.closing - grace_ms, UNKNOWN))
-        # Base finality on the slowest input. If all inputs are idle, the combined `closing` follows the most advanced
-        # input, although an earlier step may delay the other input by days.
+        # Let the slowest input decide which results are final. The combined `closing` time is not enough: when all
+        # inputs are idle, it follows the fastest input, although an upstream step may be holding back the other input
+        # by days.
         slowest = min((side.closing for side in progress.inputs if side.closing >= 0), default=UNKNOWN) - grace_ms
         final = max(time.shown, min(time.closing, slowest) - _REVISE_MS)
         is_done = self._context.in_pieces(partial(self._work, time, final))
@@ -136,7 +137,7 @@ class AsofJoin:
         headers = frame[HEADERS].to_list() if HEADERS in frame.columns else [None] * frame.height
         rows = map(AsofRow, keys, self._results.encoded(side, values), times, stream_times, headers)
         dropped: dict[str, list[int]] = {}
-        changed: dict[bytes, bytes] = {}  # the join key of each place where right rows have changed
+        changed: dict[bytes, bytes] = {}  # the sort positions where right rows have changed, each with its join key
         for index, (row, order, sign) in enumerate(zip(rows, orders, signs(frame), strict=True)):
             if isinstance(order, BaseException):
                 if sign > 0:
@@ -286,7 +287,7 @@ class AsofJoin:
         return row
 
     def _prune(self, final: int, most: int) -> int:
-        """Delete right rows that were superseded longer ago than the history period.
+        """Delete the right rows that have had a newer row for longer than the history period.
 
         Return the number of index entries handled.
         """

@@ -1,7 +1,7 @@
 """Reads and writes the compacted topic `APP-program-manifest`.
 
 key  "manifest"       value  a `Manifest`, as JSON
-key  "route:TOPIC"    value  empty: a route without declared topics has written to TOPIC
+key  "route:TOPIC"    value  empty: a `route` step has chosen TOPIC at run time, and written to it
 key  "producer:ID"    value  empty: the producer with this id belongs to the program
 """
 
@@ -36,7 +36,7 @@ _TIMEOUT_S = 30.0
 
 
 class ManifestTopic:
-    """Reads and writes a program's manifest, its routed topics and its producer ids.
+    """Stores a program's manifest, its producer ids, and the topics that its `route` steps have written to.
 
     A program without access to the manifest topic runs without it, as earlier releases did.
     """
@@ -76,7 +76,7 @@ class ManifestTopic:
         self._put([(MANIFEST_KEY, msgspec.json.encode(manifest))], is_vital=is_vital)
 
     def add_route(self, topic: str) -> None:
-        """Record a topic that a route has chosen, so that a rebuild can delete outdated rows from it.
+        """Record an output topic of a `route` step, so that a rebuild can delete outdated rows from it.
 
         Call this before the first write to the topic.
         """

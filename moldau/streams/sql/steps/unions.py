@@ -48,7 +48,8 @@ def build_union(node: Union, needed: set[str], translation: Translation) -> Rela
 def _key_values(inputs: Sequence[Relation], translation: Translation) -> dict[str, list[exp.Expr]]:
     """Return the key fields of a union, each with its expression for every input.
 
-    The first field is the input's number. Inputs share a field if their keys have the same type at the same position.
+    The first field is the number of the input. The other fields hold the inputs' key columns. Key columns with the same
+    position and type share one field.
     """
     numbers: list[exp.Expr] = [exp.Literal.number(index + 1) for index in range(len(inputs))]
     values = {translation.new_field("input", INTEGER): numbers}

@@ -16,7 +16,8 @@ class Line(msgspec.Struct):
 
 app = App("log-counts")
 lines = app.stream("logs", value=Line)
-# A window would drop the lines of an old file as late once a newer file is read. Grouping by minute keeps them all.
+# Group by minute instead of using a window. Once a newer file has been read, a window would drop the lines of an older
+# file as late.
 per_minute = (
     lines.filter(col("severity") != "debug")
     .group_by("file", "severity", minute=col("timestamp") // 60_000 * 60_000)

@@ -1,4 +1,4 @@
-"""Opens a snapshot's consistent view at a known position in the binlog.
+"""Begins a snapshot's transaction (its consistent view) at a known position in the binlog.
 
 MariaDB reports the position without a lock. On MySQL, writers are blocked while the view is opened. Table locks are
 tried before the global read lock, because they do not wait for readers, and managed services allow them.
@@ -45,8 +45,9 @@ def begin_snapshot(
     if server.is_mariadb and (view := server.begin_view(connection)):
         return server.place_at(view.file, view.pos)
     if settings.locking_mode == "none":
-        # A transaction is written to the binlog shortly before it becomes visible. Without GTIDs, wait a moment so that
-        # the view includes everything before `place`. Executed GTIDs are always visible already.
+        # A transaction is written to the binlog shortly before it becomes visible. So wait a moment, to let the
+        # snapshot see everything before `place`. With GTIDs no wait is needed, because a GTID is reported as executed
+        # only once it is visible.
         place = server.end_place()
         if not place.gtids:
             time.sleep(_COMMIT_WAIT_S)
@@ -85,8 +86,8 @@ def _block_writers(locker: Connection, tables: Sequence[TableId]) -> bool:
         return True
     denial = None
     try:
-        # First check that each table can be locked alone. Each LOCK TABLES releases the previous lock. Locking all
-        # tables straight away would block writers of some tables while it waits for a busy table.
+        # First check that each table can be locked alone. Each LOCK TABLES releases the previous lock. A request for
+        # all tables at once would keep some of them locked while it waits for a busy one.
         locks = [f"{quoted(*table)} READ" for table in tables]
         if all(_lock(locker, f"LOCK TABLES {listed}") for listed in dict.fromkeys([*locks, ", ".join(locks)])):
             return True
@@ -95,9 +96,9 @@ def _block_writers(locker: Connection, tables: Sequence[TableId]) -> bool:
             raise
         denial = error
     locker.rows("UNLOCK TABLES")
-    # Fall back to the global read lock, which constant writes cannot starve. Skip it while a long statement runs: the
-    # lock flushes all tables, which blocks every user of that statement's table until the statement ends, even if the
-    # lock attempt times out.
+    # Fall back to the global read lock, which is granted even under constant writes. Do not request it while a long
+    # statement runs. The request flushes all tables, and that would block the statement's table for everyone until the
+    # statement ends, even if the request times out.
     try:
         return not _has_long_statement(locker) and _lock(locker, "FLUSH TABLES WITH READ LOCK")
     except pymysql.MySQLError as error:
