@@ -1,4 +1,4 @@
-"""Limits the TLS versions of a connection to MySQL or MariaDB, for capture and for the SQL connectors."""
+"""Limits the TLS versions of a connection to MySQL or MariaDB, for the capture and SQL connectors."""
 
 from __future__ import annotations
 

@@ -19,7 +19,10 @@ ROW_FORMAT = "__row_format__"  # the attribute in which a generated class of SQL
 
 
 class Field(NamedTuple):
-    """A field of a class. `key` is its name or index in the JSON, or None if the field is the whole value."""
+    """A field of a class.
+
+    `key` is the field's name or index in the class's JSON. It is None if the JSON is just this field's value.
+    """
 
     name: str
     key: str | int | None

@@ -1,4 +1,4 @@
-"""Decides which parts a shutdown should wait for, because they still have records to process."""
+"""Decides which of its processes `moldau up` waits for at shutdown, because they still have records to process."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`moldau status`: show the parts of a running platform."""
+"""`moldau status`: show the state of the processes ("parts") that `moldau up` runs."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from moldau.cli.common.platform_socket import STATUS, RunningPlatform, ask, find
 _COLUMNS = ("part", "state", "address", "records", "lag", "errors", "restarts")
 _PROBLEMS = ("blocked", "degraded")
 _QUIET_GROUPS_SHOWN = 10
-_REPLACED_STATES = {  # the table shows a health (key) instead of these less informative states
+_REPLACED_STATES = {  # for each health, the less informative states that it replaces in the table
     "blocked": ("running", "empty", "starting", "rebalancing"),
     "degraded": ("running",),
     "idle": ("running", "empty"),
@@ -104,7 +104,7 @@ def _lines(report: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _shown(row: Mapping[str, Any]) -> dict[str, Any]:
-    """Prepare a part's row for the table. A health such as "blocked" replaces a state such as "running"."""
+    """Prepare one row of the status table. Show the health, such as "blocked", if it says more than the state."""
     shows_health = row["state"] in _REPLACED_STATES.get(row.get("health") or "", ())
     # For a group, also show the health "unknown", because a group has no process state to show instead.
     shows_health |= row.get("health") == "unknown" and row["part"].startswith("groups.")

@@ -1,4 +1,4 @@
-"""Ends a run of `moldau up` that must not continue, or cannot finish."""
+"""Stops `moldau up` if the broker's data disappears, or if a run with --once cannot finish."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ async def watchdog(supervisor: PlatformSupervisor, *, once: bool) -> None:
     while True:
         _check_data(supervisor)
         for part in supervisor.of_kind(PartKind.BROKER, PartKind.REGISTRY) if once else ():
-            if part.failures >= _ONCE_FAILURES_MAX:  # give up, because --once would wait for this part forever
+            if part.failures >= _ONCE_FAILURES_MAX:  # give up, because --once would wait for this process forever
                 log = supervisor.state.logs / f"{part.spec.name}.log"
                 raise CliError(f"{part.spec.name} keeps failing: {part.error}", hint=f"its output is in {log}")
         await asyncio.sleep(_POLL_S)

@@ -1,4 +1,7 @@
-"""Reads the connectors that `connect preview` and `connect verify` work on, from their files or a platform file."""
+"""Reads the connectors for `connect preview` and `connect verify`.
+
+They come from connector files, or from a platform file (the configuration of `moldau up`).
+"""
 
 from __future__ import annotations
 
@@ -33,7 +36,8 @@ connector_option = repeated_option(
 def read_connectors(files: Sequence[str], names: Sequence[str]) -> ConfigFiles:
     """Return the worker's settings and the named connectors, by default all connectors.
 
-    With a platform file, the rest of the command runs in its folder and with its registry, as its worker would.
+    If the file is a configuration of `moldau up`, the command also switches to that file's folder and schema registry.
+    It then behaves like the worker that `moldau up` starts.
     """
     from moldau.connect.runtime import config_files
 
@@ -61,7 +65,7 @@ def _is_platform(path: Path) -> bool:
         section = read_document(path).get("connect")
     except ConfigError:
         return False
-    # A worker's TOML file with the setting connect.protocol also has a table `connect`.
+    # Rule out a worker's TOML file. Its setting connect.protocol also parses as a table `connect`.
     return isinstance(section, dict) and "protocol" not in section
 
 

@@ -1,7 +1,8 @@
 """Adjusts the configs of Moldau's own topics to the minimums and maximums that a tenant allows.
 
-A bound is read from the controller's rejection message, because describing the tenant needs a right on the cluster.
-Topics whose records must never expire, such as an event store's events, must not be adjusted.
+The allowed minimum or maximum is parsed from the controller's error message. Reading the tenant's limits directly would
+need a right on the cluster. Topics whose records must never expire, such as an event store's events, must not be
+adjusted.
 """
 
 from __future__ import annotations

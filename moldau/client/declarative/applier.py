@@ -77,7 +77,7 @@ _TOPIC_ERRORS = frozenset(
 class Applier:
     """Validates and applies planned changes.
 
-    Without a `ledger`, created items are not recorded and can never be pruned.
+    The `ledger` records which items `moldau apply` has created. Without it, `--prune` can never delete them.
     """
 
     def __init__(
@@ -242,8 +242,8 @@ class Applier:
 def _steps(changes: Sequence[PlannedChange]) -> list[list[PlannedChange]]:
     """Split changes into the steps in which they are applied and recorded.
 
-    A topic, group or tenant is one step together with its settings. Each share is one step. Other items are applied in
-    batches of 100.
+    A topic, group or tenant is one step together with its settings. Sharing a topic with a tenant is one step too.
+    Other items are applied in batches of 100.
     """
     if changes and changes[0].key.kind == SHARE:
         return [[change] for change in changes]

@@ -5,8 +5,8 @@ the committed offset therefore holds the topic's id, and each leader epoch with 
 
     TOPIC_ID EPOCH@OFFSET EPOCH@OFFSET ...
 
-Earlier epochs are stored too, because the last epoch that was read may be missing from the current leader's log. In
-that case, the log was truncated at or before the first offset of the missing epoch.
+Earlier epochs are stored too. After a truncation, the leader's log may lack the last epoch that was read. The earlier
+epochs then show where the two logs diverge.
 """
 
 from __future__ import annotations

@@ -20,7 +20,7 @@ from moldau.security.tls.trust import client_context
 
 NONCE_BYTES = 24
 _CONTEXTS_MAX = 64
-# The connection and login settings that our codec and librdkafka interpret in the same way.
+# The connection and login settings that Moldau's own Kafka client and librdkafka interpret in the same way.
 CONNECTION_SETTINGS = frozenset(
     {
         *("bootstrap.servers", "client.id", "log_level", "security.protocol"),
@@ -74,7 +74,7 @@ def _load_context(settings: Mapping[str, str]) -> ssl.SSLContext:
 
 
 def for_librdkafka(settings: Mapping[str, str]) -> dict[str, str]:
-    """Return settings that make librdkafka connect as our codec does.
+    """Return settings that make librdkafka connect in the same way as Moldau's own Kafka client.
 
     Other keys are dropped, and Python's TLS defaults are added.
     """

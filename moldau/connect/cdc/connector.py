@@ -346,7 +346,10 @@ class CaptureSource(SourceConnector):
 
     @property
     def stop_scope(self) -> str:
-        """The address of the database to which a stored fatal error applies."""
+        """The database's address.
+
+        It is stored with a fatal error, which then stops the connector only for this database.
+        """
         return f"{self.hostname}:{self.settings.get('database.port')}/{self.settings.get('database.dbname')}"
 
     @property
@@ -362,9 +365,9 @@ class CaptureSource(SourceConnector):
 
     @property
     def kept_operations(self) -> Sequence[str]:
-        """The operations that the user skips explicitly, out of delete (`d`) and truncate (`t`).
+        """The delete (`d`) and truncate (`t`) operations that the user has listed in `skipped.operations`.
 
-        Copies of a table keep the rows that these operations remove.
+        These operations never reach sinks, so target tables keep the removed rows.
         """
         return [op for op in "dt" if op in self.skipped_operations] if "skipped.operations" in self._given else []
 
@@ -376,16 +379,19 @@ class CaptureSource(SourceConnector):
         return "source" in self.signal_channels and str(table) == self.signal_table
 
     def snapshots(self, table: TableId) -> bool:
-        """Return whether a captured table is included in the snapshots that run without a signal."""
+        """Return whether automatic snapshots include a table.
+
+        Snapshots that a user's signal requests are not affected.
+        """
         return not self.snapshot_tables or self.snapshot_tables.match(str(table))
 
     @property
     def rereads_cascades(self) -> bool:
-        """Whether a table is read again after a foreign key's cascade, whose changes are not in the database's log."""
+        """Whether to take a new snapshot of a table after a foreign key's cascade, which the database does not log."""
         return False
 
     def reread_obstacle(self, table: TableId) -> str | None:
-        """Return the reason why the settings forbid reading a table again automatically, or None if they allow it."""
+        """Return why the settings forbid an automatic new snapshot of a table, or None if they allow it."""
         if not self.rereads:
             return "moldau.reread.enabled is false"
         if self.snapshot_mode in ("no_data", "never", "recovery"):

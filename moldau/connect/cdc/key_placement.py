@@ -1,7 +1,7 @@
 """Detects when a table's rows move to other partitions of its topic, so that the table can be read again.
 
 A row's partition depends on the number of partitions and on the bytes of its key. Converters put the key's field names
-and its schema (or schema id) into these bytes, so even a new default moves rows.
+and its schema (or schema id) into these bytes. So rows move even if a key column only gets a new default value.
 
 After a move, a row has records in two partitions, and a sink that lags could apply an older record last. A new snapshot
 repairs this, because sinks skip all records that are older than the snapshot.
@@ -56,7 +56,7 @@ class KeyPlacement:
 
     @property
     def position(self) -> Position:
-        """The tracked state, as entries that the connector adds to each position that it stores."""
+        """The key schemas and partition counts, as entries that the connector adds to its source offset."""
         if self._position is None:
             self._position = {_FIELD: pack(list(self._placements.values()))} if self._placements else {}
         return self._position
@@ -82,7 +82,7 @@ class KeyPlacement:
         return moved
 
     def _note(self, record: SourceRecord, schema: Schema) -> None:
-        """Record the checksum of a record's key schema, and flag its table if the schema changed without a snapshot."""
+        """Store the checksum of a record's key schema. If it has changed outside a snapshot, flag the table for one."""
         topic, table = record.topic, self._connector.history.table_of(record.topic)
         # If a snapshot of the table is pending, its records will provide the key schema later.
         if table is None or AWAITS_SNAPSHOT in record.headers:

@@ -166,7 +166,8 @@ class ClusterHerder:
     def _validated_name(self, given: Mapping[str, str]) -> str:
         """Validate a connector's settings and return its name.
 
-        Also refresh the statuses, which show the names that are reserved by connectors from files.
+        Also read the status topic. It shows the names that are taken by connectors which a worker runs from a local
+        file.
         """
         name = validate_config(given, self._settings).name
         self._read()

@@ -3,9 +3,10 @@
 A request with the option `chunk` is acknowledged when all its events are committed. If such a request is invalid, the
 connection is closed, because the protocol has no error response.
 
-A chunk may contain only a part of a long line. Its acknowledgement then waits until the whole line is committed, while
-Fluentd or Fluent Bit sends the next chunk. Docker sends one event per request and waits for each acknowledgement, so
-its parts are stored at once, without joining.
+Container runtimes split long lines, so a request may end in the middle of a line. Its acknowledgement then waits until
+the whole line is committed. This works because Fluentd and Fluent Bit keep sending meanwhile. Docker does not: it sends
+one event per request and waits for each acknowledgement. Its partial lines are therefore stored at once, without being
+joined.
 """
 
 from __future__ import annotations
@@ -74,8 +75,7 @@ class _ForwardProtocol:
 
     requests: ForwardRequests
     shared_key: bytes | None
-    # These two fields change only under the server's `decoding` lock.
-    # One event for each delayed acknowledgement. The event is set when all of the listed lines are queued.
+    # Each delayed acknowledgement waits for an `asyncio.Event`, which is set when all of the listed lines are queued.
     _held_acks: dict[asyncio.Event, list[WaitingLine]] = field(default_factory=dict)
     # This event is set when the newest queue entry that needs an acknowledgement is committed.
     _last_commit: asyncio.Event | None = None
@@ -91,9 +91,10 @@ class _ForwardProtocol:
             server.report("rejected_requests", f"{connection.sender} is disconnected for its request: {error}")
 
     async def release(self, server: Server, elapsed_ms: int | None) -> None:
-        """Queue the incomplete lines whose remaining parts have not arrived in time.
+        """Queue the incomplete lines that have waited too long for their continuation.
 
-        During a stop, also queue the lines that delay an acknowledgement. If `elapsed_ms` is None, queue all lines.
+        During a shutdown, also queue the incomplete lines for which a sender awaits an acknowledgement. If `elapsed_ms`
+        is None, queue all incomplete lines.
         """
         lines = self.requests.lines
 
@@ -165,7 +166,8 @@ class _ForwardProtocol:
                 server.put(items, sender)
             else:
                 _, self._last_commit = server.put_awaited(items, sender, is_resent=batch.chunk is not None)
-        if batch.is_last:  # Wait for the request's last batch. Until then, a released line may not be in the queue yet.
+        # Wake them only after the request's last batch. Before that, a completed line may still be in a later batch.
+        if batch.is_last:
             for is_queued, waiting in list(self._held_acks.items()):
                 if all(line.is_released for line in waiting):
                     del self._held_acks[is_queued]

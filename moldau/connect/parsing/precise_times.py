@@ -19,7 +19,7 @@ _CLOCK_FRACTION = re.compile(r":[0-9]{2}[.,]([0-9]{4,9})")
 
 
 def zone_offset_ms(local_ms: int, utc_ms: int) -> int | None:
-    """Return the offset of a time zone by which the two times differ, or None if no zone explains the difference."""
+    """Return the difference between a local time and a UTC time, or None if it is not a plausible zone offset."""
     rounding_ms = (local_ms - utc_ms) % _ZONE_STEP_MS
     return local_ms - utc_ms - rounding_ms if abs(local_ms - utc_ms) <= _ZONE_MAX_MS and rounding_ms <= 1 else None
 

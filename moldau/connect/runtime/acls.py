@@ -28,14 +28,15 @@ def require_source_rights(
     The worker's login reads the offsets, and the connector's login writes.
     """
     topic = config.given.get("topic", "")
-    # A user's connector may store no offsets, and its setting `topic` may refer to another system.
+    # These rights are certain to be needed only by built-in connectors. A connector that the user wrote may store no
+    # offsets, and its setting `topic` may not mean a Kafka topic.
     is_known = bool(topic) and ":" not in config.given.get("connector.class", "")
     warning = _SHARED if offsets_topic == SHARED_TOPIC else ""
     reading = [RequiredAcl("read,create,describe-configs", TOPIC, offsets_topic, warning=warning)]
     writing = [RequiredAcl("write", TOPIC, offsets_topic, is_vital=is_known, warning=warning)]
     if transactional_id:
         writing.append(RequiredAcl("write", TRANSACTIONAL_ID, transactional_id))
-    # A placeholder or a transform could change the name.
+    # Check the topic only if its name is certain. A placeholder or a transform could change it.
     if topic and "$" not in topic and not config.given.get("transforms"):
         writing.append(RequiredAcl("write", TOPIC, topic, is_vital=is_known))
     if any(name.startswith(_LOGIN) for name in config.client):

@@ -38,8 +38,8 @@ _CODECS: dict[str, Callable[[bytes], bytes]] = {
 class Avro(FileFormat):
     """The format of Avro container files.
 
-    The shape of a chunk is the text of its Avro schema. Its content is a four-byte count, followed by the encoded
-    values.
+    Records are buffered as chunks. A chunk's `shape` is the text of its Avro schema. Its content is a four-byte count,
+    followed by the encoded values.
     """
 
     extension = ".avro"
@@ -82,7 +82,8 @@ class Avro(FileFormat):
             raise ValueError(f"Avro cannot hold it: {error}") from None
         parsed = AvroSchema(text)
         write = parsed.typed_writer()
-        # Add the length prefix. The writer omits it for top-level bytes, because Kafka messages have none.
+        # If the whole value is bytes, add the length prefix that a container file needs. The writer leaves it out,
+        # because it is made for Kafka messages, which have none.
         if parsed.type.kind == "bytes":
             return text, lambda value: _sized(write(convert(value)))
         return text, lambda value: write(convert(value))

@@ -61,7 +61,7 @@ class PartitionWriter:
         self.last_record: LastRecord | None = None  # identifies the last record of the latest batch
 
     def plan(self, records: Sequence[SinkRecord], now_ms: int, reject: Reject) -> list[Run]:
-        """Encode the records and split them into runs, one for each commit. Call `reject` for bad records.
+        """Encode the records and split them into one `Run` for each commit. Call `reject` for bad records.
 
         The buffer is not changed, so the batch can still be rejected.
         """
@@ -112,7 +112,7 @@ class PartitionWriter:
         return [*ends, len(records)] if count >= size else ends
 
     def _pieces(self, records: Sequence[SinkRecord], directories: Sequence[str], reject: Reject) -> list[Piece]:
-        """Group the records by directory and encode them into pieces, each of which fits one file."""
+        """Group the records by directory, and encode them. Each result has records that can share a file."""
         groups: dict[tuple[str, str], list[SinkRecord]] = {}
         for record, path in zip(records, directories, strict=True):
             groups.setdefault((record.topic, path), []).append(record)
@@ -134,7 +134,7 @@ class PartitionWriter:
         return Piece(directory, stem, chunks_of(records, self.formats), first, last, len(records))
 
     def _split(self, directory: tuple[str, str], records: Sequence[SinkRecord], reject: Reject) -> list[Piece]:
-        """Encode the records, halving the group until each part fits one file. Reject bad records."""
+        """Encode records that cannot all share a file, by halving the group repeatedly. Reject bad records."""
         try:
             return [self._piece(directory, records)]
         except UNWRITABLE as error:
@@ -145,7 +145,7 @@ class PartitionWriter:
         return self._split(directory, records[:half], reject) + self._split(directory, records[half:], reject)
 
     def add(self, run: Run, now_ms: int) -> None:
-        """Add a run of encoded records to the buffer, and close the files if the run ends a commit."""
+        """Add encoded records to the buffer, and close the files if these records complete a commit."""
         if not self.buffer.records:
             self.buffer.first_ms, self.buffer.due_s = run.first_ms, self._due_ms(now_ms) / 1000
         for piece in run.pieces:
@@ -178,7 +178,7 @@ class PartitionWriter:
                 self._queue([])
 
     def _queue(self, files: list[File]) -> None:
-        """Queue the files for a commit. They join the last queued commit if it has room and is not staged."""
+        """Queue the files for a commit. Add them to the last queued commit if it has room and is not uploaded yet."""
         assert self._offset is not None
         last = self._closed[-1] if self._closed else None
         if last is not None and last.record is None and len(last.files) + len(files) <= _COMMIT_FILES:

@@ -101,7 +101,7 @@ def convert_inexactly(kind: ColumnKind, value: Any) -> Any:
 
 
 def in_zone(kind: ColumnKind, values: Sequence[Any], zone: tzinfo) -> Sequence[Any]:
-    """Convert timestamps for a database whose times without a zone are in `zone`.
+    """Convert timestamps for a database that stores them as local times in `zone`.
 
     Invalid values are left unchanged, so that `convert` rejects them later.
     """

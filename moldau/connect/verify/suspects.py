@@ -1,7 +1,7 @@
-"""Decides whether a row that did not match is really different, or whether the copy only lags. It does no I/O.
+"""Decides whether a mismatched row is really different, or whether the target database only lags. It does no I/O.
 
-Such a row, a *suspect*, is looked up repeatedly in both databases. It matches as soon as the copy has any state that
-the source had during that time.
+Such a row, a *suspect*, is looked up repeatedly in both databases. It matches as soon as the target row equals any
+version that the source row had during that time.
 
 A row that never matches is reported as `changing` if it changed on both sides, and lag can explain every differing
 column. If it changed only in the source, it is reported as `different`.
@@ -12,20 +12,20 @@ from __future__ import annotations
 from collections.abc import Sequence
 from enum import StrEnum
 
-Rows = tuple[tuple[int, ...], ...]  # the sorted rows with one identity; each row has a digest for each column
+Rows = tuple[tuple[int, ...], ...]  # the sorted rows with one key; each row has a digest for each column
 
 _BUSY_AFTER_CHANGES = 3
 
 
 class Verdict(StrEnum):
-    MISSING = "missing"  # the row is missing from the copy
+    MISSING = "missing"  # the row is missing from the target
     EXTRA = "extra"
     DIFFERENT = "different"
     CHANGING = "changing"  # the row kept changing on both sides, so it could not be compared
 
 
 class _Side:
-    """Tracks how the rows with one identity change in one database."""
+    """Tracks how the rows with one key change in one database."""
 
     __slots__ = ("changed_columns", "changes", "rows")
 
@@ -43,7 +43,7 @@ class _Side:
 
 
 class Suspect:
-    """Tracks the rows with one identity that did not match, over repeated lookups in both databases."""
+    """Tracks a key whose rows did not match, over repeated lookups in the source and the target database."""
 
     __slots__ = ("_never_equal", "_source", "_source_states", "_target", "matches")
 
@@ -54,7 +54,7 @@ class Suspect:
         self.matches = source == target
 
     def see(self, source: Rows, target: Rows) -> None:
-        """Record another lookup. The copy may lag, so it matches if it has any state that the source was seen in."""
+        """Record another lookup. The target may lag, so its rows match if they equal any version seen in the source."""
         self._source.see(source)
         self._target.see(target)
         self._source_states.add(hash(source))
@@ -85,7 +85,7 @@ class Suspect:
         return _differing(self._source.rows, self._target.rows)
 
     def columns(self, names: Sequence[str]) -> list[str]:
-        """Return the names of the columns that differ between the source and the copy."""
+        """Return the names of the columns that differ between the source and the target."""
         differing = self._differing if len(self._source.rows) == len(self._target.rows) else 0
         return [name for index, name in enumerate(names) if differing >> index & 1]
 

@@ -86,7 +86,8 @@ class CoordinatorResult:
     # Hold the replies until the whole log is committed, even if there are no new records. Set this if the replies
     # reveal state that may be uncommitted.
     after_commit: bool = False
-    # The shard changes only through these records, so it stays loaded if the log rejects them.
+    # True if the request has not changed the shard directly, but only through `records`. If the log rejects the
+    # records, the shard then does not need to be reloaded.
     only_records: bool = False
     # A batch to append instead of `records`: transactional offsets or a marker. It is replayed as during loading, and
     # the shard stays loaded if the log rejects it.

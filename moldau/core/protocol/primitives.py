@@ -102,7 +102,10 @@ def uvarint_tail(buffer: Buffer, position: int, first: int) -> tuple[int, int]:
 
 
 def length_tail(buffer: Buffer, position: int, first: int) -> tuple[int, int]:
-    """Finish reading a compact length prefix. A value that is negative in Java becomes 0, which means null."""
+    """Finish reading a compact length prefix.
+
+    A length that would overflow Java's signed int is returned as 0, which means null.
+    """
     value, position = uvarint_tail(buffer, position, first)
     return (value, position) if value < _SIGN else (0, position)
 

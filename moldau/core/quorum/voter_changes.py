@@ -1,7 +1,8 @@
 """Dynamic quorum membership (KIP-853): AddRaftVoter, RemoveRaftVoter, UpdateRaftVoter and kraft.version upgrades.
 
-The leader makes one change at a time, and only once the previous change and its own epoch are committed. So the
-majorities before and after a change always overlap. A new voter set takes effect when it is appended.
+The leader makes one change at a time. It waits until the previous change is committed, and until it has committed a
+record in its own epoch. So the majorities before and after a change always overlap. A new voter set takes effect when
+it is appended.
 """
 
 from __future__ import annotations

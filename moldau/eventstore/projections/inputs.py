@@ -101,8 +101,8 @@ class Input:
 async def merged(inputs: Mapping[str, Input], idle_s: float) -> AsyncGenerator[Chunk | None]:
     """Yield chunks from all stores as they arrive, and None after each `idle_s` without any.
 
-    A store's next batch is requested only after the previous one was processed, so that a read error refers to the
-    stored checkpoint.
+    A store's next batch is requested only after its previous batch was processed. A failed read has therefore always
+    started at the stored checkpoint.
     """
     feeds = [input.batches(input.start) for input in inputs.values()]
     reads = {asyncio.ensure_future(anext(feed)): feed for feed in feeds}

@@ -1,9 +1,10 @@
 """Tracks a running projection's position, lag and errors, and serves them over HTTP.
 
-The lag counts events rather than offsets, and is measured once a second. It is only an upper bound if the checkpoint
-has moved since the last measurement, or if the backlog is too large to count.
+The lag counts events rather than offsets, and is measured once a second. In two cases it is just an upper bound: if the
+checkpoint has moved since the last measurement, and if the backlog is too large to count.
 
-The warning about an edited view appears among the errors, but does not affect the state or the health check.
+If the view's code has changed since the view was built, a warning is listed among the errors. That warning affects
+neither the state nor the health check.
 """
 
 from __future__ import annotations
@@ -63,7 +64,10 @@ class ProjectionStatus:
         self.last_failure = LastFailure(0, ProjectionReport)  # replaced once the port is known
 
     def committed(self, position: Sequence[int], events: int = 0, parked: int = 0) -> None:
-        """Record the current checkpoint, the number of newly applied events, and the total of parked events."""
+        """Record the current checkpoint and the number of newly applied events.
+
+        `parked` is the total number of events that were set aside because they failed.
+        """
         self._position, self._retried, self._parked = position, None, parked
         self._events += events
 
@@ -129,7 +133,7 @@ class ProjectionStatus:
         position = self._position[self._first_partitions.get(record.topic, 0) if record else 0 :]
         if record is None or record.partition >= len(position):
             return bool(position)
-        # If there is no lag although the record was not reached, the topic was recreated.
+        # A lag of 0 counts too. If the record's offset was not reached by then, the topic was recreated without it.
         return position[record.partition] > record.offset or self.report().lag == 0
 
 
@@ -142,8 +146,8 @@ def _offsets_between(position: Sequence[int], end: Sequence[int]) -> int | None:
 async def _backlog(log: EventLog, position: Sequence[int], end: Sequence[int]) -> _Backlog:
     """Count the events between `position` and `end`, reading at most a few pages.
 
-    Offsets alone would overcount, because receipts, transaction markers and aborted events have offsets too. Any
-    offsets that remain unread count as events.
+    Subtracting the offsets would give too much, because internal records, transaction markers and aborted events have
+    offsets too. Any offsets that remain unread count as events.
     """
     offsets = _offsets_between(position, end)
     if offsets is None:

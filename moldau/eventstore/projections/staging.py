@@ -32,7 +32,10 @@ class Staging(Protocol):
 
 
 def staging_name(view: str, version: int) -> str:
-    """Return the schema name or table prefix for a build. The view's name is hashed to fit into an identifier."""
+    """Return the schema name or table prefix for the tables of a view's new version.
+
+    The view's name is hashed, so that the result fits into a SQL identifier.
+    """
     return f"moldau_{hashlib.sha256(view.encode()).hexdigest()[:12]}_v{version}"
 
 

@@ -1,4 +1,4 @@
-"""An LRU cache of stream states, so that the next command folds only the new events.
+"""An LRU cache of stream states, so that the next command needs to apply only the new events.
 
 `decide`, `evolve` and callers of `load` may mutate a state in place. So only small, immutable states are cached, such
 as frozen structs of numbers and strings.
@@ -25,7 +25,10 @@ _CHARACTERS_PER_VALUE = 64  # characters that count as one value
 
 
 class CachedState(NamedTuple):
-    """A state, its version, and an opaque token that changes when its events may no longer be in the log."""
+    """The state of a stream at one version.
+
+    `basis` is an opaque token. It changes if the log may have lost events, and the cached state is then invalid.
+    """
 
     state: Any
     version: int

@@ -13,9 +13,9 @@ GUIDs, and ids of one million or more, are treated as unique across tenants. The
 other readable topics, so that records can be copied to a dead letter queue. For a copied record, the client can also
 name its origins, the topics that it was copied from.
 
-A client may still hold a record from a topic that is no longer shared with it. Its own tenant's schema could be wrong
-for that record. So a lookup fails with HTTP 404 if the topic does not exist and tenants use the imported id for
-different schemas. A writer skips this check with `topic=NAME*`.
+A client may still hold a record from a topic that is no longer shared with it. For that client, the topic does not
+exist, and its own tenant's schema with the same id could be the wrong one. So a lookup for a missing topic fails with
+HTTP 404 if tenants use the id for different schemas. A writer skips this check with `topic=NAME*`.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ def require_operator(asked: RegistryRequest) -> None:
 
 
 def routed(directory: TenantDirectory, asked: RegistryRequest) -> RegistryRequest:
-    """Return the request with its view narrowed to the tenant or shared topic that it addresses."""
+    """Return a copy of the request that can see only the schemas of the tenant or shared topic that it is for."""
     if "tenant" in asked.request.path:
         return _for_operator(directory, asked)
     if asked.caller.tenant_id:
@@ -111,7 +111,7 @@ class _Reader:
         return named or own._replace(shared_views=self._shared_views)
 
     def _by_id(self, topic: str) -> RegistryRequest:
-        """Return the request with the view in which to look up the schema id for `topic`.
+        """Return a copy of the request that sees the right schemas for looking up a schema id of `topic`.
 
         An id may mean different schemas in different tenants, so it is looked up in the tenant that owns the topic.
         """
@@ -126,7 +126,7 @@ class _Reader:
         return self._only_meaning()
 
     def _of_record(self, topic: str) -> RegistryRequest:
-        """Return the request with the view in which to look up the schema id of a record read from `topic`.
+        """Return a copy of the request that sees the right schemas for decoding a record from `topic`.
 
         Raise RegistryError if the topic does not exist and tenants use the id for different schemas. The record may
         then come from a topic that is no longer shared.
@@ -146,7 +146,7 @@ class _Reader:
         """Choose the schemas for a record that is not marked as a copy from another topic.
 
         The record could still be a copy. So if a shared topic uses the same id for a different schema, add a warning.
-        This is not an error, because the tenant could then not read its own records.
+        An error would go too far: it would also keep the tenant from reading its own records.
         """
         chosen = self._of_record(topic)
         is_own_topic = self.tenant is not None and topic not in self.tenant.shares
@@ -162,7 +162,7 @@ class _Reader:
         return chosen
 
     def _explain_unmarked_copy(self, topic: str) -> None:
-        """Raise a RegistryError with advice if a shared topic has the schema id that the tenant lacks.
+        """Raise a RegistryError with advice if the requested schema id exists only in a shared topic.
 
         The shared schema is not used, because the tenant may later import a different schema with this id.
         """
@@ -182,14 +182,14 @@ class _Reader:
         )
 
     def _of_copy(self, topic: str, origins: list[str]) -> RegistryRequest:
-        """Choose the schemas for a record that was copied into `topic` through the topics `origins`.
+        """Choose the schemas for a record that was copied into `topic` from other topics.
 
-        Normally the schema id is looked up for the topic that the record first came from. However, a record that was
-        serialized again on the way has a new schema id but still has its origin headers. So the search stops at the
-        first topic whose own subject has the id.
+        `origins` lists these topics, from the record's headers. Normally they are followed back to the record's first
+        topic, and the schema id is looked up there. But the record may have been serialized again on the way, with a
+        new schema id and the old headers. So the search stops at the first topic whose own subject has the id.
 
-        An origin that includes a topic id is always followed, because the client has verified that the bytes are
-        unchanged.
+        If an origin includes a topic id, the client has verified that the bytes are unchanged. The search always
+        continues to such an origin.
         """
         own, source = self.own, topic
         for origin in origins:
@@ -210,9 +210,9 @@ class _Reader:
         return any(topic_named_by(version.subject) == topic for version in self._wanted(self.own.state))
 
     def _callers_name(self, origin: str, topic: str) -> str:
-        """Translate the origin of a record in `topic` to the name by which the caller knows that origin.
+        """Return the caller's name for `origin`, the topic from which a record was copied into `topic`.
 
-        If the caller has no name for the origin, return `topic` instead. Raise RegistryError if that could select a
+        If the caller has no name for that topic, return `topic` instead. Raise RegistryError if that could select a
         wrong schema.
 
         The origin is identified by its topic id if possible, and otherwise by its name in the tenant that owns `topic`.
@@ -243,8 +243,9 @@ class _Reader:
     def _outlasts(self, origin: str, topic: str) -> bool:
         """Return whether it is safe to use the schemas of `topic` for a record copied from a deleted topic.
 
-        `origin` is the deleted topic. Its tenant's schemas may have been deleted too, which would hide a conflicting
-        use of the schema id.
+        `origin` is the deleted topic. It is not enough that no tenant uses the schema id for another schema, because
+        the origin's tenant may have been deleted with all its schemas. There must also be a sign that the original
+        schema still exists.
         """
         if self._is_disputed(self._by_id(topic)):
             return False
@@ -263,8 +264,7 @@ class _Reader:
     def _in_foreign_topic(self, topic: str, owner: RegistryState) -> RegistryRequest:
         """Choose the schemas for a record in another tenant's topic.
 
-        `owner` holds that tenant's schemas. If the caller may not read the right schema, the returned view does not
-        contain the id.
+        `owner` holds that tenant's schemas. If the caller may not read the right schema, the id will not be found.
         """
         own, named = self.own, self._as_shared(topic, owner)
         mine = _resolved(own)
@@ -286,8 +286,8 @@ class _Reader:
     def _is_unique(self) -> bool:
         """Return whether the requested id or GUID is unique across tenants.
 
-        GUIDs are unique, as are the ids from the tenants' random ranges. Lower ids come from imports, and begin at 1 in
-        every tenant.
+        GUIDs are unique. Generated ids are too, because each tenant takes them from its own random range. Lower ids
+        come from imports, and may begin at 1 in every tenant.
         """
         return "guid" in self.own.request.path or self._id() >= IDS_FROM
 
@@ -309,10 +309,10 @@ class _Reader:
         return readable[0][0]
 
     def _named_after_records(self) -> Iterator[tuple[str, SchemaContent]]:
-        """Yield (topic, schema) for other tenants' subjects that have the requested id and name no topic.
+        """Yield (topic, schema) for the requested id, from other tenants' subjects that are named after a record type.
 
-        Such subjects are named after a record type. They are not shared, but the records of a topic that the caller may
-        read can still use them.
+        Such a subject belongs to no topic, and is never shared. But its schema can still occur in the records of a
+        topic that the caller may read.
         """
         for name, version in self._wanted_of_others():
             if topic_named_by(version.subject) is not None or subjects.context_of(version.subject) != self.own.context:

@@ -7,8 +7,8 @@
                                               *                          the prefix User:red/
     cluster                                   kafka-cluster              unchanged; it means the virtual cluster
 
-A tenant can list and delete only ACLs that have this form and one of its own principals. So an operator's deny on the
-literal `*` stays in force. This module does no I/O.
+A tenant can list and delete an ACL only if its resource has this stored form and its principal belongs to the tenant.
+So a tenant cannot remove a DENY that the cluster's operator has put on the real wildcard `*`. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ def stored_resource(tenant: Tenant, resource: int, name: str, pattern: int) -> t
 def own_resource(tenant: Tenant, resource: int, name: str, pattern: int) -> tuple[str, int] | None:
     """Convert a stored resource name and pattern type to the form that the tenant sees.
 
-    Return None if the tenant could not have written that pattern.
+    Return None if the resource is outside the tenant, and so has no such form.
     """
     own, stored = _prefix(tenant, resource)
     if not name.startswith(stored):

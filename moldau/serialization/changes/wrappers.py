@@ -1,4 +1,4 @@
-"""Recognizes the objects that JsonConverter and change capture put around a row."""
+"""Recognizes the wrappers around a row: JsonConverter's `schema` and `payload`, and Debezium's envelope."""
 
 from __future__ import annotations
 

@@ -1,8 +1,9 @@
-"""Rewrites an ASOF JOIN with a keyed table, so that it sees all versions of the table's rows.
+"""Rewrites an ASOF JOIN with a table that has a primary key, so that it sees all versions of the table's rows.
 
-The result matches the table lookup of a stream program. Deletions need special care. A deletion must take part in the
-join, so that it hides the row's previous version. But a left row that is joined with a deletion must look unmatched.
-Therefore a deletion has NULL in its visible columns, and the join condition reads hidden copies of them.
+The result matches a stream-table join in a stream program. The deletion of a row is a version too, and needs special
+care. It must take part in the join, so that it hides the row's previous version. But a left row that is joined with a
+deletion must look unmatched. A deletion therefore has NULL in all visible columns. The join condition reads hidden
+columns instead, which have the real values.
 """
 
 from __future__ import annotations
@@ -105,6 +106,7 @@ class VersionJoin:
             )
         for column in join.parent.find_all(exp.Column) if join.side and self._using and join.parent else ():
             is_shared = column.is_star or column.name.lower() in self._using
-            # A USING column keeps its value in a deletion, so the query would see a value where NULL is correct.
+            # The version that marks a deleted row keeps its value in a USING column, because the join compares that
+            # column. The query would see that value instead of NULL.
             if is_shared and column.table.lower() == self._alias.lower():
                 raise SqlError("to read this column of the keyed table, write the ASOF join with ON", column)

@@ -49,7 +49,7 @@ class Projection(NamedTuple):
         return self._replace(columns=dict(zip(names, self.columns.values(), strict=False)))
 
     def selected(self, select: exp.Select) -> Projection:
-        """Return the projection of a SELECT that reads from this one. Raise SqlError if it is too complex."""
+        """Apply a SELECT to this projection, and return the result. Raise SqlError if the SELECT is too complex."""
         table, scope, columns = select.args["from_"].this.alias_or_name.lower(), self.values, dict[str, exp.Expr]()
         for item in select.expressions:
             for name, value in self._expanded(item):

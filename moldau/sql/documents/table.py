@@ -32,8 +32,8 @@ _PAIRED_ESCAPES = re.compile(r"(?i)\\\\|\\ud[89ab]..\\ud[c-f]..")
 _SURROGATE = re.compile(r"(?i)\\ud[89a-f]")
 _SAMPLE_ROWS = 4000
 _SLICE_ROWS = 2048  # the maximum number of rows that are held as Python objects at a time
-# From the second column change on, a scan reads ahead before it restarts, so that one restart covers many changes. It
-# reads this multiple of the rows that it has read so far.
+# Each change of the columns restarts the statement. From the second change on, a scan first reads ahead, so that one
+# restart covers many changes. It reads _LOOKAHEAD times as many rows as it has read so far.
 _LOOKAHEAD = 3
 
 
@@ -173,7 +173,7 @@ class DocumentTable:
         return column not in self._bound and self._usage.may_use(column)
 
     def _converted(self, batch: DocumentBatch, names: Sequence[str]) -> Iterator[tuple[int, pa.Table]]:
-        """Convert a batch in pieces, and yield each piece's record count and its readable rows."""
+        """Convert a batch to Arrow, a slice at a time. Yield each slice's record count and its readable rows."""
         self._run.check()
         if (rows := self._from_json(batch, names)) is not None:
             yield len(batch), rows

@@ -23,7 +23,9 @@ def wrapped_types(schema: bytes) -> ColumnType:
 
 @lru_cache(CACHED_SCHEMAS)
 def restorer(column: ColumnType, is_avro: bool) -> Restore | None:
-    """Return a function that restores the dates and decimals in a captured value, or None if it has none.
+    """Return a function that converts a connector's numbers and bytes back to dates and decimals.
+
+    Return None if the column has no such values.
 
     The function modifies dicts in place.
     """
@@ -35,7 +37,7 @@ def restorer(column: ColumnType, is_avro: bool) -> Restore | None:
         return None if is_avro else partial(decimal, column)
     if column.items is not None and (item := restorer(column.items, is_avro)):
         return lambda values: [restored(item, value) for value in values]
-    # A change event's type header describes only `after`, so `before` gets the same type.
+    # The header with a change event's types describes only `after`. Use the same types for `before`.
     types = {"before": column.of("after"), **column.fields}
     fields = {name: restore for name, inner in types.items() if inner.name and (restore := restorer(inner, is_avro))}
     return partial(_fields, fields) if fields else None

@@ -31,7 +31,8 @@ _PIECE_BYTES = 1 << 18
 class CheckpointEnd(msgspec.Struct):
     """The last record of a checkpoint, which marks it as complete.
 
-    `identity` is a digest of what is rebuilt. `is_settled` is a copy of `RebuildScope.is_settled`.
+    `identity` is a digest of what is rebuilt. `is_settled` says that the program had no unread repartitioned records
+    and no unfinished rebuild when this rebuild began.
     """
 
     identity: str

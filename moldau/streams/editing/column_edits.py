@@ -36,7 +36,7 @@ _CALLS_FUNCTION = re.compile(r"(accumulate|map_columns)\(")
 
 
 def new_layout(stage: Stage) -> ColumnLayout:
-    """Return the column layout for a step without stored state. Only an aggregation has cells."""
+    """Return the layout of stored rows for a step that has no state yet. It is empty except for an aggregation."""
     if (what := aggregation_of(stage.step)) is None:
         return UNEDITED
     if isinstance(stage.what, StoredAggregationNode):
@@ -105,10 +105,11 @@ class ColumnEdit:
     def layout(self) -> ColumnLayout:
         """Return the stored layout, updated for the edit.
 
-        Cells of renamed columns get the new names. Removed cells become None, and added cells are appended.
+        The layout names each cell (stored value) of a row. Cells of renamed columns get the new names. Removed cells
+        become None, and added cells are appended.
         """
         old, stored, wanted = self._old.layout, self._stored_cells(), self._new.layout.cells
-        names, cells = {**self.kept, "": ""}, list[str | None]()  # UPDATED belongs to no column
+        names, cells = {**self.kept, "": ""}, list[str | None]()  # "" keeps UPDATED, which has no column
         for cell in stored:
             column, separator, part = (cell or "").partition("\0")
             renamed = names[column] + separator + part if column in names else None
@@ -139,8 +140,8 @@ class ColumnEdit:
             if is_mean or is_needed:
                 remainders.append(name + total + REMAINDER)
             elif name in self.removed and text.startswith("sum("):
-                # Only a float sum had a remainder cell, but the type is unknown. Assume that the cell exists, because a
-                # spare cell at the end is harmless.
+                # A sum of floats has an extra cell for its rounding error, but the type of this removed sum is unknown.
+                # Assume that the cell exists, because a spare cell at the end is harmless.
                 remainders.append(None)
         return (*cells, *[UPDATED] * (UPDATED in self._new.layout.cells), *remainders)
 
@@ -161,13 +162,19 @@ class ColumnEdit:
 
 
 def holders_of_rows(graph: ProgramGraph, edited: Collection[Step]) -> dict[Step, Step]:
-    """Map each stage that may store whole rows of an edited aggregation to that aggregation."""
+    """Find the later steps that may store whole result rows of an edited aggregation.
+
+    Return a dict from each such step to the aggregation.
+    """
     roots = ((step, graph.task_root(source)) for step in graph.stages for source in graph.inputs[step])
     return {step: root for step, root in roots if root in edited and _takes_whole_rows(aggregation_of(step))}
 
 
 def _misuses_added(step: Step, added: set[str], kept: set[str]) -> bool:
-    """Return whether an expression after a step filters by an added column, or combines one with a kept column."""
+    """Return whether a later expression would be wrong because an added column lacks the earlier records.
+
+    That is the case if it filters by an `added` column, or combines an `added` column with a `kept` column.
+    """
     for following in step.next:
         what, columns = following.what, [added, kept]
         if isinstance(what, SelectNode):

@@ -9,24 +9,27 @@ import msgspec
 
 from moldau.streams.aggregation.column_layout import UNEDITED, ColumnLayout
 
-# Increase this when the fingerprints of an unchanged program change. Fingerprints of another version count as unknown.
+# Increase this when a Moldau release computes different fingerprints (hashes of the code) for the same program. Stored
+# fingerprints of another version count as unknown.
 FINGERPRINT_VERSION = 1
 
 
 class StoredStage(msgspec.Struct, omit_defaults=True):
-    """Describes a step that has internal topics. An empty fingerprint means unknown; the next start fills it in.
+    """Describes a stage, which is a step that has internal topics.
+
+    A fingerprint is a hash of code. An empty fingerprint is unknown, and the next start fills it in.
 
     Attributes:
         topics: Its internal topics.
         shape: The layout of its state, as text.
-        meaning: The fingerprint of the code that cannot change without making the state wrong.
+        meaning: The fingerprint of the code that the state depends on. If it changes, the state is wrong.
         logic: The fingerprint of the step and all steps before it.
         fields: For a join of streams, the fields that it stores; None for whole values.
         is_mixed: Whether part of the state was computed by an earlier version of the code.
         query: The fingerprint of the text of its SQL query, if it has one.
         column_types: For a SQL step, the type of each column of the tables and views that lead to it.
         columns: For a SQL operator, the columns of the rows that it takes and emits.
-        used: `meaning` and `logic` restricted to the fields used by this step or its upstream steps.
+        used: Variants of `meaning` and `logic` that cover only the fields that this step or earlier steps use.
         rows: For each input, a mapping from each field's path to the field's fingerprint.
         dropped_fields: For a processor, the fields of its stored state that the user has agreed to lose.
         layout: For an aggregation, where its rows store each column. Needed to read them after a column edit.
@@ -62,7 +65,7 @@ class StoredOutput(msgspec.Struct, omit_defaults=True):
         writers: The steps whose tasks write streams to it. "" stands for a source.
         stages: All steps with internal topics that lead to those streams.
         logic: For a topic that the program creates, the fingerprint of those streams.
-        used: `meaning` and `logic` without the fields that do not affect the output.
+        used: Variants of `meaning` and `logic` that ignore the fields that do not affect the output.
         direct: A variant of `meaning` that ignores the columns. Set only if an aggregation writes directly to it.
     """
 
@@ -83,7 +86,7 @@ class StoredInput(msgspec.Struct):
 
 
 class UnfinishedRebuild(msgspec.Struct):
-    """Lists the stages and outputs that a rebuild has begun to replace.
+    """Lists the stateful steps and the outputs that a rebuild has begun to replace.
 
     `since` has, for each stream output, the stream time from which results may be missing.
     """
@@ -106,20 +109,21 @@ class Manifest(msgspec.Struct):
     rebuilds: int = 0
     unfinished: UnfinishedRebuild | None = None
     output_ids: dict[str, str] = {}  # topic ids, used to detect that an output was recreated
-    # The known offsets committed by releases that ignore the manifest, by TOPIC-PARTITION. If such a release commits
-    # any other offset, the program was downgraded in the meantime.
+    # The input offsets that an older Moldau release, which ignores the manifest, had committed when this manifest was
+    # written, by TOPIC-PARTITION. Finding a different offset from such a release shows that it has run again.
     legacy_offsets: dict[str, int] | None = None
     declared: dict[str, list[str]] = {}  # the columns and types of SQL tables, by topic
     skipping: list[str] = []  # the topics in `declared` whose unreadable records are or were skipped
     names: dict[str, str] = {}  # the stored name of each stage, if it differs from the current name
-    # By stage, the fields that its rows may lack. True: the user has accepted that they get their defaults.
+    # For each stage, the fields that its stored rows may lack. A field maps to True if the user has agreed to use its
+    # default for these rows.
     lacking: dict[str, dict[str, bool]] = {}
     sent: list[str] = []  # the changelogs that store emitted results, so that these can be retracted
     partly_sent: list[str] = []  # the changelogs in `sent` that were added later and lack older rows
     version: int = FINGERPRINT_VERSION
 
     def stored_name(self, name: str) -> str:
-        """Return the name under which a stage stores its state."""
+        """Return the name under which a step stores its state."""
         return self.names.get(name, name)
 
     @property

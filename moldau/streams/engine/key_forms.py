@@ -26,7 +26,7 @@ _NOT_TEXT = re.compile("[\0-\x08\x0e-\x1f\ufffd]")
 _JAVA_NUMBERS = {8: "long", 4: "int", 2: "short"}
 _REGISTRY_HEADER = 5  # a zero byte and the schema's id
 _SHOWN_BYTES = 60
-_SAMPLES = 200  # the number of batches to sample; many are needed, because only some keys are padded
+_SAMPLES = 200  # batches to sample; many are needed, because only some keys may show leading zeros
 # Matches keys, or quoted parts of keys, that `key_type` would normalize.
 _SPELLING = re.compile(
     rb'(?:^|")(?:(?P<str>[^",][^"]* )|(?P<int>0\d+)|(?P<Decimal>-?\d+\.\d*0)'
@@ -87,7 +87,7 @@ class KeyForms:
 
 
 def _spelling(key: bytes) -> str | None:
-    """Return the name of the `key_type` that would change a key, if there is one."""
+    """Return the name of the `key_type` that would normalize this key, as `int` turns `007` into `7`, or None."""
     return match.lastgroup if (match := _SPELLING.search(key)) and _form(key) != _BINARY else None
 
 
@@ -95,9 +95,9 @@ _by_join: WeakKeyDictionary[JoinNode | OperatorNode, KeyForms] = WeakKeyDictiona
 
 
 def key_forms(join: JoinNode | OperatorNode) -> KeyForms:
-    """Return the `KeyForms` of a join, which all tasks of the process share.
+    """Return the object that compares the key encodings of a join's two sides. All tasks of the process share it.
 
-    It is shared because differently encoded keys also go to different partitions.
+    A single task might never see both encodings, because differently encoded keys go to different partitions.
     """
     return _by_join.setdefault(join, KeyForms(join.name))
 

@@ -29,19 +29,19 @@ from moldau.streams.state.formats.internal_formats import (
     encode_time,
 )
 
-# The minimum interval between broadcasts of an idle partition's time. That time advances constantly, and each broadcast
-# costs a transaction.
+# The minimum interval between broadcasts of an idle partition's stream time. That time follows the clock, so it is
+# always changing, and each broadcast costs a transaction.
 IDLE_STEP_MS = 1000
-# The same interval for a join with no operator after it. It can be long, because idle time is not used to prune the
-# joined table.
+# Replaces IDLE_STEP_MS for a join with no operator after it. It can be long, because the join does not use an idle
+# partition's time to prune the table's history.
 _HISTORY_STEP_MS = 3_600_000
 _IDLE_STEPS = 16
 
 
 def idle_step_ms(progress: TimeProgress) -> int:
-    """Return how far an idle partition's time must advance before it is broadcast again.
+    """Return how far an idle partition's stream time must advance before it is sent downstream again.
 
-    The step grows with the idle time, because a delay then matters less.
+    The longer the partition has been idle, the larger the step, because a delay then matters less.
     """
     step_ms = IDLE_STEP_MS
     while progress.idle and 2 * step_ms <= min((progress.closing - progress.shown) // _IDLE_STEPS, REPEAT_MS):
@@ -63,7 +63,10 @@ class StreamTimeBroadcaster:
         *,
         step_ms: int = 0,
     ) -> None:
-        """If `step_ms` is set, also broadcast whenever the time advances by that much. Later operators need this."""
+        """Set up the broadcaster. With `step_ms`, it also broadcasts whenever the time advances by that much.
+
+        Operators further downstream need these extra broadcasts.
+        """
         self._step_ms = step_ms
         self._topic = topic
         self._source = source  # partition and partition count
@@ -147,8 +150,8 @@ class AggregateRepartitioner:
     def _merged(self) -> pl.DataFrame:
         """Return the pending partial aggregates, merged by key where that is safe."""
         if not self._separate and not any(map(self.aggregator.has_huge_sum, self._new)):
-            # After an error, send the parts unmerged. The receiving table gets the same error, and can identify the
-            # failing part.
+            # After an error, send the partial aggregates unmerged. The receiving table gets the same error when it
+            # merges them, and can then tell which one caused it.
             with suppress(Exception):
                 return self.aggregator.merge(self._new)
         return pl.concat(self._new)

@@ -103,8 +103,8 @@ class Evaluator:
     def selected(self, what: SelectNode, value: ValueType, batch: ColumnBatch) -> ColumnBatch:
         """Apply a select to a batch: compute its new fields, and pass the other selected fields on.
 
-        A passed field is taken from its column only if the column represents it exactly. Otherwise it is taken from the
-        original value.
+        A field that is passed on is copied from the batch's polars column, if that column holds it without loss.
+        Otherwise it is read from the record's original value.
         """
         compiled = {name: self._compile(expr, batch.value) for name, expr in what.computed.items()}
         inputs = batch.with_fields(dict.fromkeys(field for _, fields in compiled.values() for field in fields))
@@ -233,8 +233,8 @@ def mapped_records(
 
     results = _results(apply, _stream_records(batch), batch, rejections)
     for at, delete in deletes.items():
-        # Take the tombstones' keys from the function's results for the old row, and their headers from its results for
-        # the delete. If the second call fails, keep the old row's headers.
+        # For a delete, the function is called twice. The call above got the old row, and gave the tombstones' keys.
+        # This call gets the delete's headers, and gives the tombstones' headers. If it fails, the first results stay.
         with suppress(*RECORD_ERRORS):
             results[at] = [(*row[:-1], other[-1]) for row, other in zip(results[at], apply(delete), strict=True)]
     if SAME_VALUE in frame.columns:
@@ -281,7 +281,11 @@ def _deletes_with_other_headers(batch: ColumnBatch) -> dict[int, StreamRecord[An
 
 
 def _clear_same_results(frame: pl.DataFrame, results: list[Any]) -> None:
-    """Empty the results of each metadata update whose old and new results have the same keys and values."""
+    """Drop the results of updates that have no visible effect.
+
+    Such an update changed only a row's timestamp or headers, and the function returned the same keys and values for the
+    old and the new row.
+    """
     is_pair = (frame[CHANGE] < 0) & (frame[CHANGE].shift(-1) > 0) & (frame[KEY] == frame[KEY].shift(-1))
     for at in (frame[SAME_VALUE] & is_pair).arg_true():
         old, new = results[at : at + 2]

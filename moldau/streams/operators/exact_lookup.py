@@ -1,12 +1,14 @@
 """The operator for lookups with `as_of=`, which join each record with the table row of exactly that time.
 
-Its `RowTimelines` use microseconds. An integer time stands for the end of its millisecond. A table row is counted as
-`late` if its key was already looked up as of the row's time or later. Earlier results are not corrected. A stream
-record is dropped as `expired` if the row version that it needs may already have been pruned.
+Row versions are stored with times in microseconds. An integer `as_of` time is in milliseconds, and stands for the end
+of that millisecond.
+
+A table row is counted as `late` if it arrives after a lookup that should have found it. The result of that lookup is
+not corrected. A stream record is dropped as `expired` if the row version that it needs may already have been pruned.
 
 The store has these keys, in addition to those of `TableLookupOperator`:
 
-    "u" + key    the latest time as of which the key was looked up; it expires with the history
+    "u" + key    the highest `as_of` time of the key's lookups; it is pruned together with old row versions
     "U"          the latest lookup time that has expired
 """
 
@@ -119,7 +121,10 @@ class ExactLookup(TableLookupOperator):
         return times.dt.epoch("us").to_list()
 
     def _outlasts_pruning(self, key: bytes, time: int) -> bool:
-        """Return whether the key's version at `time` is still known, although the history is pruned past `time`."""
+        """Return whether the key's row at `time` is still known, although versions of that age have been pruned.
+
+        This is the case if the row did not change between `time` and the end of the pruned period.
+        """
         oldest_time, _ = next(self._rows.versions(key), (FOREVER, None))
         then, later = self._look_up([key, key], [time, self._rows.pruned_until])
         return oldest_time <= time and then == later

@@ -1,7 +1,7 @@
-"""The operators that collect re-keyed rows under their new keys, either as a table or for an output topic.
+"""Defines the operators that store rows whose keys were changed, for a table or for an output topic.
 
-Their stores use the format of `key_claims`. For window results, `time_key(timestamp)` is appended to the stored key.
-For routed output, the topic and TOPIC_END are prepended.
+Their stores use the format of `key_claims`. For window results, `time_key(timestamp)` is appended to the stored key. If
+the output topic is chosen per record, the topic and TOPIC_END are prepended.
 """
 
 from __future__ import annotations
@@ -36,7 +36,8 @@ _DEFAULTS = {ROW_KEY: b"", CHANGE: int(ChangeKind.INSERT), HEADERS: None}
 class _KeyUpdate:
     """The changes that one commit makes to a key.
 
-    `claims` maps the original key of each row to its new value, or to None if the row no longer has this key.
+    Several rows can have this key. `claims` identifies each row by its key before re-keying. It holds the row's new
+    value, or None if the row no longer has this key.
     """
 
     key: bytes
@@ -82,8 +83,8 @@ class _ClaimedKeys(StoredTable):
 class KeyedRows(_ClaimedKeys):
     """Builds a table from re-keyed rows.
 
-    Rows that share a key are reported but do not fail, because a key's new row may arrive before its old row is
-    removed.
+    If rows share a key, that is reported but is no error. It can be temporary: a key's new row may arrive before its
+    old row is removed.
     """
 
     def __init__(self, node: KeyedRowsNode, context: OperatorContext) -> None:
@@ -173,5 +174,5 @@ class OutputKeys(_ClaimedKeys):
         return ((key.removeprefix(self._topic_prefix(key)), row) for key, row in super().rows(window, start, stop))
 
     def _topic_prefix(self, data: bytes) -> bytes:
-        """Return the topic name and separator at the start of `data`, or no bytes if the output is not routed."""
+        """Return the topic name and separator at the start of `data`. The result is empty for a fixed output topic."""
         return data[: data.index(TOPIC_END) + 1] if self._is_routed else b""

@@ -1,4 +1,4 @@
-"""Holds the settings and resources of a stream worker that outlast its sessions."""
+"""Holds the settings and resources that a stream worker keeps from one `WorkerSession` to the next."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from moldau.worker.tracing import tracer_from_environment
 
 
 class WorkerContext:
-    """Holds a worker's settings and the resources that its sessions share.
+    """Holds a worker's settings, and the resources that it keeps when it joins its group anew.
 
     The constructor raises ConfigError if a setting is invalid.
     """

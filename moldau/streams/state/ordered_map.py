@@ -52,7 +52,8 @@ class OrderedMap:
         self._before: dict[bytes, _Stored] = {}
         self._taken: dict[bytes, _Stored] = {}  # `_before`, between `take_changes` and the commit
         self._queried: SortedKeys | None = None
-        self._missed: dict[object, list[_KeyChange]] = {}  # keys committed while a query builds its index, by query
+        # For each query that is building its index, the keys committed meanwhile.
+        self._missed: dict[object, list[_KeyChange]] = {}
         self._disk: DiskStore | None = None
         # Maps a range's start to the key at which a disk scan can begin. All disk entries in between are overridden by
         # `_values`.
@@ -111,10 +112,10 @@ class OrderedMap:
             most = min(4 * most, _LARGEST_READ)
 
     def _spilled(self, disk: DiskStore, start: bytes, stop: bytes, reverse: bool, most: int) -> dict[bytes, bytes]:
-        """Return the first `most` entries of a range on disk that no entry in memory overrides.
+        """Return the first `most` entries of a range from disk, skipping keys that were changed or deleted in memory.
 
-        If the range starts with overridden entries, remember where they end, so that the next call can skip them. This
-        matters for time indexes, which every commit reads from their start.
+        If the range starts with such keys, remember where they end, so that the next call need not read them. This
+        matters for indexes by time: each commit reads them from the start, and deletes the oldest entries.
         """
         begin = start if reverse else self._skips.get(start, start)
         entries: dict[bytes, bytes] = {}

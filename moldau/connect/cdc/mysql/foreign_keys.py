@@ -35,7 +35,7 @@ class ForeignKey(NamedTuple):
 class ForeignKeys:
     """A graph of foreign keys that tells which tables a change of a parent table can reach.
 
-    `hidden` lists the parents that the user cannot see. Their own foreign keys are unknown.
+    `hidden` lists the parent tables that the connector's user may not see. Their foreign keys are unknown.
     """
 
     def __init__(self, keys: Collection[ForeignKey], hidden: Collection[TableId]) -> None:
@@ -57,8 +57,8 @@ class ForeignKeys:
     def referring_to(self, parent: TableId) -> list[ForeignKey]:
         """Return the foreign keys that refer to a table.
 
-        The foreign keys of a table that the user cannot see are unknown. To be safe, such a table is assumed to refer
-        to all tables in its database, except for the tables that refer to it.
+        The connector's user may not see some tables, so their foreign keys are unknown. To be safe, such a hidden table
+        is assumed to refer to every table in its database. Only the hidden table's own descendants are excluded.
         """
         keys = list(self._by_parent.get(parent, ()))
         for table, descendants in self._hidden.items():

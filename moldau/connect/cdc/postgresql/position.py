@@ -44,8 +44,8 @@ class PendingTable(msgspec.Struct, omit_defaults=True):
     """A table that a snapshot has not finished."""
 
     table: TableId
-    # Consumers have no rows of this table yet. The stream can therefore skip changes of rows that the snapshot will
-    # still read.
+    # True if consumers have no earlier rows of this table. A change of a row that the snapshot has not reached yet can
+    # then be skipped, because the snapshot will send that row.
     is_new: bool = True
     condition: str | None = None
     cursor: Cursor | None = None
@@ -53,7 +53,7 @@ class PendingTable(msgspec.Struct, omit_defaults=True):
 
 @dataclass(slots=True)
 class StreamPlace:
-    """How far the stream is read."""
+    """The position up to which the replication stream has been read."""
 
     lsn: int
     commit: int = 0  # the commit LSN of the open transaction, or 0 between transactions
@@ -67,7 +67,7 @@ class StreamPlace:
 
 
 def to_position(place: StreamPlace, pending: list[PendingTable], lists: int) -> dict[str, Scalar]:
-    """Encode the stream's place and the unfinished snapshot tables as an offset with Debezium's fields."""
+    """Encode the replication position and the tables with unfinished snapshots as a Debezium offset."""
     last = place.change_lsn if place.commit else place.lsn
     position: dict[str, Scalar] = {
         "lsn": last,
@@ -90,10 +90,10 @@ def to_position(place: StreamPlace, pending: list[PendingTable], lists: int) -> 
 
 
 def from_position(position: Position | None) -> tuple[StreamPlace | None, list[PendingTable]]:
-    """Decode a stored offset into the stream's place and the unfinished snapshot tables.
+    """Decode a stored offset into the replication position and the tables with unfinished snapshots.
 
-    The place is None if the connector must begin anew, for example because Debezium did not finish its snapshot. Raise
-    ConfigError if the offset is malformed.
+    The position is None if the connector must begin anew, for example because Debezium did not finish its snapshot.
+    Raise ConfigError if the offset is malformed.
     """
     if position is None:
         return None, []

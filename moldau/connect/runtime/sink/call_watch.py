@@ -43,7 +43,7 @@ class CallWatch:
                 logger.info("%s no longer waits for the target", self._task.name)
 
     def report_retry(self, why: str) -> None:
-        """Show an error that the current call retries, until that call ends."""
+        """Report an error after which the sink is retrying. The report is cleared when the current call ends."""
         self._task.stall = reported_error(f"waiting for the target: {self._task.redactor(why)}")
 
     @contextmanager

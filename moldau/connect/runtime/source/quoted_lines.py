@@ -1,4 +1,4 @@
-"""Warns that the default converter puts the unparsed lines of a file in quotes.
+"""Warns if a file's plain lines will be written as quoted JSON strings, as the default converter does.
 
 The default must stay JSON: existing topics have it, and a sink with the default converter cannot read plain text.
 """

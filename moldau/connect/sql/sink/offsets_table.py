@@ -13,10 +13,10 @@ OFFSET is `next_offset - 1`, because earlier releases advance `next_offset` with
 
 Rows whose topic begins with `moldau:` hold other state. No real topic can have such a name.
 
-- `moldau:rounds` marks a sink from a release that let columns round values. Such a sink keeps rounding. The rows are
-  inserted when the column `topic_id` is added.
-- `moldau:new` is 1 if the sink had no offsets at its start, and otherwise 0. It tells a new sink from an upgraded
-  sink. It is stored only once that matters: for captured rows, or for the checks in `own_columns`.
+- `moldau:rounds` marks a sink that began in an earlier release, which let the database round values to fit a column.
+  Such a sink keeps rounding. These rows are inserted when the column `topic_id` is added.
+- `moldau:new` is 1 if the sink had no offsets at its start, and otherwise 0. It distinguishes a new sink from an
+  upgraded sink. It is stored only when it is first needed: for change events, or for the checks in `own_columns`.
 - The modules `table_writers` and `wrong_copies` add further rows.
 """
 
@@ -130,7 +130,9 @@ class SinkOffsetsTable:
             self._db.connection.execute(OFFSETS.insert().values(row))
 
     def rounds(self) -> bool:
-        """Return whether the connector began in a release that let columns round values."""
+        """Return whether the database may round values to fit a column, because the sink began in a release
+        that did.
+        """
         rows = sa.select(OFFSETS.c.topic).where(self._is_own, ~_IS_WRITER)
         with self._db.transaction():
             topics = self._db.connection.scalars(rows).all()
@@ -145,7 +147,7 @@ class SinkOffsetsTable:
         return bool(offsets.get(_IS_NEW.topic, not offsets))
 
     def note_age(self, *, is_new: bool) -> None:
-        """Store whether the connector is new or was upgraded from an earlier release, unless that is stored.
+        """Store whether the connector is new or was upgraded from an earlier release. An existing entry is kept.
 
         This cannot be worked out later, because it depends on whether the connector had offsets at its first start.
         """
@@ -221,9 +223,10 @@ class SinkOffsetsTable:
             self._reopened.discard(place)
 
     def require_current(self, records: Sequence[SinkRecord]) -> None:
-        """Raise OffsetsMoved for stale records that were read before this task lost and regained a partition.
+        """Raise OffsetsMoved if the records are stale, because this task has since lost and regained their partition.
 
-        `move` cannot detect such records, because reopening the partition has updated the known offset.
+        Another task may have written these records meanwhile. The usual check in `move` would not notice, because this
+        task has read the stored offset again when it regained the partition.
         """
         for record in records if self._reopened else ():
             if (place := record.origin) in self._reopened and record.offset < self.known[place]:
@@ -279,7 +282,7 @@ class SinkOffsetsTable:
     def change(self, offsets: Mapping[TopicPartition, int | None] | None) -> None:
         """Set the given offsets, and delete each one that is None. If `offsets` is None, delete them all."""
         with self._db.transaction():
-            # Keep the record of who writes to each table, but reset its snapshot state.
+            # Keep the rows that say which source writes to each table, but reset their snapshot state.
             writers = OFFSETS.update().where(self._is_own, _IS_WRITER)
             self._db.connection.execute(writers.values(next_offset=0))
             if offsets is None:

@@ -1,7 +1,7 @@
 """Keeps writing keys as JSON text, such as `{"id":7}`, to tables that already have such keys.
 
-Releases up to 0.3 stored captured keys in this form if the sink used StringConverter for keys and had exactly one key
-column.
+Releases up to 0.3 stored the keys of change events in this form. They did so if the sink used StringConverter for keys
+and had exactly one key column.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Finds personal data in text, in linear time: email addresses, card numbers, IP addresses, IBANs and phones.
 
-Besides `find`, a detector has `hints`, a fast search over many values at once, encoded as UTF-8 or MessagePack. It must
-yield a position in every value in which `find` may match, so that all other values can be skipped. In its input, a plus
-may stand for a space.
+A detector has two searches. `find` is exact. `hints` is a fast prefilter over many values at once, encoded as UTF-8 or
+MessagePack. Values without a hint are skipped, so `hints` must never miss a value that `find` could match. It must also
+allow for a plus in place of a space.
 """
 
 from __future__ import annotations
@@ -49,8 +49,8 @@ def _hints_by(pattern: bytes) -> Hints:
 def _checked(pattern: str, length_of: Callable[[re.Match[str]], int]) -> Callable[[str], Spans]:
     """Return a search function that finds candidates with `pattern` and validates them with `length_of`.
 
-    `length_of` returns the length of a candidate's valid beginning, or 0 to reject it. The pattern must match only text
-    of bounded length.
+    `length_of` returns how many characters at the start of a candidate are valid, or 0 to reject it. The pattern must
+    match only text of bounded length.
     """
     search = re.compile(pattern).search
 

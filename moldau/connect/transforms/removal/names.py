@@ -1,7 +1,8 @@
 """Matches the names of removed fields, both in parsed records and in unparsed text.
 
-A field is removed together with its flattened parts, such as `user.email`, and with the repetitions that a parser has
-renamed, such as `user_` and `NAME_all`.
+A parser may derive several fields from one name, and they are all removed together. Removing `user` also removes nested
+fields such as `user.email`, and `user_`, which a parser uses if the name is taken. The same holds for `NAME_all`, which
+lists all values of a repeated field.
 """
 
 from __future__ import annotations
@@ -23,10 +24,10 @@ _WILDCARD = re.compile(r"[*?]|\[[^\]]*\]")
 
 
 def owners(name: str, *, is_log: bool = True) -> Iterator[str]:
-    """Yield the names of the fields from which a parser may have derived the field `name`.
+    """Yield the original field names from which a parser may have derived the field `name`.
 
-    `user.email` is a part of `user`. In a log record, `host_` was `host` in the line, and `a.id_all` collects all
-    values of `a.id`.
+    For example, `user.email` comes from `user`. In a parsed log line, `host_` comes from `host`, and `a.id_all` comes
+    from `a.id`.
     """
     name = name[:_LONGEST_NAME]
     while True:
@@ -41,7 +42,7 @@ def owners(name: str, *, is_log: bool = True) -> Iterator[str]:
 
 
 class NamedValues:
-    """Finds the values of some fields in texts that were not parsed, such as the pieces of a long line."""
+    """Finds the values of some fields in unparsed text, such as a fragment of a line that was too long."""
 
     def __init__(self, globs: Iterable[str], is_exception: Callable[[str], bool] | None = None) -> None:
         # Globs without literal text, such as *, are not used, because they would match every pair in a text.
@@ -60,7 +61,7 @@ class NamedValues:
         return NamedValues([*self._globs, *map(escape, names)], self._is_exception)
 
     def selects(self, name: str) -> bool:
-        """Return whether the dotted name is one of the fields, or a part of one."""
+        """Return whether the dotted name is a selected field or lies within one, as `user.email` lies within `user`."""
         names = (name, *owners(name))
         return any(map(self._matches, names)) and not (self._is_exception and any(map(self._is_exception, names)))
 
@@ -71,7 +72,7 @@ class NamedValues:
         position = 0
         while pair := _PAIR.search(text, position):
             name, position, in_json = pair["name"], pair.end(), pair["quoted"] is not None
-            # In JSON, the last part of a dotted name is enough, because a fragment does not show the enclosing objects.
+            # In JSON, let `email` match `user.email`, because a fragment may not show the enclosing objects.
             if name in also or self.selects(name) or (in_json and self._matches_leaf(name)):
                 start, position = value_span(text, position, in_json=in_json)
                 if start < position or position == len(text):

@@ -1,4 +1,4 @@
-"""Finds a known value in a text, also where the text has it escaped, and replaces spans."""
+"""Finds and replaces a known value in a text, even if the value is escaped there."""
 
 from __future__ import annotations
 
@@ -51,11 +51,14 @@ class SearchedText:
 
     @cached_property
     def _query(self) -> TextForm:
-        """The form in which a plus is a space, as in a URL's query."""
+        """A version of the text with each plus decoded to a space, as in a URL's query."""
         return self._url.decoded(_FORM_ENCODED)
 
     def _decode(self, escapes: re.Pattern[str]) -> bool:
-        """Add a form with one more level of `escapes` decoded, and return whether there were any to decode."""
+        """Decode one more level of `escapes`, and add the result to the texts to search.
+
+        Return False if there are none.
+        """
         encoded = self._forms[-1]
         if escapes.search(encoded.text) is None:
             return False
@@ -87,7 +90,10 @@ class TextForm:
         return TextForm(escapes.sub(decode, self.text), self, changes)
 
     def original(self, position: int, *, is_end: bool) -> int:
-        """Map a position to the original text. Inside an escape, `is_end` chooses its end instead of its start."""
+        """Convert a position in the decoded text to a position in the original text.
+
+        A position inside an escape sequence maps to the start of the sequence, or with `is_end` to its end.
+        """
         if self._encoded is None:
             return position
         if index := bisect_right(self._starts, position - is_end):
@@ -97,7 +103,7 @@ class TextForm:
 
 
 def with_query_forms(texts: Iterable[str]) -> Iterator[str]:
-    """Yield each text, followed by its URL query form with `+` for spaces if it has any."""
+    """Yield each text. If it has spaces, also yield it with `+` for each space, as in a URL's query."""
     for text in texts:
         yield text
         if " " in text:

@@ -58,7 +58,7 @@ class LastRecord(NamedTuple):
 
 
 class CleaningParams(NamedTuple):
-    """The parameters that are the same for every batch of a round."""
+    """The parameters that are the same for every batch in one compaction of a log."""
 
     now_ms: int
     delete_retention_ms: int

@@ -1,6 +1,7 @@
 """Reads and encodes runs: the sorted, immutable files of the stream index.
 
-A run has the entries that became final between two offsets of a partition. Its layout is:
+A run has the index entries that were committed between two offsets of a partition. An entry's name is what it is looked
+up by, such as the hash of a stream's key. `RunScope` explains the footer's fields. The layout is:
 
     file      section* | footer | footer size (uint32) | crc32c of the footer (uint32)
     section   up to 32 blocks of up to 128 entries | page
@@ -58,7 +59,7 @@ _split_block = Struct(f"{ENTRY_BYTES}s" * BLOCK_ENTRIES).unpack
 
 
 class DamagedIndex(CorruptData):
-    """The run at `path` cannot be read. The log is not affected."""
+    """The index file at `path` cannot be read. The log is not affected."""
 
     def __init__(self, path: str, reason: object) -> None:
         super().__init__(f"{path}: {reason}")
@@ -70,7 +71,7 @@ class ColdIndex(Exception):
 
 
 class RunScope(NamedTuple):
-    """Describes which part of a log a run covers: the offsets [begin, end).
+    """Describes which part of a log a run (a file of the stream index) covers: the offsets [begin, end).
 
     `floor` is the log start offset at the time when the run was written. Entries below `floor` may be missing.
 
@@ -124,7 +125,10 @@ class RunEncoder:
 
 
 class _Page(NamedTuple):
-    """The lookup data of a section: each block's first entry and checksum, and two bytes of each entry's name."""
+    """The lookup data for one section of an index file.
+
+    It has each block's first entry and checksum, and the last two bytes of each entry's name as a filter.
+    """
 
     fences: tuple[bytes, ...]
     checksums: tuple[int, ...]
@@ -221,7 +225,7 @@ class Run:
         return entries
 
     def evict(self, section: int) -> None:
-        """Remove the lookup page of `section` from this run's cache."""
+        """Remove the lookup page of `section` from this file's cache."""
         del self._pages[section]
 
     def drop_pages(self) -> None:

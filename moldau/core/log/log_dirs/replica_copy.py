@@ -49,7 +49,7 @@ class MoveRollbackFailed(StorageError):
 
 
 class CopyRound(NamedTuple):
-    """What one round copies. `gone` lists copied files that the log has since deleted."""
+    """The files to copy in one round of a move. `gone` lists earlier copies whose originals have been deleted."""
 
     pieces: Sequence[FileRange]
     small: Sequence[SmallFile]

@@ -52,7 +52,11 @@ class _Place(NamedTuple):
 
 
 class RemoteLog:
-    """Reads a partition's remote records. The partition's task updates `manifest`, `uploaded_offset` and `problem`."""
+    """Reads a partition's remote records.
+
+    Its `manifest` lists the remote segments. Each segment is stored as several objects, called chunks. The partition's
+    tiering task updates `manifest`, `uploaded_offset` and `problem`.
+    """
 
     def __init__(self, log: LogReader, path: str, cache: ChunkCache, run: JobRunner) -> None:
         self._log = log
@@ -60,7 +64,7 @@ class RemoteLog:
         self._cache = cache
         self.run = run
         self.is_searching = False  # the log is empty, and it is not known yet whether the bucket has its records
-        self.is_noted_unused = False  # whether the start file records that both log and bucket were empty
+        self.is_noted_unused = False  # whether it is recorded on disk that both the log and the bucket were empty
         self.manifest: Manifest | None = None  # None until it is loaded
         self.manifest_failure: BaseException | None = None  # why the manifest could not be loaded
         self.size = 0  # the bytes of all remote segments, including segments that also have a local copy
@@ -70,7 +74,8 @@ class RemoteLog:
         self.read_problem = ""  # why the last download failed
         self.waiters: dict[Callable[[], None], None] = {}  # each is called once
         self.on_manifest_wanted: Callable[[], None] = do_nothing
-        self.on_offset_moved: Callable[[int], None] = do_nothing  # a follower passes the leader's local start offset
+        # A follower calls this with the leader's local start offset.
+        self.on_offset_moved: Callable[[int], None] = do_nothing
         self._failed = range(0)  # the offsets that `read_problem` refers to
 
     def set_manifest(self, manifest: Manifest) -> None:
@@ -91,7 +96,10 @@ class RemoteLog:
         self.waiters[waiter] = None
 
     def wake(self) -> None:
-        """Call the waiting readers. This must also run every second, because nothing signals free cache space."""
+        """Call the waiting readers.
+
+        Also call this every second. Readers may be waiting for cache space, and no event says when it is free.
+        """
         waiters, self.waiters = self.waiters, {}
         for waiter in waiters:
             waiter()
@@ -162,7 +170,10 @@ class RemoteLog:
         return readers
 
     def release(self, used: set[ChunkKey]) -> None:
-        """Allow the cache to evict the chunks in `used`, so that a stream larger than the cache can be read."""
+        """Allow the cache to evict the chunks in `used`.
+
+        Otherwise a read that is larger than the cache could not finish.
+        """
         for key in used:
             self._cache.chunks.unprotect(key)
 
@@ -204,8 +215,9 @@ class RemoteLog:
     def offset_for_timestamp(self, timestamp: int, *, is_maximum: bool = False) -> TimestampAndOffset | None:
         """Return the first remote record that is not older than `timestamp`, or None.
 
-        Set `is_maximum` when looking for the largest timestamp. As in a local log, the result may then be a trimmed
-        record whose chunk still exists. Raise NotCached during a download, and KafkaError if it failed.
+        Set `is_maximum` when looking for the largest timestamp. As in a local log, the result may then be a record
+        below the log start offset, if it is still stored. Raise NotCached during a download, and KafkaError if it
+        failed.
         """
         earliest = self._log.earliest_offset
         since = 0 if is_maximum else earliest
@@ -262,8 +274,8 @@ class RemoteLog:
     def _end_of(self, place: _Place) -> int:
         """Return the offset at which reading a chunk must stop.
 
-        This can be before the chunk's end. After a takeover, the chunk's last records may belong to the log of the
-        previous cluster.
+        This can be before the chunk's end. If this cluster has taken over the remote data of another cluster, the chunk
+        may end with records that only the other cluster's log had.
         """
         return min(place.chunk.end_offset, place.segment.end_offset, self._log.start_offset)
 
@@ -285,7 +297,8 @@ class RemoteLog:
                 if not self.read_problem:
                     logger.error("%s: %s", self._log.directory, problem)
                 self.read_problem, self._failed = problem, offsets
-                self.on_manifest_wanted()  # reload the manifest: the segment may have expired or have a new key
+                # Reload the manifest: the segment may have expired, or its encryption key changed.
+                self.on_manifest_wanted()
             elif failure is None and offsets == self._failed:
                 self.read_problem = ""
             self.wake()

@@ -22,7 +22,7 @@ class LocalRun(NamedTuple):
 
 
 class UploadedRuns(NamedTuple):
-    """The result of uploading a stream index. `runs` is empty if a file was merged away or is damaged."""
+    """The uploaded files of a stream index. `runs` is empty if a file is damaged, or a merge has deleted it."""
 
     runs: tuple[RemoteRun, ...] = ()
     damaged_path: str = ""

@@ -34,7 +34,7 @@ class TenantLimitsConfig:
     throttle_max_ms: int = _positive(
         "moldau.tenant.throttle.max.ms",
         10_000,
-        "The longest time for which a tenant's connection is muted. If a tenant's byte rate calls for a longer pause,"
+        "The longest time for which a tenant's connection is muted. If a tenant's byte rate calls for a longer pause, "
         "its batches are rejected with a retriable error and its fetches return no records.",
     )
     burst_percentage: int = option(
@@ -42,7 +42,7 @@ class TenantLimitsConfig:
         25,
         at_least=1,
         at_most=100,
-        doc="The share of a broker's time that a tenant with max.request.percentage gets during a burst. The tenant"
+        doc="The share of a broker's time that a tenant with max.request.percentage gets during a burst. The tenant "
         "always gets at least 1.5 times its limit. 100 turns this pacing off.",
     )
     producer_id_window_ms: int = _positive(

@@ -122,7 +122,7 @@ class SaslAuthenticator:
 
     @property
     def is_external(self) -> bool:
-        """Whether the credential is stored outside the metadata, so that it outlives its tenant."""
+        """Whether the credential is stored outside the cluster metadata. Deleting a tenant does not remove it."""
         return self.dialogue.mechanism not in SCRAM
 
     def step(self, token: bytes) -> SaslOutcome | Pending[SaslOutcome]:
@@ -130,7 +130,8 @@ class SaslAuthenticator:
 
         Raise an error if no SASL message is expected.
         """
-        # Failures of other clients at the same address do not block re-authentication.
+        # Apply the limit on failed logins only to a first login, so that other clients at the same address cannot block
+        # a re-authentication.
         waits = self.dialogue.state is SaslState.TOKENS and not self.authenticated
         if waits and self._logins.failed.too_many(self._ctx.client_host, self._ctx.clock.monotonic_ms()):
             self.dialogue.state = SaslState.FAILED
@@ -193,8 +194,8 @@ class SaslAuthenticator:
         if self.dialogue.state is not SaslState.DONE:
             return answer, 0
         self.raw_tokens = False
-        # Build a new string at each login. ACL caches compare the principal by identity, and must miss now because the
-        # user's groups may have changed.
+        # Build a new string at each login, to invalidate the ACL caches: the user's groups may have changed. The caches
+        # compare the principal with `is`.
         self._ctx.principal = f"User:{self.dialogue.user}"
         self._ctx.principal_groups = group_principals(
             tenant_of_principal(self._ctx.image.tenants, self._ctx.principal), self.dialogue.groups
@@ -230,7 +231,8 @@ class SaslAuthenticator:
     def _credential_exists(self, image: MetadataImage) -> bool:
         """Return whether the SCRAM user or delegation token of this login still exists.
 
-        It can be deleted between the two SCRAM messages, and a recreated tenant can have a user of the same name.
+        It may have been deleted between the two SCRAM messages. Its tenant may even have been deleted and created
+        again, with a different user of the same name.
         """
         if self.dialogue.by_token:
             return delegation_tokens.find(image, self._scram_name, self._ctx.clock.wall_ms()) is not None

@@ -17,8 +17,8 @@ from moldau.core.metadata.partitions.partition_change import TopicConfigLookup, 
 
 log = logging.getLogger("moldau.server")
 
-# Brokers whose disks fill at the same time ask to be fenced this far apart. Each can then check that enough other
-# replicas remain.
+# If several brokers' disks fill at once, the brokers ask to be fenced one after another, at this interval. Each can
+# then check that enough other replicas remain.
 STAGGER_MS = 500
 
 IsFull = Callable[[str, int], bool]  # whether a replica's disk is full, by topic and partition

@@ -80,7 +80,7 @@ def for_node(security: JoinSecurity, own: Mapping[str, str]) -> JoinSecurity:
     settings = {name: value for name, value in security.settings.items() if not (has_key and _KEY_STORE.search(name))}
     if has_key:  # the node's key store probably has the same format as the cluster's
         settings |= {name: value for name, value in security.settings.items() if name.endswith("keystore.type")}
-    # A single node may lack the configured inter-broker listener. Other nodes then use its first listener.
+    # A broker that has run alone so far may not have the configured inter-broker listener. Use its first listener then.
     if security.listeners and inter_broker_name(settings) not in security.listeners:
         settings["inter.broker.listener.name"] = security.listeners[0]
     used = {inter_broker_name(settings), *_listener_names(own.get("listeners"))}

@@ -58,7 +58,7 @@ def disk_space(paths: list[str]) -> Iterator[str]:
 
 
 def compaction(stats: CleanerStats, now_ms: int) -> Iterator[str]:
-    """Yield the log cleaner's metrics. Per-round values are from the last round."""
+    """Yield the log cleaner's metrics. Metrics about a single compaction describe the most recent one."""
     yield names.DIRTIEST.alone(percent(stats.dirtiest))
     yield names.SINCE_LOOKED.alone(max(0, now_ms - stats.looked_ms))
     yield names.UNCLEANABLE.alone(stats.uncleanable)

@@ -14,7 +14,7 @@ LINES_PER_PIECE = 50
 def family(metric: Metric, samples: Iterable[tuple[Any, ...]]) -> Iterator[str]:
     """Yield the metric's header and its lines. A sample is a tuple of the labels and then the value.
 
-    The event loop runs between pieces, so `samples` must not iterate over a collection that the broker changes.
+    The event loop runs between two yields, so `samples` must not iterate over a collection that the broker changes.
     """
     yield metric.head()
     for batch in batched(samples, LINES_PER_PIECE):

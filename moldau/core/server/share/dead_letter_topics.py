@@ -39,7 +39,7 @@ NEW_TOPIC_CONFIGS = ((ENABLE, "true"), ("cleanup.policy", "delete"))
 class Destination(NamedTuple):
     """The partition that receives a share-partition's dead letters, with its size limits.
 
-    `group_id` and `source_topic` go into the headers, in the form in which the group's tenant sees them.
+    `group_id` and `source_topic` go into the headers. For a tenant's group, they are the names that the tenant uses.
     """
 
     topic: TopicImage

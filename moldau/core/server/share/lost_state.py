@@ -62,7 +62,8 @@ class LostStateCheck:
             shard, key = self._unchecked.popleft()
             if shard in self._shards and self._persister.exists(key):
                 self._running += 1
-                # Send no leader epoch, so that this read does not fence the partition's leader.
+                # Send no leader epoch. The coordinator would remember it, and could then fence the partition's real
+                # leader.
                 request = read.PartitionData(key.partition, UNSET)
                 self._persister.run(READ, key, request).then(partial(self._recreate_if_lost, shard, key))
 

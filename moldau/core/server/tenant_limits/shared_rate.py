@@ -4,8 +4,8 @@ Every broker keeps a token bucket for the whole limit. It charges its own usage 
 when they report it. The total is therefore right in the long run, and a load on a single broker gets the whole limit.
 
 With that bucket alone, busy brokers would all run at the full rate until the next report, and then all pause. A second
-bucket therefore holds each broker to its share of the limit. That share is the part that the other brokers do not use,
-but at least the limit divided by the number of busy brokers.
+bucket therefore holds each broker to its share of the limit. A broker's share is whatever the other brokers do not use.
+It is never less than an equal split among the busy brokers.
 """
 
 from __future__ import annotations
@@ -61,7 +61,8 @@ class SharedRate:
         local, self._settled = self.used - self._settled, self.used
         elapsed_s, self._at_ms = (now_ms - self._at_ms) / 1000, now_ms
         burst_s = self._burst_ms / 1000
-        # Cap the refill before charging, because after a long pause the new usage may have come all at once.
+        # Cap the tokens at the burst size first, and then charge. Otherwise a long pause would pay for a burst of any
+        # size.
         self._tokens = min(limit * burst_s, self._tokens + limit * elapsed_s) - local - elsewhere
         self._paced = min(self._share * burst_s, self._paced + self._share * elapsed_s) - local
         self.free_until = self.used + min(self._tokens, self._paced)

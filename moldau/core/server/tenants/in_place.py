@@ -43,7 +43,7 @@ def topics_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -
     if not any(field.name == "name" and field.versions.covers(endpoint.version) for field in schema_of(topic).fields):
         return
     general, response, has_group = endpoint.handle, endpoint.api.response, "group_id" in fields
-    # It is safe to keep `shares`, because the endpoint is replaced when the shared topics change.
+    # `shares` cannot become stale, because the endpoint is replaced when the shared topics change.
     prefix, shares = view.tenant.prefix, view.tenant.shares
 
     def handle(ctx: RequestContext, request: Any, version: int) -> Any:

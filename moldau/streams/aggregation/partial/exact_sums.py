@@ -116,8 +116,8 @@ def _sums(terms: Floats, groups: Numbers, count: int, fractions: dict[int, Fract
 def _double_sums(terms: Floats, groups: Numbers, count: int) -> tuple[Floats, Floats, npt.NDArray[np.bool_]]:
     """Return each group's sum as a high and a low float, and a mask of the sums that are still inexact.
 
-    Each iteration splits all terms at the same bit position. The leading parts have so few bits that they add up
-    exactly. The next iteration handles the rest.
+    Each iteration splits all terms into high and low bits, at the same bit position. The high parts have so few bits
+    that they add up exactly. The low parts are the terms of the next iteration.
     """
     high, low, is_inexact = np.zeros(count), np.zeros(count), np.zeros(count, np.bool_)
     while largest := float(np.abs(terms).max(initial=0)):

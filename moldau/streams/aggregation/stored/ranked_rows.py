@@ -1,7 +1,7 @@
 """Filters the input of a windowed `top` or `bottom` before it is repartitioned.
 
-A row is dropped if enough rows with the same group and time outrank it. Only final rows are compared, because a
-retraction could otherwise bring a dropped row back into the result.
+A row is dropped if enough rows with the same group and time outrank it. Only rows that can no longer be retracted are
+compared. Otherwise a better row could be retracted later, and the dropped row would be needed after all.
 """
 
 from __future__ import annotations
@@ -37,11 +37,13 @@ class RankFilter:
         self._lead = first.by[0].name if first.n == 1 and not others and isinstance(first.by[0], FieldExpr) else None
 
     def candidates(self, frame: pl.DataFrame, sent: TimeProgress | None, progress: TimeProgress) -> pl.DataFrame:
-        """Return the rows that may still enter a top or bottom result.
+        """Filter a batch for a top-N aggregation: drop the rows that cannot be among the best N of their group.
 
-        `sent` is the time progress that was sent before these rows. `progress` will be sent after them.
+        This reduces the data to repartition. `sent` is the time progress that was sent downstream before these rows,
+        and `progress` will be sent after them.
         """
-        # Do not filter after the input was idle. Rows may then have expired, and the operator must count them all.
+        # Do not filter after the input was idle. The rows' windows may have expired meanwhile, and the operator needs
+        # all rows to count them as dropped.
         if frame.height < ROWS_MIN or CHANGE in frame.columns or (sent is not None and sent.idle):
             return frame
         is_final = frame[STREAM_TIME] < progress.shown

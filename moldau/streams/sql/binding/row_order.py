@@ -1,6 +1,6 @@
-"""Rejects calls that rely on an implicit row order.
+"""Rejects aggregates and window functions that rely on an implicit row order.
 
-DuckDB preserves the order of `ORDER BY ... LIMIT` and of `unnest` for later calls, but a continuous query does not.
+DuckDB passes rows on in the order of `ORDER BY ... LIMIT` or of `unnest`, but a continuous query does not.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ def reject_implied_order(node: Node, calls: Iterable[Call]) -> None:
 
 
 def _lost_order(node: Node) -> str:
-    """Return an error text if `node` has a row order in DuckDB that a continuous query loses, or else ""."""
+    """Return an error text if DuckDB would order the rows of `node` but a continuous query would not, or else ""."""
     while isinstance(node, Computation | Filter | TimeWindows | Over):
         if isinstance(node, Over) and isinstance(node.at, exp.Limit | exp.Fetch):
             return _OF_LIMIT

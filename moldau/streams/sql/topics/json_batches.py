@@ -59,7 +59,8 @@ def _integer_ranges(rows: DeclaredRows) -> dict[str, range]:
 def _has_batch_names(rows: DeclaredRows) -> bool:
     """Return whether a table's column names allow batch decoding.
 
-    The names must need no escaping, and must not include both fields of a Kafka Connect envelope.
+    The names must need no escaping. They also must not include both `schema` and `payload`, because the row would look
+    like a Kafka Connect envelope.
     """
     return rows.has_plain_names and not {column.lower() for column in rows.columns} >= set(_ENVELOPE)
 
@@ -172,13 +173,14 @@ def _notation(kind: DuckDBPyType) -> str:
 
 
 def _flat_struct(rows: DeclaredRows, time: type) -> type:
-    """Return the Struct that describes a table's JSON to the kernel, with timestamps of the type `time`."""
+    """Return the Struct that describes a table's JSON to the compiled parser, with timestamps of the type `time`."""
     fields: list[Any] = []
     for column, kind in rows.columns.items():
         name = rows.attributes[column]
         python = time if kind.id in _TIMESTAMPS else _FROM_TEXT.get(kind.id, field_type(kind).python)
         fields.append((name, python) if column in rows.required else (name, python | None, None))
-    # Declare one field of Kafka Connect's envelope as a string, so that the kernel rejects such envelopes.
+    # Make the kernel reject Kafka Connect's envelopes. Their `schema` and `payload` are objects, so declare one of
+    # these fields as a string.
     guard = next(name for name in _ENVELOPE if name not in map(str.lower, rows.columns))
     names = {attribute: column for column, attribute in rows.attributes.items()}
     return msgspec.defstruct("Flat", [*fields, (guard, str, "")], rename=names, kw_only=True)

@@ -56,13 +56,16 @@ class Truncate(msgspec.Struct, array_like=True, tag=2):
 
 
 class SkippedChange(msgspec.Struct, array_like=True, tag=3):
-    """A rejected event. It may have changed any field."""
+    """Stands for a change event that was rejected. Any field of its row may now be outdated."""
 
     origin: EventOrigin
 
 
 class StoredRow(msgspec.Struct, array_like=True, omit_defaults=True):
-    """A captured row with its origin. After a skipped event, `current` lists the fields that are still correct."""
+    """A database row, with the position of the event that last changed it.
+
+    If a change event of this row was rejected, `current` lists the fields that are known to be up to date.
+    """
 
     origin: EventOrigin
     row: bytes
@@ -72,7 +75,8 @@ class StoredRow(msgspec.Struct, array_like=True, omit_defaults=True):
 class OpenSnapshot(msgspec.Struct, array_like=True):
     """A database snapshot whose rows are still being counted.
 
-    `end` is the earliest message that had the total. `passed` lists the source partitions that have sent the total.
+    Each source partition reports the snapshot's total row count after its last row. `end` is the earliest such report,
+    and `passed` lists the partitions that have reported.
     """
 
     counted: int = 0
@@ -83,8 +87,9 @@ class OpenSnapshot(msgspec.Struct, array_like=True):
 class Removals(msgspec.Struct, array_like=True):
     """Tracks the truncates and snapshots that remove rows.
 
-    A row counts as removed if it precedes any of the `cutoffs`. Such rows are deleted from the store gradually.
-    `cursor` is the next key to check, or None if no deletion is in progress.
+    `cutoffs` are the positions of these truncates and snapshots. A row that was last written before a cutoff counts as
+    removed, and is deleted from the store gradually. `cursor` is the next key to check, or None if no deletion is in
+    progress.
     """
 
     snapshots: dict[tuple[int, int], OpenSnapshot] = {}  # by writer and id

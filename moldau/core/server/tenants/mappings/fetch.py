@@ -1,7 +1,7 @@
 """Maps Fetch for tenants. Requests are mapped in place, and responses only when they are encoded.
 
-Fetch sessions, quotas and counters therefore see stored names. Access to a shared topic can be revoked while a fetch
-waits, so it is checked again when the response is encoded.
+Fetch sessions, quotas and counters therefore see the real topic names, with the tenant's prefix. Access to a shared
+topic can be revoked while a fetch waits, so it is checked again when the response is encoded.
 
 Topic ids are not mapped, because fetch sessions remember them. If a tenant asks for a topic id that it may not see, the
 authorizer denies it, and the response reports the id as unknown.
@@ -58,8 +58,8 @@ def _encode_by_id(endpoint: ApiEndpoint, view: TenantView) -> None:
         for topic in answer.responses:
             known = metadata.image.topics_by_id.get(topic.topic_id)
             if known is None:
-                # The topic was deleted. If the fetch was denied under the topic's former name, it may have belonged to
-                # someone else, so hide it.
+                # The topic was deleted, so its owner can no longer be looked up. If the fetch was denied, the topic may
+                # have belonged to someone else, so hide it.
                 visible = not any(part.error_code == DENIED for part in topic.partitions)
             else:
                 visible = known.name.startswith(prefix) or known.name in view.tenant.aliases
@@ -81,7 +81,7 @@ def _encode_by_name(endpoint: ApiEndpoint, view: TenantView) -> None:
             if name == topic.topic or INVALID_MARK in topic.topic:
                 name = own_topic(tenant, topic.topic)
             if name is None or (tenant.shares and stored_topic(tenant, name) != topic.topic):
-                # The shares have changed since the client named this topic.
+                # The topics that are shared with the tenant have changed since the client asked for this one.
                 if name is None:
                     name = view.former_aliases.get(topic.topic)
                 if name is None or answer.session_id != NO_SESSION:
