@@ -158,7 +158,7 @@ def _report(error: Exception, *, to_log: bool) -> int:
 def _bug(error: Exception, *, to_log: bool) -> CliError:
     """Describe an unexpected exception in one line, with its source location.
 
-    With `to_log`, standard error is a broker's log, which gets the full traceback.
+    `to_log` means that standard error is a broker's log. The full traceback is then written to it.
     """
     import traceback
 

@@ -527,7 +527,7 @@ class Store:
             generation = parts.generation
             for stored in await parts.reveal(page.events):
                 if parts.privacy is not None and await parts.forgot_since(generation):
-                    break  # A subject was forgotten, so read and decrypt the remaining events again.
+                    break  # A subject's key was destroyed, so decrypt the remaining events again to mask its data.
                 events = parts.recorded(stored, parts.position_after(stream, stored.offset + 1))
                 for recorded in reversed(events) if backwards else events:
                     yield recorded
@@ -582,9 +582,9 @@ class Store:
     async def _never_outdated(
         self, source: Callable[[Position | None], Any], after: Position | None
     ) -> AsyncGenerator[Recorded]:
-        """Yield the events of `source`, and restart it at the current position whenever a subject is forgotten.
+        """Yield the events of `source`, and restart it at the current position whenever personal data is erased.
 
-        A slow reader would otherwise get values that were decrypted before the subject was forgotten.
+        Events are decrypted in advance, so a slow reader would otherwise still get the erased values.
         """
         parts = self.parts
         while True:

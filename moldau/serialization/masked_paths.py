@@ -18,15 +18,15 @@ from moldau.serialization.schemas import ParsedSchema
 from moldau.serialization.schemas.avro.codec import is_unambiguous
 from moldau.serialization.schemas.avro.types import AvroArray, AvroMap, AvroRecord, AvroType, AvroUnion
 
-# An event store copies keys and fields to places that masking rules do not name, so these places need masking too. They
-# are its internal records, two event headers and the envelope for personal data.
+# An event store repeats keys and fields in three places: its internal records, two event headers, and the envelope for
+# personal data. Masking rules do not name these places, but they must be masked too.
 STORE_PREFIXES = (RECEIPT_PREFIX, "moldau.forgotten.")
 STREAM_HEADERS = ("moldau.metadata", "moldau.expect")
 PERSONAL_ENVELOPE = "moldau.personal"
 
 
 class FieldPaths:
-    """Collects from schemas the alternative names under which masking rules must find a field.
+    """Collects the other names that a field has in its schemas, so that masking rules match them too.
 
     `synonyms` maps each name of a renamed field or record to the set of all names that it has had. `branches` holds the
     type names that appear as wrappers in the JSON form of Avro unions, as in {TYPE_NAME: VALUE}. `check` is called

@@ -20,7 +20,7 @@ _FIRST_SAMPLES = 100
 
 
 def sampling(period: int) -> Iterator[bool]:
-    """Return an endless iterator that is true for the first records, and then once in each period."""
+    """Return an endless iterator that says which records to check: the first few, and then one in every `period`."""
     return chain(repeat(True, _FIRST_SAMPLES), cycle([False] * (period - 1) + [True]))
 
 

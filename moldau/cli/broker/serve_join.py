@@ -72,8 +72,8 @@ def join_connection(bootstrap: str, profile: str | None, command_config: str | N
 def joined_settings(state: JoinState, own: Mapping[str, str], connection: Connection) -> dict[str, str]:
     """Return the settings taken from the cluster, with secrets filled in from the login of `connection`.
 
-    Raise CliError if a secret is missing. A cluster-wide setting is omitted if the user sets it in `own`, even under a
-    name with another time unit. Otherwise the cluster's log.retention.ms would override the user's log.retention.hours.
+    Raise CliError if a secret is missing. A setting of the cluster is omitted if the user's settings, `own`, have it in
+    any time unit. Otherwise the cluster's log.retention.ms would override the user's log.retention.hours.
     """
     merged = {**state.settings, **own}
     logins = join_security.logins_from_client(merged, connection.settings)
@@ -227,10 +227,10 @@ class JoiningNode:
         raise CliError(f"this node joined as a broker only, but now has the listener {listener}", hint=hint)
 
     def _check_removed_settings(self, state: JoinState) -> None:
-        """Raise CliError if the user has removed a setting that is also stored from the cluster.
+        """Raise CliError if the user has removed a setting since the first start, and the intent is unclear.
 
-        This concerns settings that the user gave at the first start with the same value as the cluster. Removing one is
-        ambiguous: the user may want the default now, or may rely on the stored value. A wrong guess could do harm.
+        If the user's value was equal to the cluster's, the node has also stored it as a cluster setting. Removing the
+        user's setting then changes nothing, although the user may expect the default.
         """
         removed = [name for name in state.repeated if name in state.settings and not is_set(name, self._own)]
         if removed:
@@ -243,8 +243,8 @@ class JoiningNode:
     def _check_format_markers(self) -> None:
         """Raise CliError if the data directory is empty although a marker file shows that the node had data.
 
-        Each marker is named after a node id. If node.id is not set, the id is stored only on the disk that may be
-        missing, so the marker of any node raises the error.
+        Each marker file is named after a node id. Without the setting node.id, this node's id is unknown, because it
+        was stored in the data directory. Any marker file then causes the error.
         """
         folder = self._own.get(MARKER_DIRECTORY)
         if not folder or not self._files.exists(folder) or join_state.is_formatted(self._files, self._directory):
@@ -262,8 +262,8 @@ class JoiningNode:
     ) -> ExistingCluster:
         """Return the cluster without the stopped node that this node replaces, if there is one.
 
-        A stopped node with this node's address has lost its disk. Replacing it requires an explicit node.id, so raise
-        CliError if none is set.
+        If a stopped node has the same address as this new node, it is assumed to be this node before it lost its disk.
+        Replacing it requires an explicit node.id, so raise CliError if none is set.
         """
         addresses = self._advertised().values()
         former = sorted(id for id, address in cluster.brokers.items() if id in stopped and address in addresses)

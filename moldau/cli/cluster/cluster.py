@@ -249,9 +249,9 @@ def _health(connection: Connection) -> dict[str, Any]:
 
 
 def _without_balancer_copies(connection: Connection, admin: Admin, names: list[str]) -> list[str]:
-    """Return the named partitions that still lag if replicas that the balancer is adding are ignored.
+    """Filter a list of under-replicated partitions, ignoring the replicas that the balancer is still adding.
 
-    The metadata is read again, because a move may have ended before the balancer was asked.
+    The metadata is read again, because a move may have finished since `names` was computed.
     """
     copies = read_copies(connection)
     lagging = {

@@ -1,8 +1,9 @@
-"""`moldau up --watch`: restarts the parts whose section or code has changed.
+"""`moldau up --watch`: restarts a part of the platform when its settings or code change.
 
-It polls the platform file and the source files that each part has reported. A new process checks its section and
-imports its code before the old process is stopped. If the check fails, the old process keeps running. A service's code
-is not checked before the restart.
+A part is a process that has a section in the platform file, such as the broker or a stream program. The watcher polls
+that file and each part's source files. Before the old process is stopped, a new process validates the settings and
+imports the code. If that check fails, the old process keeps running. A service's code is not checked before the
+restart.
 """
 
 from __future__ import annotations
@@ -28,9 +29,10 @@ _Version = tuple[int, int, int] | None
 
 
 class PlatformWatcher:
-    """Watches a platform's files, and restarts the parts that a change affects.
+    """Watches a platform's files, and restarts the processes that a change affects.
 
-    `load` reads the platform file again. Create the watcher right after the first check, so that no change is missed.
+    `load` reads the platform file again. Create the watcher right after the platform is first validated, so that no
+    change is missed.
     """
 
     def __init__(self, supervisor: PlatformSupervisor, file: Path, load: Callable[[], WiredPlatform]) -> None:
@@ -95,7 +97,7 @@ class PlatformWatcher:
         return spec
 
     async def _reload(self) -> None:
-        """Read the platform file again, check the changed parts, and then replace their processes."""
+        """Read the platform file again, validate the changes, and then restart the affected processes."""
         supervisor = self._supervisor
         platform = self._load()
         if platform.file.state != supervisor.platform.file.state:

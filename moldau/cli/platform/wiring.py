@@ -1,7 +1,7 @@
 """Gives each part of a platform its port, its client settings and the addresses of the other parts.
 
-This happens before any part starts. A part without `listener` takes its usual port, or a free port if the usual one is
-in use.
+A part is a process that has a section in the platform file, such as the broker or a stream program. This module runs
+before any part starts. A part without `listener` takes its usual port, or a free port if the usual one is in use.
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ _LOGIN_PREFIXES = ("sasl.", "ssl.", "security.")
 
 @dataclass(frozen=True, slots=True)
 class WiredPlatform:
-    """A platform whose parts have been assigned their ports and each other's addresses.
+    """A platform whose processes have been assigned their ports and each other's addresses.
 
-    `up` itself reaches the cluster through `connection`. `notes` are messages for the user.
+    `moldau up` itself reaches the cluster through `connection`. `notes` are messages for the user.
     """
 
     file: PlatformFile
@@ -42,11 +42,11 @@ class WiredPlatform:
     notes: tuple[str, ...] = ()
 
     def urls(self, kind: PartKind) -> dict[str, str]:
-        """Return the URLs of the parts of one kind, by the parts' names without the kind."""
+        """Return the URL of each process of one kind. For the section `[KIND.NAME]`, the key is NAME."""
         return {spec.own_name: spec.url for spec in self.specs.values() if spec.kind is kind}
 
     def addresses(self) -> dict[str, str]:
-        """Return each part's address by section name, and the cluster's address as `bootstrap`."""
+        """Return each process's address by section name, and the cluster's address as `bootstrap`."""
         urls = {name: spec.url for name, spec in self.specs.items() if spec.url}
         return {"bootstrap": self.connection.bootstrap, **urls}
 
@@ -58,7 +58,7 @@ class _Listener(NamedTuple):
 
 
 def wire(file: PlatformFile, ports: PortReservations, *, once: bool = False, watch: bool = False) -> WiredPlatform:
-    """Reserve the ports and build the spec of each part. Raise InvalidPlatform for an unusable setting."""
+    """Reserve ports and build the launch settings of each process. Raise InvalidPlatform for a bad setting."""
     return _Wiring(file, ports, once, watch).build()
 
 
@@ -76,7 +76,7 @@ class _Wiring:
         self._notes: list[str] = []
 
     def build(self) -> WiredPlatform:
-        """Build the spec of each part, and pass it the other parts' addresses as variables or flags."""
+        """Build the launch settings of each process, with the other processes' addresses as variables or flags."""
         follow_settings_file(self._file.client_file)
         sections = [section for section in self._file.sections if self._once or section.values.get("once") != "last"]
         # The broker's section comes first. Building its spec sets the address that the other specs use.
@@ -140,8 +140,8 @@ class _Wiring:
     def _broker_listeners(self, values: dict[str, str]) -> str:
         """Reserve the broker's ports, and return its setting `listeners`.
 
-        This also sets the bootstrap address and the security protocol for the other parts, from the first listener that
-        is not a controller listener.
+        The first listener that is not a controller listener also becomes the bootstrap address of the platform's other
+        processes, and sets their security protocol.
         """
         settings = {**self._broker_config_file(values), **values}
         key = "listener" if "listener" in values else "listeners"
@@ -186,7 +186,7 @@ class _Wiring:
             raise InvalidPlatform(self._file.name, "broker.config", str(error)) from None
 
     def _http_listener(self, section: PartSection, values: dict[str, str]) -> tuple[str, str]:
-        """Reserve the port of a part's HTTP server, and return its HOST:PORT and its URL."""
+        """Reserve the port of a process's HTTP server, and return its HOST:PORT and its URL."""
         setting = "listeners" if section.kind is PartKind.CONNECT and "listeners" in values else "listener"
         key, text = f"{section.name}.{setting}", values.pop(setting, "")
         # Reserve no port, because --once does not start the console.
@@ -220,7 +220,7 @@ class _Wiring:
         return _Listener(scheme, host, chosen)
 
     def _is_named(self, port: int) -> bool:
-        """Return whether a section explicitly asks for this port, so that no other part may default to it."""
+        """Return whether the platform file explicitly asks for this port. If so, it must not be used as a default."""
         listeners = (
             section.values.get(key, "") for section in self._file.sections for key in ("listener", "listeners")
         )

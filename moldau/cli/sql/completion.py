@@ -46,7 +46,10 @@ class Completer:
         return [qualifier + dot + match for match in matches]
 
     def _names(self, word: str, names: Iterable[str]) -> list[str]:
-        """Return the names that start with `word`. If one needs quotes, all are quoted, to keep a common prefix."""
+        """Return the names that start with `word`.
+
+        If one name needs quotes, all are quoted, so that the shell can still complete their common prefix.
+        """
         matches = _starting(word.removeprefix('"'), names)
         is_plain = all(name.isidentifier() and not self._keywords.get(name.lower()) for name in matches)
         return matches if is_plain and not word.startswith('"') else list(map(quoted, matches))

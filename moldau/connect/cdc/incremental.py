@@ -3,15 +3,16 @@
 Each chunk takes three steps:
 
 1. Read the next rows in key order, and note the end of the database's log.
-2. Stream changes up to that point, and drop the rows that change from the chunk.
+2. Stream changes up to that point. If a row of the chunk changes, drop it from the chunk.
 3. Emit the remaining rows.
 
 Dropping a row is safe, because the stream has already delivered a value that is at least as new. In this way, a row of
 the snapshot never overwrites a newer change. The scan's cursor is stored in the same batch as the chunk's records, so a
 restart does not repeat these records.
 
-A scan of a whole table also tells sinks which rows are gone (see `table_rereads`). Before such a scan begins, the
-stream must reach the end of the log. Otherwise sinks would take an older change as proof that its row still exists.
+After a scan of a whole table, sinks delete the rows for which they got no record during the scan (see `table_rereads`).
+The stream must therefore reach the end of the log before such a scan begins. Otherwise an old change could arrive
+during the scan, and sinks would take it as proof that its row still exists.
 """
 
 from __future__ import annotations
@@ -53,13 +54,14 @@ class TableScan(msgspec.Struct, omit_defaults=True):
     after: Key | None = None  # the last key that was read
     last: Key | None = None  # the greatest key when the scan began
     is_reread: bool = False  # the connector itself asked for the scan, so it must not be skipped
-    # The scan is an automatic re-read, and no snapshot that a user requested was merged into it.
+    # True if only the connector asked for this scan. False if a user has also requested a snapshot of the table.
     is_repeated: bool = False
     is_new: bool = False  # the table was not captured before
     # The start of the scan has not been reported to `connector.history` yet. Offsets of earlier releases lack this
     # field.
     is_unannounced: bool = False
-    # The scan reads only one row. Its record tells sinks about new columns, or about the end of an earlier scan.
+    # The scan reads only one row, just to have a record that carries headers. The headers tell sinks about new columns,
+    # or about the end of an earlier scan.
     is_carrier: bool = False
 
 
@@ -125,7 +127,7 @@ class IncrementalSnapshot:
         self._history.on_altered = self._altered
         self._placement = KeyPlacement(connector, position)
         self._masks = connector.masks_checksum
-        # Skip this warning for offsets of older releases, which store neither key placements nor masks.
+        # Skip this warning for offsets of older releases, which do not record the masks.
         if self._placement.position and stored.get(_MASKS, 0) != self._masks:
             logger.warning(
                 "The masks of %s have changed since its last run. Copies keep the earlier form of the existing rows "
@@ -170,7 +172,7 @@ class IncrementalSnapshot:
     def read_added_columns(
         self, captured: Iterable[TableId], earlier: Callable[[TableId], Iterable[str]] = lambda _: ()
     ) -> None:
-        """Read a table again if the column lists now select a column that they left out in the last run.
+        """Read a table again if the settings now include a column that was excluded in the last run.
 
         `earlier` returns the names of a table's columns at the stored position.
         """
@@ -275,7 +277,7 @@ class IncrementalSnapshot:
             self.discard_chunk()
 
     def changed(self, identity: Hashable, merge: Callable[[Any], Any] | None = None) -> None:
-        """Drop a row from the waiting chunk, because the stream has a change of that row.
+        """Drop a row from the chunk that has not been sent yet, because the stream has delivered a change of that row.
 
         If the change lacks some values, pass `merge`. The row then stays in the chunk, and `merge` updates it.
         """
@@ -286,11 +288,11 @@ class IncrementalSnapshot:
                 self._chunk.rows[identity] = merge(self._chunk.rows[identity])
 
     def discard_chunk(self) -> None:
-        """Discard the waiting chunk so that it is read again, for example because its table was truncated."""
+        """Discard the unsent chunk so that it is read again, for example because its table was truncated."""
         self._chunk = self.watched = None
 
     def _altered(self, table: TableId) -> None:
-        """Discard the waiting chunk if its table was altered, because its rows have the old columns."""
+        """Discard the unsent chunk if its table was altered, because the chunk's rows have the old columns."""
         if table == self.watched:
             self.discard_chunk()
 
@@ -310,7 +312,10 @@ class IncrementalSnapshot:
             return scan.table, []
 
     def _step(self, scan: TableScan, place: Any) -> tuple[TableId, Sequence[Any]] | None:
-        """Read the scan's next chunk if none is waiting, and return its rows once the stream has caught up with it."""
+        """Advance a scan by one step: read the next chunk, or keep waiting with the chunk that was already read.
+
+        Return the chunk's rows once the stream has reached the log position at which they were read.
+        """
         if scan.is_unannounced and not self._announce(scan, place):
             return None
         if self._chunk is None:
@@ -338,7 +343,10 @@ class IncrementalSnapshot:
         return scan.table, rows
 
     def _announce(self, scan: TableScan, place: Any) -> bool:
-        """Tell the connector's history that the scan begins. Return False if the stream has to catch up first."""
+        """Record that a table's scan begins, so that sinks can be told.
+
+        Return False if the scan must wait for the stream to catch up.
+        """
         events, source = self._reader.describe(scan.table)
         if not events.key_fields and scan.is_reread:
             raise CannotScan("it has no key")
@@ -368,7 +376,8 @@ class IncrementalSnapshot:
         name = self._connector.name
         self._drop(lambda other: other is scan)
         if scan.is_carrier:
-            self._history.needs_no_carrier(scan.table)  # the table's next change carries the headers
+            # No extra record is needed: the table's next change carries the headers.
+            self._history.needs_no_carrier(scan.table)
         elif scan.is_reread:
             logger.warning("%s reads %s in a blocking snapshot, which delays all changes: %s", name, scan.table, error)
             self._queue_blocking(scan)

@@ -2,8 +2,9 @@
 
     take the shared transactional id -> read the topic to its end -> decide -> write, commit -> read back
 
-Taking the id fences whoever has it, so a commit succeeds only if nobody has written since the state was read. A writer
-that was fenced decides again. A worker that wakes from a pause therefore cannot write an outdated decision.
+Taking the transactional id fences its previous holder, so a commit succeeds only if nobody has written since the state
+was read. A writer that was fenced reads the state again and starts over. A worker that wakes from a pause therefore
+cannot write an outdated decision.
 
 Writers that keep fencing each other would starve. A worker therefore writes all its waiting changes in one transaction.
 After it is fenced, it waits so that the other writer has time to finish.
@@ -76,9 +77,11 @@ class ConfigStore:
         Exceptions from `decide` propagate. Raise StorageUnavailable if the write fails. After a successful write, every
         worker that reads the topic to its end sees the records.
 
-        `decide` may be called several times, on any thread. With `as_leader`, it is called only if this worker still
-        leads. `subject` must name the affected connector, if any: changes with different subjects may share a
-        transaction, and then do not see each other.
+        `decide` may be called several times, on any thread. With `as_leader`, it is called only if this worker is still
+        the leader.
+
+        `subject` must name the affected connector, if any. Changes for different connectors may share a transaction.
+        Their `decide` functions then all see the state from before that transaction.
         """
         change = _Change(decide, subject, as_leader, time.monotonic() + _CONTENTION_S)
         with self._turn:
@@ -95,7 +98,7 @@ class ConfigStore:
             raise change.error
 
     def _take_turn(self, awaited: _Change) -> list[_Change]:
-        """Wait until no other thread is writing, and return the oldest waiting change of each subject.
+        """Wait until no other thread is writing, and return the oldest waiting change for each connector.
 
         Return an empty list once the `awaited` change is done.
         """

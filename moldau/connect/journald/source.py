@@ -121,7 +121,7 @@ class JournaldSource(ParserSettings, SourceConnector):
     def start(self, positions: Positions) -> None:
         """Prepare to resume each file at its stored offset. Raise JournalError if the journal cannot be read."""
         patterns, is_system = list(map(_absolute, self.files or ())), self.directory is None and not self.files
-        # Scan /run first. Entries move from /run to /var, so the later scan of /var cannot miss older entries.
+        # Scan /run before /var. journald moves entries from /run to /var, so the opposite order could miss them.
         system = [RUNTIME_FOLDER, PERSISTENT_FOLDER]
         self._location = JournalLocation(patterns, system if self.directory is None else [_absolute(self.directory)])
         self._partition = {"journal": "system" if is_system else ",".join(patterns or self._location.folders)}

@@ -10,8 +10,8 @@ from moldau.connect.parsing.json_repair import JSON_STRING
 DEPTH_MAX = 64
 TOO_DEEP = f"what is nested more than {DEPTH_MAX} levels deep is kept as text"
 _JSON_STRINGS = re.compile(JSON_STRING, re.DOTALL)
-# One value is allowed for every 16 bytes of a size limit. The number of values needs its own limit, because even a tiny
-# value takes up to 100 bytes of memory when decoded.
+# A size limit of N bytes allows N / 16 values. The number of values needs its own limit, because even a tiny value
+# takes up to 100 bytes of memory when decoded.
 _BYTES_PER_VALUE = 16
 _FEWEST_VALUES = 10_000
 _GZIP = 32 + zlib.MAX_WBITS  # Accepts both the gzip format and the zlib format, which HTTP calls deflate.

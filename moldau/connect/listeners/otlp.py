@@ -175,7 +175,7 @@ class _Events:
         return {prefix + (pair.key or ""): self._plain(pair.value, depth) for pair in pairs or ()}
 
     def _plain(self, value: AnyValue | None, depth: int) -> Any:
-        """Convert an OTLP AnyValue to a Python value. Levels that are nested too deeply become JSON text."""
+        """Convert an OTLP AnyValue to a Python value. Values that are nested too deeply become JSON text."""
         if value is None:
             return None
         if value.string_value is not None:

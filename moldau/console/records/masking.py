@@ -93,7 +93,7 @@ class MaskingRules:
         self._other_name = other_name
 
     def also_by(self, other_name: Callable[[str], str]) -> MaskingRules:
-        """Return the same rules, extended to match each topic under the second name that `other_name` returns."""
+        """Return a copy of the rules that also applies to a topic if they match `other_name(topic)`."""
         return MaskingRules(self._rules, other_name)
 
     def touches(self, topics: Sequence[str]) -> bool:
@@ -195,7 +195,7 @@ def _without(value: Any, path: FieldPath, text: str) -> Any:
 
 
 def _paths_below(key: str, path: FieldPath) -> list[FieldPath]:
-    """Return the remainders of a masked `path` that apply inside the field `key`.
+    """Return what is left of a masking path inside the field `key`. Inside `a`, the path `a.b` becomes `b`.
 
     A flattened name such as `bank.iban` counts as nested fields.
     """
@@ -210,7 +210,10 @@ def _paths_below(key: str, path: FieldPath) -> list[FieldPath]:
 
 
 def _after(name: str, path: FieldPath) -> list[FieldPath]:
-    """Return the possible remainders of a masked path after it matches the field `name`. `()` is a full match."""
+    """Match the field `name` against the start of a masking path, and return the possible rests of the path.
+
+    An empty rest, `()`, means that the whole path has matched.
+    """
     if not path or path == ("**",):
         return [()]
     if path[0] == "**":

@@ -13,8 +13,8 @@ from typing import Any, TypeVar
 T = TypeVar("T")
 
 DEPTH_MAX = 50
-# The limit on the values in a document. For a longer text, the limit is the text's length instead. So a document can
-# exceed the limit only through YAML aliases.
+# The maximum number of values in a document. If the text has more characters than this, its length is the limit
+# instead. Each value needs at least one character, so only YAML aliases can exceed the limit.
 VALUES_MAX = 1_000_000
 DIGITS_MAX = 1000
 

@@ -79,7 +79,7 @@ class HeaderReader:
         size = body - start
         layout = struct.Struct(f"{HEAD.size}x{size - HEAD.size}s")
         known = bytes(buffer[start + HEAD.size : body])
-        # The other header form may have cached a different client id, so reset it.
+        # The cache for the other header form (classic or flexible) may have an older client id, so reset it.
         self._known = [(_NOTHING, None, 0)] * 2
         self._known[flexible] = (layout.unpack_from, known, size)
         return body

@@ -22,7 +22,10 @@ class OffsetWaiter(Protocol):
     deadline_ms: int
 
     def settled(self, part: Any, code: ErrorCode) -> None:
-        """End the wait: `code` is NONE if the offset was reached. `part` is the value that was passed with the wait."""
+        """End the wait for an offset. `code` is NONE if the offset was reached.
+
+        `part` is the context that the waiter supplied when it began to wait, such as one partition's response.
+        """
 
 
 class DelayedResponse(Pending[Any]):

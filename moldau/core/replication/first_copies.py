@@ -1,9 +1,9 @@
-"""Tracks the replicas that are in their first copy: they began empty, and have not been in sync yet.
+"""Tracks new replicas during their *first copy*: the time from starting empty until they first join the ISR.
 
-A leader change during a first copy is dangerous on a compacted topic. The replica may have copied a value from the old
-leader, and the new leader may already have removed the tombstone that deletes this value. So such a copy must start
-over. A compacted log has the empty file FIRST_COPY_FILE during its first copy, so that the broker still knows about the
-copy after a restart.
+A leader change during that time is dangerous on a compacted topic. The replica may have copied a value from the old
+leader, and the new leader may already have removed the tombstone that deletes this value. So the replica must start
+over. A compacted log has the empty marker file FIRST_COPY_FILE until it is in sync, so that this rule also works after
+a restart.
 """
 
 from __future__ import annotations
@@ -26,10 +26,10 @@ class FirstCopies:
     def __init__(self, directories: LogManager) -> None:
         self._directories = directories
         self.keys: set[Key] = set()
-        self.resumed: set[Key] = set()  # copies of uncompacted topics that continue under a new leader
+        self.resumed: set[Key] = set()  # new replicas of uncompacted topics whose leader has changed
 
     def load(self, key: Key, stored: PartitionLog) -> None:
-        """Record that a log is still in its first copy if its marker file exists from before the restart."""
+        """After a restart, resume tracking a replica that has never been in sync. A marker file identifies it."""
         if stored.files.exists(f"{stored.directory}/{FIRST_COPY_FILE}"):
             self.keys.add(key)
 
@@ -42,12 +42,12 @@ class FirstCopies:
             home.in_background(partial(_mark, stored.fencing.files, stored.directory), _warn_on_failure)
 
     def forget(self, key: Key) -> None:
-        """Stop tracking a log that is being deleted, together with its marker file."""
+        """Stop tracking a log that is being deleted. Its marker file is deleted with the log."""
         self.keys.discard(key)
         self.resumed.discard(key)
 
     def end(self, key: Key, topic: str) -> None:
-        """End the first copy of a replica that is now in sync, and delete its marker file."""
+        """Stop tracking a new replica because it is now in sync, and delete its marker file."""
         self.resumed.discard(key)
         if key not in self.keys:
             return
@@ -60,7 +60,7 @@ class FirstCopies:
 
 
 def _mark(files: Files, directory: str) -> None:
-    """Create the file that marks a replica as being in its first copy."""
+    """Create the marker file which shows that a new replica has not been in sync yet."""
     files.make_directory(directory)
     files.write_file(f"{directory}/{FIRST_COPY_FILE}", b"")
 

@@ -1,4 +1,4 @@
-"""Builds a broker or controller node from its parts (`node/`), starts it and stops it.
+"""Builds a broker or controller node from the components in `node/`, starts it and stops it.
 
 Startup order: log directories, metadata (which registers the broker and bumps the leader epochs), partitions,
 coordinators, and only then the listeners. Shutdown runs in reverse.
@@ -96,7 +96,7 @@ class BrokerServer:
             self.joining = False
 
     async def _start(self) -> None:
-        """Create the node's parts, load the metadata, and then start alone or join the cluster."""
+        """Create the node's components, load the metadata, and then start alone or join the cluster."""
         env, config = self.env, self.configs.broker
         formatter = create_formatter(config, env.files, env.clock, env.random)
         self.directories, identity = open_directories(config, formatter, env.log_directory)
@@ -144,7 +144,7 @@ class BrokerServer:
             raise StorageError(f"tiered storage cannot start: {error}") from error
 
     def _make_replica_manager(self) -> ReplicaManager:
-        """Create the replica manager and connect it to the other parts of the node."""
+        """Create the replica manager and connect it to the node's other components."""
         env, config, lifecycle = self.env, self.configs.broker, self.member.lifecycle
         replicas = ReplicaManager(config.node_id, self.directories, self.live.view.log_config)
         replicas.validation_queues = ValidationQueues(env.recoder, env.clock, config.recoder_bytes_max)
@@ -228,8 +228,9 @@ class BrokerServer:
     def _apply_to_restored(self, backup: MetadataImage) -> None:
         """Apply the first metadata image on a node that was restored from a backup.
 
-        A reassignment that ended between the backups of two nodes can leave replicas incomplete. If records are lost as
-        a result, raise StorageError until the operator has deleted the marker file.
+        The nodes' backups are taken at different times. If a reassignment ended in between, a restored replica can be
+        incomplete. If that loses records, write a notice to a marker file and raise StorageError. Each later start
+        fails too, until the operator deletes that file.
         """
         image, files = self.controller.image, self.env.files
         self.storage.keep_unassigned_partitions()
@@ -281,7 +282,7 @@ class BrokerServer:
         self._is_assembled = True
 
     def _start_ticking(self) -> None:
-        """Start the timer that drives the periodic work of all parts."""
+        """Start the timer that drives the periodic work of all components."""
         handling, listeners = self.handling, self.listeners
         status_log = StatusLog(self.configs.broker.status_log_interval_ms, self._status)
         # Separate callbacks, so that one that fails does not block the others.
@@ -321,7 +322,7 @@ class BrokerServer:
         self.storage.tick(now_ms, catching_up=self._catching_up)
 
     def _settings_changed(self, configs: NodeConfig) -> None:
-        """Pass dynamically changed settings to the parts that keep a config."""
+        """Pass dynamically changed settings to the components that keep a config."""
         self.coordinators.groups.reconfigure(configs.groups)
         self.coordinators.groups.configure_share_groups(configs.share)
         self.storage.reconfigure(configs)
@@ -335,7 +336,7 @@ class BrokerServer:
             self.listeners.tls.load(configs.tls)
 
     def _image_changed(self, image: MetadataImage, before: MetadataImage) -> None:
-        """Apply a new metadata image to all parts of the node."""
+        """Apply a new metadata image to all components of the node."""
         if problem := missing_authorizer(self.configs.broker, image):
             self._fail(problem)
             return

@@ -41,7 +41,10 @@ _decode = msgspec.json.Decoder(_Entry).decode
 
 
 def had_record(listed: StoredEvent, anchor: Anchor) -> bool:
-    """Return whether the record that `anchor` identifies belonged to the deleted stream in `listed`."""
+    """Return whether a record belonged to a deleted stream.
+
+    `anchor` identifies the record. `listed` is the stream's entry in the list of deleted streams.
+    """
     entry = _decode(listed.data)
     if anchor.stream_hash != stream_hash(entry.stream):
         return False

@@ -1,8 +1,10 @@
 """Encrypts the personal fields of new events, and decrypts or masks them in stored events.
 
+A *subject* is the person that a value belongs to. Once the subject is forgotten, readers get the field's *mask*, a
+placeholder value. In new events of a forgotten subject, a personal field may hold only its mask or `None`.
+
 Each record lists its own encrypted fields and masks, so fields can be renamed. If a field is marked as personal later,
-its existing records stay unencrypted, but readers still get the mask once the subject is forgotten. In new events of a
-forgotten subject, a personal field may hold only its mask or `None`.
+its existing records stay unencrypted, but readers still get the mask once the subject is forgotten.
 
 Errors name fields but never values, and omit the messages of validators and upcasters.
 """
@@ -68,8 +70,8 @@ class FieldEncryption:
                 raise InvalidEvent(f"{name} was not appended: {SUBJECT_RULE}")
             key = await self.keyring.key_for_writing(subject)
             if key is not None:
-                # Encrypt values that equal the mask too. If only False were left unencrypted, every encrypted boolean
-                # would be known to be True.
+                # Also encrypt a value that equals its mask. Otherwise, for a boolean with the mask False, anyone could
+                # tell that an encrypted value is True.
                 keys[subject] = key
             elif any(item.subject == subject and item.value != item.mask for item in values):
                 raise SubjectForgotten(
@@ -121,14 +123,16 @@ class FieldEncryption:
         return revealed
 
     def _is_news(self, stored: StoredEvent) -> bool:
-        """Return whether a `Forgotten` event names a subject that the key cache does not yet know as forgotten."""
+        """Return whether this is a `Forgotten` event that the key cache does not reflect yet."""
         # Ignore a malformed event here, because the reader reports it when decoding it.
         with contextlib.suppress(msgspec.MsgspecError, UnicodeError):
             return not self.keyring.knows_forgotten(msgspec.json.decode(stored.data, type=prepared(Forgotten)).subject)
         return False
 
     async def _mask_unencrypted(self, events: list[StoredEvent]) -> set[str]:
-        """Mask forgotten subjects' values in fields that were marked as personal only after they were written.
+        """Mask the unencrypted personal values of forgotten subjects.
+
+        A value is unencrypted if it was written before its field was marked as personal.
 
         `events` is changed in place. Return the subjects whose values are still visible.
         """
@@ -156,7 +160,7 @@ class FieldEncryption:
         return subjects - forgotten
 
     def _personal_parts(self, stored: StoredEvent, decoded: Any) -> list[_PersonalPart]:
-        """Locate the personal values in each event that a record was decoded to."""
+        """Locate the personal values in a decoded record, which may consist of several events."""
         parts = []
         for number, event in enumerate(decoded if type(decoded) is Split else [decoded]):
             if type(event) in self._codec.personal_types:

@@ -12,9 +12,9 @@ check the topic at startup, and the position before each write.
 In `moldau_projection_versions`, `tables` is a JSON list of names, with referenced tables first. `position` is set only
 during a build.
 
-Two special values can replace the topic's id, and both make releases before 0.4 stop. `events-lost` means that the
-version must be rebuilt. `see-lineage` means that it has several stores or parked events. With either value, the
-position ends in `/VERSION` even for version 1.
+Two special values can replace the topic's id. `events-lost` means that the view's version must be rebuilt.
+`see-lineage` means that the version reads several event stores or has parked events. With either value, the position
+ends in `/VERSION` even for version 1, and Moldau releases before 0.4 stop.
 """
 
 from __future__ import annotations

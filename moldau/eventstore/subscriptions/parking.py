@@ -1,7 +1,8 @@
 """Defines the topic `TOPIC-parked`, which lists the events that subscriptions have set aside after failures.
 
 The topic holds positions and errors, but never event data. It has the streams that `backlog.py` and `checkpoints.py`
-describe, and the following two tables. The second table is called a partition's ledger.
+describe, and the following two key-value tables. The second table exists once per partition, and is called that
+partition's *ledger*.
 
     subscriptions              name -> Registration
     NAME/TOPIC_ID/PARTITION    "owner" -> Owner, and a Parked for each parked event or timeout
@@ -47,7 +48,7 @@ class Owner(msgspec.Struct, frozen=True, tag="owner"):
 
     `token` fences earlier owners. `offset` is used if the consumer group's offsets have expired.
 
-    `has_checkpoints` is set after the owner's first checkpoint, and never by earlier releases.
+    `has_checkpoints` becomes true after the owner's first checkpoint. Earlier releases never set it.
     """
 
     token: str
@@ -116,8 +117,8 @@ class Parked(msgspec.Struct, frozen=True, tag="parked", omit_defaults=True):
 
         For internal use.
         """
-        # Include the part number only if several parts of one record can be parked at once. Other keys stay compatible
-        # with earlier releases.
+        # An upcaster can split one record into several events, which `part` numbers. Include that number only if
+        # several of them can be parked at once, so that all other keys stay compatible with earlier releases.
         part = f".{self.part}" if self.part and (self.process or not self.holds_stream) else ""
         return f"{self.version}{part}:{len(self.timeout)}:{self.timeout}:{self.stream}"
 

@@ -53,7 +53,7 @@ _NEXT_ROW = "first_value(CASE WHEN is_row THEN own_time END IGNORE NULLS) OVER l
 class Form(StrEnum):
     """Selects what a scan of a declared table returns: declared columns, all columns, or all row versions.
 
-    VERSIONS adds the columns IS_ROW and POSITION. A deletion is then a row with only its key and time.
+    VERSIONS adds the columns IS_ROW and POSITION. It returns a deletion as a row that has only a key and a time.
     """
 
     DECLARED = "declared"

@@ -56,7 +56,8 @@ class TablePages:
     def _pages(self, query: dict[str, Any]) -> Iterator[list[Row]]:
         """Yield all pages of a request, starting each at the key where the previous page stopped."""
         rows = self._get(query).rows
-        # A SQL view may omit its key columns, but paging needs them. A request with `start` includes them.
+        # Paging needs the key columns, which a SQL view may omit. If they are missing, repeat the request with `start`,
+        # which makes the program include them.
         hidden = set(self._table.keys).difference(rows[0]) if len(rows) == PAGE_ROWS else set()
         if hidden:
             rows = self._get({**query, "start": ""}).rows

@@ -90,7 +90,7 @@ class TopicDecoder:
         return self._masked_payload(payload._replace(value=value), is_key=False)  # defaults are masked too
 
     def _restored(self, payload: _Payload, headers: list[Header]) -> Any:
-        """Mask a decoded value, remove its wrappers, and restore its captured dates and decimals."""
+        """Mask a decoded value and remove its wrappers. For a CDC record, restore its dates and decimals."""
         value, types, is_avro, problem, *_ = payload
         if problem is not None:
             return problem if self.mask is None else Unreadable("it cannot be decoded with a registered schema")
@@ -125,7 +125,8 @@ class TopicDecoder:
     def headers(self, headers: list[Header]) -> list[Header]:
         """Return the masked headers.
 
-        If keys are masked, also drop the headers that may reveal an event store's stream names, which are its keys.
+        An event store uses stream names as keys, and repeats them in some headers. If keys are masked, those headers
+        are dropped.
         """
         if self.mask is None:
             return headers
@@ -166,7 +167,7 @@ class TopicDecoder:
             self._run.warn(f"{self._topic}: {part} is masked, so conditions, joins and aggregates see the mask")
 
     def _described(self, value: Any, types: ColumnType, is_avro: bool, headers: RowHeaders) -> Any:
-        """Apply the column types and exact values from a captured record's headers to its value."""
+        """Apply the column types and exact values in a CDC record's headers to its value."""
         row = value.get("after") if is_envelope(value) else value
         # The exact values from the headers are not used with a mask, because they would overwrite masked values.
         has_exact_values = type(row) is dict and self.mask is None

@@ -1,7 +1,7 @@
 """Decodes only the JSON fields that expressions use, if no step needs whole values (projection pushdown).
 
-The columns hold the same values as a full decode would give. If the kernels reject a batch, the caller decodes it in
-full.
+The work is done by a compiled JSON parser, called the kernel. The columns hold the same values as a full decode would
+give. If the kernel rejects a batch, the caller decodes it in full.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from moldau.streams.dsl.values.field_types import RECORD_MARK
 from moldau.streams.dsl.values.schema import FieldType, ValueType
 
 MAX_FIELDS = 60  # The kernel tracks the fields that it has seen in one 64-bit mask.
-_LONGEST_PAUSE = 64  # the most batches for which the kernel is skipped after it rejects a batch
+_LONGEST_PAUSE = 64  # after a rejected batch, the kernel is skipped for at most this many batches
 
 _CLASSES = (int, str, float, bool, datetime, Any)
 
@@ -56,7 +56,8 @@ class JsonProjection:
         times = [name for name in value.schema if value.is_datetime(name)]
         places = {name: place for place, name in enumerate(dict.fromkeys([*self._columns, *times]))}
         self._width, self._times = len(places), [places[name] for name in times]
-        # The kernel reads a missing field as null. A field with any other default is therefore treated as required.
+        # The kernel can fill in only null for a missing field. Mark fields with another default as required, so that a
+        # batch without them falls back to a full decode.
         required = [field.required or (field.name in self._columns and field.default is not None) for field in fields]
         self._schema = (
             np.frombuffer(b"".join(names), np.uint8),
@@ -84,7 +85,7 @@ class JsonProjection:
         return columns
 
     def _read(self, values: ValueSpans) -> dict[str, pl.Series] | None:
-        """Run the kernel and build the columns. Return None if the kernel rejects a value."""
+        """Run the compiled JSON parser and build the columns. Return None if the parser rejects a value."""
         shape, data = (self._width, len(values.sizes)), values.data
         arrays = np.empty(shape, np.int64), np.empty(shape, np.int64), np.zeros(shape, np.bool_)
         numbers, ends, present = arrays
@@ -104,7 +105,7 @@ class JsonProjection:
     def _column(
         self, name: str, kind: FieldType, data: Any, numbers: Any, ends: Any, present: Any, *, has_escapes: int
     ) -> pl.Series:
-        """Build a polars column from the kernel's output arrays for one field."""
+        """Build a polars column from the compiled parser's output arrays for one field."""
         import pyarrow as pa
 
         if kind in (FieldType.STR, FieldType.FLOAT):
@@ -140,7 +141,10 @@ def needed_fields(root: Step) -> list[str] | None:
 
 
 def passes_json(root: Step) -> bool:
-    """Return whether a source's JSON can be repartitioned unchanged, because it only goes to processors."""
+    """Return whether a source's JSON can be written to a repartition topic without being encoded again.
+
+    This requires that only filters and groupings lie between the source and the user's processors.
+    """
     is_json = isinstance(root.what, SourceNode) and root.what.format == JSON and not root.is_table
     if not is_json or not _is_flat(root.value) or _fields_before_processors(root) is None:
         return False
@@ -149,7 +153,7 @@ def passes_json(root: Step) -> bool:
 
 
 def _fields_before_processors(step: Step) -> list[str] | None:
-    """Return the fields that filters and group keys read between `step` and its processors.
+    """Return the fields that are used by filters and group keys between `step` and the processors after it.
 
     Return None if any other kind of step follows.
     """

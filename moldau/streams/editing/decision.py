@@ -67,7 +67,7 @@ class Decision:
             raise ProgramChanged(app, reasons, kept_losses(comparison), self._obstacle())
 
     def rebuild_less(self, error: MoldauError) -> None:
-        """Reduce a failed rebuild to the steps that must be rebuilt before the program can start.
+        """After a rebuild has failed, plan a smaller one, with only the steps that the program needs in order to start.
 
         Raise `error` if no step can be left out.
         """
@@ -87,7 +87,7 @@ class Decision:
             self._plan_rebuild(Severity.MEANING)
 
     def _obstacle(self) -> HistoryMissing | None:
-        """Return the reason why a rebuild is impossible, if any, so that no message recommends a rebuild."""
+        """Return why a rebuild is impossible, or None. Error messages then avoid recommending a rebuild."""
         try:
             self._plan_rebuild(Severity.MEANING)
         except MoldauError as error:  # Other errors are ignored here. They are reported when the user runs the rebuild.
@@ -95,7 +95,10 @@ class Decision:
         return None
 
     def _plan_rebuild(self, severity: Severity) -> None:
-        """Plan a rebuild of the differences of at least `severity`, or a smaller one if records are missing."""
+        """Plan a rebuild of the steps whose edits have at least this `severity`.
+
+        If input records are missing, try to plan a smaller rebuild.
+        """
         self._severity = severity
         try:
             self.rebuild = Rebuild(self.comparison, self._storage, severity, self._resources)
@@ -124,9 +127,9 @@ def kept_losses(comparison: Comparison) -> str:
 
 
 def after_kept_tables(comparison: Comparison) -> RebuildScope | None:
-    """Return the scope of a rebuild that computes all unusable state from the kept tables.
+    """Return what to rebuild if the state that an edit made unusable is recomputed from other stored tables.
 
-    Return None if the rows of the kept tables are not enough.
+    Return None if the stored tables are not enough for that.
     """
     return comparison.from_stored_tables(*comparison.changed(Severity.UNUSABLE))
 
@@ -134,7 +137,8 @@ def after_kept_tables(comparison: Comparison) -> RebuildScope | None:
 def _include_all(comparison: Comparison) -> None:
     """Mark all steps for a rebuild, as `--rebuild-all` requests.
 
-    The rebuild is mandatory for the steps and outputs that can be computed from stored tables alone.
+    A step may later be left out if its input records are gone. That is not allowed for steps and outputs that can be
+    computed from stored tables, because they need no input topic.
     """
     graph = comparison.graph
     stages = (step for step in graph.stages if not RebuildScope(graph, [step], (), is_settled=False).reads_topics)
@@ -145,7 +149,7 @@ def _include_all(comparison: Comparison) -> None:
 
 
 def _rebuilt_severity(comparison: Comparison, mode: OnEdit) -> Severity | None:
-    """Return the lowest severity of the differences to rebuild, or None if nothing is rebuilt."""
+    """Return how severe an edit must be for its step to be rebuilt in this mode, or None if nothing is rebuilt."""
     # Watch mode rebuilds only after an edit. It does not rebuild state that merely lacks fingerprints.
     least = Severity.MEANING if mode is OnEdit.WATCH and not comparison.saved else Severity.UNKNOWN
     if mode not in (OnEdit.STOP, OnEdit.KEEP_STATE) and comparison.at_least(least):
@@ -156,7 +160,7 @@ def _rebuilt_severity(comparison: Comparison, mode: OnEdit) -> Severity | None:
 
 
 def _has_run(comparison: Comparison) -> bool:
-    """Return whether all differing steps have already run with their current code. Ignore column edits."""
+    """Return whether all edited steps have already run with their current code. Ignore column edits."""
     stored, current = comparison.stored.stages, comparison.current.stages
     names = (step.label for step in comparison.stages if step not in comparison.column_edits)
     return all(name in stored and stored[name].logic == current[name].logic for name in names)

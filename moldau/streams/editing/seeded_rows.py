@@ -1,6 +1,7 @@
-"""Finds how a stored table has changed between two rounds of a replay.
+"""Finds how a stored table changes while a rebuild is running.
 
-The old version of the program keeps updating the table during a rebuild, so each round must apply those changes.
+A rebuild replays its input in several passes, called rounds. The old version of the program keeps updating the table
+meanwhile, so each round must apply the changes since the previous round.
 """
 
 from __future__ import annotations
@@ -29,9 +30,9 @@ from moldau.streams.state.keyed_store import time_key
 
 
 def changed_rows(table: Step, partition: int, rows: Iterable[ColumnBatch], store: ReplayStore) -> Iterator[ColumnBatch]:
-    """Yield the inserts, updates and deletes by which `rows` differ from the rows of the last replay round.
+    """Compare a table's `rows` with the rows saved in `store`, and yield the inserts, updates and deletes.
 
-    `rows` are saved in `store` for the next round.
+    `rows` are then saved in `store`, for the next pass of the rebuild.
     """
     prefix, serde = topic_prefix(SEEDED, table.label) + time_key(partition), ValueSerde(table.value)
     this_round = time_key(store.position.rounds)

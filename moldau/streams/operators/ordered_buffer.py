@@ -4,9 +4,10 @@ The order is (stream time, input, sender's partition, arrival). For source parti
 Streams, which always takes the oldest next record. A row is released when no active sender can send an earlier one.
 Idle and ended senders are not waited for.
 
-A source's stream time never decreases, so its rows form one queue. A sender after a repartition topic interleaves
-several sources. Its chunks are sorted, and form as many ascending queues ("runs") as needed. An updating input is never
-sorted, because a retraction must follow its record.
+A sender is one partition of one input. A source partition's stream time never decreases, so its rows form one queue. A
+repartition topic mixes rows from several source partitions, so their times can go backwards. Each batch of such rows is
+sorted, and the batches form as many ascending queues ("runs") as needed. An input with retractions is never sorted,
+because a retraction must follow its record.
 
 The queues use the store keys that start with "q" or "Q".
 """
@@ -63,7 +64,7 @@ class OrderedBuffer:
         self._origins: Timestamps = np.empty(0, np.int64)  # for each peeked row, the index of its queue in `_peeked`
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
-        """Append rows to the sender's queue. Start a new queue if interleaved rows go back in time."""
+        """Append rows to their sender's queue. Repartitioned rows start a new queue if their times go backwards."""
         run = self._runs.get(sender, 0)
         if sender.input in self._interleaved:
             if not frame[STREAM_TIME].is_sorted():
@@ -106,9 +107,9 @@ class OrderedBuffer:
         return min((queue.first_time for queue in self._queues.values() if queue), default=FUTURE)
 
     def expired_before(self, progress: InputProgress) -> int:
-        """Return the time before which no more records are expected, so that their state may be deleted.
+        """Return the time before which no more records are expected, so that older state may be deleted.
 
-        An idle sender holds this time back by at most REVISE_FOR.
+        An idle input partition delays this time by at most REVISE_FOR.
         """
         return min(self.next_time, max(progress.combined.shown, progress.combined.closing - _IDLE_KEEP_MS))
 
@@ -122,7 +123,7 @@ class OrderedBuffer:
         return held_back(progress.combined, min(queue.earliest for queue in self._queues.values()))
 
     def _limit(self, progress: InputProgress) -> OrderKey:
-        """Return the earliest position in the order that a future row can have. Rows up to it can be released."""
+        """Return the lowest sort key that a future row can have. Buffered rows up to that key can be released."""
         if not progress.is_complete:
             return UNKNOWN, (0, 0, 0)
         limit = FUTURE, (0, 0, 0)
@@ -160,7 +161,7 @@ def held_back(progress: TimeProgress, time: int) -> TimeProgress:
 def whole_updates(frame: pl.DataFrame) -> int:
     """Return the frame's row count, not counting UPDATE_BEFORE rows at its end.
 
-    An UPDATE_BEFORE that is emitted without its new value would remove the row.
+    Such a row must wait for its new value. Emitted alone, it would look like a deletion.
     """
     if CHANGE not in frame.columns:
         return frame.height

@@ -92,7 +92,7 @@ class Catalog:
         )
         indexes = {name: tuple(part[1] for part in index) for name, index in groupby(parts, lambda part: part[0])}
         keys = {name: columns for name, columns in indexes.items() if set(columns) == marked}
-        # Without a primary key, the server uses the first unique key. Only SHOW KEYS lists the keys in that order.
+        # Without a primary key, the server uses the first unique key. Only SHOW KEYS reveals which key is first.
         if len(keys) > 1 and "PRIMARY" not in keys:
             return next(keys[row[2]] for row in self.rows(f"SHOW KEYS FROM {quoted(*table)}") if row[2] in keys)
         return keys.get("PRIMARY") or next(iter(keys.values()), ())

@@ -24,14 +24,14 @@ _STATE = "moldau_definitions"
 class KnownTable(msgspec.Struct, frozen=True, omit_defaults=True):
     columns: dict[str, ColumnType] = {}
     key: tuple[str, ...] | None = None  # the primary key, or None if it is not known yet
-    is_exact: bool = True  # if false, `columns` describes the earlier records, and the table may have other columns
+    is_exact: bool = True  # if false, `columns` is only what earlier records had; the table may differ
     is_gone: bool = False
     dropped: tuple[str, ...] = ()  # the names of dropped columns, in lower case
     former_key: tuple[str, ...] | None = None  # the last known key, while `key` is None
 
     @property
     def last_key(self) -> tuple[str, ...] | None:
-        """The primary key that was last known under this table's name."""
+        """The table's primary key. If the current key is unknown, this is the last known key."""
         return self.former_key if self.key is None else self.key
 
 
@@ -74,7 +74,7 @@ class KnownTables:
 
     @property
     def lists_all(self) -> bool:
-        """Whether all captured tables are known. If so, an unknown table is certain not to exist."""
+        """Whether this object lists every captured table. If so, a table that is not listed does not exist."""
         return self._state.lists_all and self.ahead_until is None
 
     def may_have_existed(self, table: TableId) -> bool:
@@ -91,9 +91,10 @@ class KnownTables:
 
     @property
     def ahead_until(self) -> Order | None:
-        """The binlog position that the stream must reach before it is in step with the stored definitions, or None.
+        """The binlog position at which the stream catches up with the stored table definitions, or None.
 
-        Until then, the definitions and the rows of a snapshot may already reflect DDL that the stream has not read.
+        A snapshot sees the database as it is now. Its definitions and rows may therefore reflect DDL that the stream
+        has not read yet.
         """
         return self._state.ahead_until
 
@@ -128,7 +129,10 @@ class KnownTables:
 
 
 def _essential(known: KnownTable) -> KnownTable | None:
-    """Reduce a table's definition to the facts that a new snapshot cannot recover. Return None if there are none."""
+    """Shrink a table's definition to the facts that a new snapshot cannot recover, or return None if it has none.
+
+    These facts are its UUID and INET columns, its dropped columns, and whether the table was dropped.
+    """
     addresses = {name: kind for name, kind in known.columns.items() if kind.name in ADDRESSES}
     if not (addresses or known.is_gone or known.dropped):
         return None

@@ -71,7 +71,7 @@ class Migrations:
 
     @property
     def position(self) -> Position:
-        """The table definitions and waiting cascades, as entries for each position that the connector stores."""
+        """The entries that this class adds to the connector's offset: table definitions and pending cascades."""
         return {**self.known.position, **self.cascades.position}
 
     def begin(self, tables: Sequence[TableId], place: str) -> None:
@@ -93,7 +93,7 @@ class Migrations:
             self._adopt(table, self._with_columns(table.id, self.known.get(table.id) or _UNKNOWN, _types(table)))
 
     def is_ahead_until(self, place: Order | None) -> None:
-        """Record that the known definitions may be newer than the stream until it reaches `place`.
+        """Record that the known table definitions may already reflect DDL up to the binlog position `place`.
 
         `place` is where the binlog ended after the catalog or a snapshot was read. Pass None while a snapshot is
         running.
@@ -128,7 +128,7 @@ class Migrations:
                 self._incremental.reread(table.id, "its columns have changed without a statement in the binlog")
             elif {*message_key(table.id, names, table.key)} != {*message_key(table.id, names, known.key)}:
                 self._incremental.reread(table.id, "its key has changed")
-        # Skip the comparison if `known` is ahead of the stream, because it may have columns that are added later.
+        # Skip the comparison if `known` is newer than this event, because it may have columns that were added later.
         if not (is_ahead and known.is_exact):
             known = self._with_columns(table.id, known, _types(table))
         self._adopt(table, known)
@@ -142,7 +142,7 @@ class Migrations:
         return set(self._settings.message_key(table, list(known.columns), known.key or ()))
 
     def _differs(self, known: KnownTable, table: Table) -> bool:
-        """Return whether two definitions differ in the name or the kind of type of a captured column.
+        """Return whether a captured column has another name, or another kind of type, in the two definitions.
 
         Other columns are ignored, because the catalog may hide them from the user.
         """
@@ -160,8 +160,8 @@ class Migrations:
     def _with_columns(self, table: TableId, known: KnownTable, columns: Mapping[str, ColumnType]) -> KnownTable:
         """Compare a known definition with new columns, and report the differences to the connector's history.
 
-        A column may be dropped, be spelled in another case, or have another kind of type. Return `known` with an
-        updated list of dropped columns.
+        The reported differences are dropped columns, names whose case has changed, and changed kinds of type. Return
+        `known` with an updated list of dropped columns.
         """
         require_no_successor(self._settings, table, known.columns.keys(), columns.keys())
         spellings = {name.lower(): name for name in columns}
@@ -212,8 +212,8 @@ class Migrations:
             if table not in gone and not context.is_unread(table):
                 self._incremental.reread(table, cause)
         for table, old, new in steps:
-            # A snapshot may have written the new name already. A sink merges the old and the new column only if the
-            # table is read again.
+            # A snapshot may already have sent the column under its new name, so a sink may have both columns. The sink
+            # merges them only if "+reread" tells it that the table will be read again.
             is_reread = table in causes and self._incremental.is_queued(table)
             self._settings.history.renamed(table, old, new, context.place + "+reread" * is_reread)
         for table, name in retypes:
@@ -251,12 +251,16 @@ class Migrations:
             )
 
     def _note_foreign_keys(self, effects: Sequence[ddl.Effect], text: str) -> None:
-        """Clear the cached foreign keys if a statement may change them, and schedule reads for missed cascades."""
+        """Clear the cached foreign keys if a statement may change them.
+
+        Also schedule snapshots of tables that a foreign key cascade may have changed unnoticed.
+        """
         moved = [effect.to for effect in effects if isinstance(effect, ddl.Moved)]
         is_new = "REFERENCES" in text.upper() or any(map(self._settings.captures, moved))
         self.cascades.forget_keys(None if is_new else [*moved, *(effect.table for effect in effects)])
-        # The foreign keys come from the current catalog. If the connector lags, this statement had already changed them
-        # when the earlier row events were checked, so cascades may have been missed.
+        # Foreign keys are read from the current catalog. If the connector lags, the catalog already showed this
+        # statement's result while earlier row events were checked. Cascades through a dropped foreign key may therefore
+        # have been missed.
         for effect in effects:
             if isinstance(effect, ddl.Moved):
                 self.cascades.changed_somehow(effect.to)
@@ -306,7 +310,7 @@ class Migrations:
     def _create(self, effect: ddl.Created, causes: dict[TableId, str]) -> bool:
         """Handle a CREATE TABLE, and return whether sinks must be told that the table is empty.
 
-        They must be told if their copies may have rows of an earlier table with the same name.
+        They must be told if they may still have rows of an earlier table with the same name.
         """
         table, known = effect.table, self.known.get(effect.table)
         if effect.is_conditional and known is not None and not known.is_gone:
@@ -319,7 +323,8 @@ class Migrations:
         if known is None and not (had_rows or may_exist):
             had_rows = self._settings.history.had_namesake(table)
         like = effect.like and self._settings.captures(effect.like) and self.known.get(effect.like)
-        # An online migration tool may copy the rows into the new table, so hidden columns must be hidden there too.
+        # An online migration tool may copy the rows into the new table. Columns that are masked or excluded in the
+        # original must be hidden there too.
         for column in like.columns if like else ():
             require_hidden(self._settings, f"{effect.like}.{column}", f"{table}.{column}")
         successor = like or (KnownTable(effect.columns) if effect.columns else None)

@@ -16,8 +16,8 @@ from moldau.connect.cdc.names import TableId
 _PARTIAL_UPDATE = 39
 # Maps each type of insert event to two flags: whether its header has extra data, and whether its rows are compressed.
 _FORMS = {23: (False, False), 30: (True, False), 166: (False, True), 169: (True, True)}
-# Maps each type of row event to its operation and those two flags. If an insert has type N, the matching update has N +
-# 1 and the delete has N + 2.
+# Maps each type of row event to its operation and those two flags.
+# If an insert has type N, the matching update has N + 1 and the delete has N + 2.
 _ROWS = {first + number: (op, *form) for first, form in _FORMS.items() for number, op in enumerate("cud")}
 OPERATIONS = {kind: facts[0] for kind, facts in _ROWS.items()} | {_PARTIAL_UPDATE: "u"}  # by event type
 

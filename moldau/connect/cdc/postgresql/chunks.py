@@ -83,7 +83,10 @@ class PostgresChunks:
         return events, source_info(settings, table, _provenance(), None)
 
     def visible_end(self) -> int | None:
-        """Return the end of the log, or None while a streamed transaction is not yet visible to queries."""
+        """Return the LSN at the end of the log.
+
+        Return None if a transaction was already streamed, but is not yet visible to queries.
+        """
         return None if self._hides_streamed() else self.log_end()
 
     def last_key(self, scan: TableScan) -> Key | None:

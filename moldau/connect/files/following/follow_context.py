@@ -18,7 +18,7 @@ MAX_OPEN_FILES = 500
 # per-container or per-day file names. If a directory reappears sooner, as a network mount may, its files are not read
 # again.
 FORGET_MS = 7 * 24 * 3_600_000
-# If two polls are further apart than this, files may have been written and moved without being seen.
+# If two polls are further apart than this, a file may have appeared and disappeared unseen in between.
 _WATCHED_MS = 10_000
 
 
@@ -45,7 +45,7 @@ class FollowOptions:
 class PollClock:
     """The times of a follower's polls. Only the follower sets them."""
 
-    # The last time at which an earlier run is known to have followed the files, or else the time of the first poll.
+    # When an earlier run last followed the files. Without an earlier run, this is the time of the first poll.
     running_since_ms: int | None
     now_ms: int = 0
     polled_ms: int | None = None  # the time of the last poll that saw all changes

@@ -46,7 +46,7 @@ class NewFiles:
         self._copies: dict[FileId, int] = {}  # for each copy of a followed file: when it was first seen
 
     def continue_in_inode(self, path: str) -> None:
-        """Resume reading a file if a stored position has its inode, and the file's content still matches."""
+        """Resume reading a file if a position is stored for its inode, and the file's content still matches."""
         generations = self._context.generations
         if not generations.of_inode(self._finder.matched[path].id) or (opened := self._open(path, path)) is None:
             return
@@ -76,7 +76,11 @@ class NewFiles:
             tracker.skip_to = tracker.stat.size
 
     def track(self, path: str, file_id: FileId, key: str, generation: str | None) -> None:
-        """Open a file and track it from the stored position of `generation`, or from its start if that is None."""
+        """Open a file and start to track it.
+
+        If its content was read before, `generation` identifies that content, and reading resumes at the stored
+        position. Otherwise reading begins at the start.
+        """
         context, now_ms = self._context, self._context.clock.now_ms
         if (opened := self._open(path, key)) is None:
             return
@@ -90,8 +94,9 @@ class NewFiles:
             generation = self._moved_generation(path, key, handle)
         tracker = TrackedFile(path, stat, key, None, None, now_ms, stat.size if context.options.once else None)
         for original in context.trackers.unread_originals(key, handle) if generation is None else ():
-            # The new file takes over from a deleted file that was never read. Keep tracking the deleted file until it
-            # is idle, because a short file may match by chance, and its real copy may arrive later.
+            # The new file seems to be a copy of a deleted file that was never read, so read the copy instead. Keep
+            # tracking the deleted file until it is idle: a short file may match by chance, and the real copy may arrive
+            # later.
             tracker.skip_to, tracker.replaces_unread = max(tracker.skip_to, original.skip_to), True
             original.offset, original.skip_to, original.exhausted = original.stat.size, 0, True
         context.trackers.add(tracker, handle)
@@ -104,9 +109,9 @@ class NewFiles:
     def note_olddir(self, key: str, listings: DirectoryListings) -> None:
         """Detect whether a folder receives the rotated files of a log in another folder (logrotate's `olddir`).
 
-        `key` is a path in that folder that has rotated files, but does not exist itself. The folder is assigned to a
-        log of the same name if that log begins with the content of the newest rotated file. The contents must be
-        compared, because copytruncate makes its copy before the log shows any sign of a rotation.
+        For example, `key` is `old/app.log`, which does not exist, although `old/app.log.1` does. If a followed
+        `app.log` elsewhere begins with the content of the newest rotated file, `old` is that log's folder. The contents
+        must be compared, because copytruncate makes its copy before the log shows any sign of a rotation.
         """
         context, (folder, name) = self._context, os.path.split(key)
         files, matched, now_ms = listings.of(folder).files, self._finder.matched, context.clock.now_ms
@@ -125,7 +130,7 @@ class NewFiles:
     def note_copied_files(self) -> None:
         """Add a notice for each new file whose content was already read from a file in another folder.
 
-        Only files with the same name that are no longer followed are compared.
+        The earlier file must have had the same name, and must no longer be followed.
         """
         context, generations = self._context, self._context.generations
         earlier: dict[str, list[str]] = {}  # generations by their file's name
@@ -172,7 +177,7 @@ class NewFiles:
             self._context.files.close(opened[0])
         if not is_copy:
             return key != path and self.search_context.older_copies.get(stat.id) == stat
-        if key != path and stat.id not in self._copies:  # a search decides whether the copy needs a warning
+        if key != path and stat.id not in self._copies:  # the rotation search may warn about the copy
             self._context.searches.retry_at(key, clock.now_ms)
         is_lasting = clock.now_ms - self._copies.setdefault(stat.id, clock.now_ms) >= IDLE_MS
         if key != path and (is_lasting or self._context.options.once):
@@ -180,9 +185,10 @@ class NewFiles:
         return key != path or not is_lasting
 
     def _moved_generation(self, path: str, key: str, handle: int) -> str | None:
-        """Return the generation that was copied into this rotated file during the scan, or None.
+        """Detect that a followed file was copied to this rotated file during the current scan.
 
-        The scan may have checked the original file just before it was truncated or compressed.
+        Return the id of the copied content (its generation), or None. The scan can miss such a rotation if it checked
+        the original just before the original was truncated or compressed.
         """
         generations, trackers = self._context.generations, self._context.trackers
         in_gzip: list[str] = []

@@ -1,7 +1,7 @@
 """Handles file content that disappears before it is known to be fully read.
 
-When no file holds a log's last generation any more, the follower first waits for a copy to arrive. If none arrives, it
-reports that lines may be lost.
+A *generation* identifies one file's content, even after the file is renamed. If a log's newest generation is in no file
+any more, the follower first waits for a copy of it to arrive. If none arrives, it reports that lines may be lost.
 
 An overwritten file may have had a last line that was still waiting for its line end. If no copy has that line, it is
 sent from memory.
@@ -60,8 +60,8 @@ class Losses:
     def may_be_completed(self, last_line: LineBlock) -> bool:
         """Return whether a copy of the file could still supply the rest of an unterminated last line.
 
-        This applies only to logs, not data files. Earlier lines must have been read, so that the copy can be
-        recognized.
+        A copy is recognized by its earlier lines, so some must have been read. The result is always False for data
+        files, such as exports, which may be rewritten as a whole.
         """
         return bool(last_line.generation) and self._context.generations.checksums is None
 
@@ -88,9 +88,10 @@ class Losses:
             self._report(search.lost, path_exists=search.log.exists, is_final=not search.files.incomplete)
 
     def note_copies(self, key: str, copies: Iterable[Copy]) -> None:
-        """Add a warning notice for each rotated file that may have been mistaken for a mere copy of the log.
+        """Warn about rotated files that were skipped as copies of the log, if that may have been a mistake.
 
-        The log may instead have been truncated and rewritten with the same lines, which were then read only once.
+        Such a file has the same lines as the start of the log. But the log may have been truncated, and the application
+        may have written the same lines again. Those lines were then read only once.
         """
         context, now_ms = self._context, self._context.clock.now_ms
         for copy in sorted(copies, key=lambda copy: copy.made_ms):
@@ -104,7 +105,7 @@ class Losses:
                 context.notices.doubtful_copies.append(copy.path)
 
     def note_found(self, key: str, generation: str) -> None:
-        """Note that a file holds a generation, and withdraw the report of its loss."""
+        """Withdraw the loss warning for a file, because its content (`generation`) was found."""
         self._context.generations.set_closed(generation, closed=False)
         self._context.searches.note_found(key, generation)
         self._context.notices.left_out.pop(self._place_of(generation), None)
@@ -112,7 +113,10 @@ class Losses:
             del self._last_lines[key]
 
     def completed_copy(self, tracker: TrackedFile, handle: int) -> str | None:
-        """Return the generation to resume if a new file is a complete copy of the file it replaced, or None."""
+        """Check whether a new file is a complete copy of the file that it replaced.
+
+        If so, return the id of that content (its generation), so that reading can resume. Otherwise return None.
+        """
         generation = self._replacements.awaited(tracker.key) if tracker.path == tracker.key else None
         if generation is None or not self._context.generations.is_in(generation, handle):
             return None
@@ -141,9 +145,9 @@ class Losses:
             self._report(missing, path_exists=True, is_final=True)
 
     def _report(self, generation: str, *, path_exists: bool, is_final: bool) -> None:
-        """Add a notice that a generation's file was not found, so that its unread lines are lost.
+        """Warn that a file has disappeared, so that its unread lines are lost. `generation` identifies the file.
 
-        `is_final` also closes the generation and sends its saved last line.
+        With `is_final`, the file is also marked as closed, and its saved unterminated last line is sent.
         """
         key = self._context.generations.positions[generation].key
         if is_final and (block := self._last_lines.pop(key, None)) is not None and block.generation == generation:
@@ -156,11 +160,11 @@ class Losses:
         )
 
     def _rescue(self, block: LineBlock) -> None:
-        """Queue a last line that was saved in memory, and advance its generation's position past it."""
+        """Queue a file's last line that was saved in memory, and advance the file's read position past it."""
         self._context.generations.remember(block.generation, block.position(self._context.clock.now_ms))
         self._rescued.append(block)
 
     def _place_of(self, generation: str) -> str:
-        """Return the text that names a generation's file and read position in a warning."""
+        """Return a file's path and read position as text for a warning. `generation` identifies the file."""
         position = self._context.generations.positions[generation]
         return f"{position.key} after byte {position.end}"

@@ -1,4 +1,8 @@
-"""The state that the steps of a rotation search share: the follower's objects, the log, and the examined files."""
+"""Holds the state of a search for a log's rotated files.
+
+A *rotation* is a rotated file, such as `app.log.1`. A *generation* identifies one file's content, even after the file
+is renamed.
+"""
 
 from __future__ import annotations
 
@@ -19,23 +23,27 @@ SHORTEST_PROOF = 32  # the minimum number of equal bytes that identify a file by
 
 @dataclass(slots=True)
 class SearchContext:
-    """The state that all searches of a follower share. `track(path, file_id, key, generation)` follows a file."""
+    """The state that all searches for rotated files share within one `FileFollower`.
+
+    `track(path, file_id, key, generation)` starts to follow a file.
+    """
 
     plain_files: LogFiles
     files: LogFiles  # a view of `plain_files` in which gzip files appear uncompressed
     generations: FileGenerations
     trackers: TrackedFiles
     track: Callable[[str, FileId, str, str | None], None]
-    owner_of: Callable[[str], str | None]  # maps a path such as old/app.log to the log that is rotated there
+    # Maps a path such as old/app.log to the log whose rotated files go to that folder.
+    owner_of: Callable[[str], str | None]
     left_out: dict[str, str]
     finished_gzips: dict[str, FileStat] = field(default_factory=dict)  # fully read gzip files, by generation
-    # The copies that need no read, because all their lines were read from another file.
+    # Copied files that can be skipped, because all their lines were read from another file.
     older_copies: dict[FileId, FileStat] = field(default_factory=dict)
-    # The files that must be read although they equal an earlier file, because the same lines were written again.
+    # Files that look like copies but must be read, because the application wrote the same lines again.
     repeats: set[FileId] = field(default_factory=set)
 
     def forget_except(self, present: Container[FileStat]) -> None:
-        """Drop the cached state of forgotten generations, and of copies that are not in `present`."""
+        """Drop stale cache entries: gzip files that have no stored position, and copies that are not in `present`."""
         self.finished_gzips = {
             name: gzip for name, gzip in self.finished_gzips.items() if name in self.generations.positions
         }
@@ -43,7 +51,7 @@ class SearchContext:
 
 
 class SearchedLog:
-    """A log as it was when its search began, and the rules for the names and folders of its rotations."""
+    """The state of one log when a search began. It also decides which files may be the log's rotated files."""
 
     def __init__(self, context: SearchContext, listings: DirectoryListings, key: str, since_ms: int) -> None:
         self.context, self.listings, self.key = context, listings, key
@@ -59,7 +67,7 @@ class SearchedLog:
         self.exists = self.current is not None
 
     def has_little_content(self) -> bool:
-        """Return whether too little of the last generation was read to recognize a rotation by its content."""
+        """Return whether too little of the log's newest file was read to recognize that file by its content."""
         return not self.generations or self.positions[self.generations[-1]].end < SHORTEST_PROOF
 
     def related_files(self, listing: DirectoryListing) -> dict[str, FileStat]:
@@ -71,11 +79,11 @@ class SearchedLog:
         return rotation_names.is_usual_rotation(path, self.paths)
 
     def may_be_rotation(self, path: str) -> bool:
-        """Return whether a file in any folder has a usual name for this log's rotations."""
+        """Return whether a file is named like a rotated file of this log, regardless of its folder."""
         return self.has_usual_name(path) or self.listings.is_named_for(path, self.key)
 
     def may_hold_generation(self, path: str) -> bool:
-        """Return whether a file's name and folder allow it to hold a generation of this log."""
+        """Return whether a file could belong to this log, judging by its name and folder."""
         return path in self.paths or self._is_beside(path) or self.can_match_by_content(path)
 
     def can_match_by_content(self, path: str) -> bool:
@@ -94,10 +102,11 @@ class SearchedLog:
         return rotation_names.looks_archived(path, self.target)
 
     def is_in_olddir(self, path: str, *, is_likely: bool = False) -> bool:
-        """Return whether a file is a rotation in a separate folder for this log, such as logrotate's `olddir`.
+        """Return whether a file was rotated from this log into a separate folder, such as logrotate's `olddir`.
 
-        `is_likely` also accepts a folder that is not yet known to belong to the log. The log must then have no
-        rotations next to it, and no log with the same name may have been read in that folder.
+        Normally, the folder must already be known to belong to this log. With `is_likely`, another folder is accepted
+        on two conditions: the log has no rotated files in its own folder, and no log of the same name was read in the
+        other folder.
         """
         if not self.may_be_rotation(path):
             return False
@@ -111,7 +120,7 @@ class SearchedLog:
     def is_in_selected_archive(self, path: str) -> bool:
         """Return whether a file is in an archive folder for this log.
 
-        Such a folder has selected files like `app.log.1`, but no selected `app.log`.
+        In an archive folder, the connector's patterns match files such as `app.log.1`, but no `app.log`.
         """
         return os.path.dirname(path) in self.listings.archives.get(os.path.basename(self.key), ())
 
@@ -120,7 +129,10 @@ class SearchedLog:
         return os.path.join(os.path.dirname(path), os.path.basename(self.key))
 
     def _is_beside(self, path: str) -> bool:
-        """Return whether a file is in the log's folder. If the log is gone, the file also needs a usual name."""
+        """Return whether a file is in the log's folder.
+
+        If the log no longer exists, the file must also be named like a rotated file, such as `app.log.1`.
+        """
         return os.path.dirname(path) in self.folders and (self.exists or self.has_usual_name(path))
 
     def _is_in_subfolder(self, path: str) -> bool:

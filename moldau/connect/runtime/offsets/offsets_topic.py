@@ -34,7 +34,7 @@ def offsets_topic(connection: Connection, worker: WorkerSettings, connector: str
         return not missing_permissions(connection, [RequiredAcl(operations, TOPIC, topic)])
 
     if not may("read,write,create", group_topic):
-        # If both are denied, the error should ask for rights on the team's own topic.
+        # If both topics are denied, choose the group's topic, so that the later error asks for rights on that topic.
         return SHARED_TOPIC if may("read", SHARED_TOPIC) else group_topic
     if may("read", SHARED_TOPIC) and stored_positions(connection, SHARED_TOPIC, connector):
         return SHARED_TOPIC

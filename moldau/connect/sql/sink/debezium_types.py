@@ -222,9 +222,10 @@ def _only(kind: type, read: Reader) -> Reader:
 
 
 def _time_number(schema: Schema, value: Any) -> Any:
-    """Convert a date or time to days or milliseconds, as in JSON.
+    """Convert a date or time to a number of days or milliseconds, as in JSON.
 
-    This is needed for numeric columns that the sink created when the field still arrived without its type.
+    If earlier records had no schema, the sink saw only such numbers and created a numeric column. Later records with a
+    schema must still fit that column.
     """
     return to_payload(value, False, schema) if isinstance(value, date | time) else value
 

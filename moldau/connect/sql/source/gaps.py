@@ -81,10 +81,10 @@ class WriterBarrier(Generic[T]):
     def is_over(self, writers: Set[str], now_s: float, least_s: float) -> bool:
         """Return whether all the awaited transactions have ended and `least_s` seconds have passed.
 
-        `writers` are the transactions that run now. The minimum wait allows for applications that take numbers in
-        advance.
+        `writers` are the transactions that are running now. The minimum wait allows for applications that allocate an
+        id before they begin the transaction.
         """
-        # Also wait for all prepared transactions. PostgreSQL gives them new ids that begin with -1, so any of them
-        # could be an awaited transaction.
+        # Also wait for all prepared transactions. When a transaction is prepared, PostgreSQL gives it a new id that
+        # begins with -1. Any such id could therefore belong to an awaited transaction.
         self._writers = (self._writers & writers) | {writer for writer in writers if writer.startswith("-1/")}
         return not self._writers and now_s - self._since_s >= least_s

@@ -113,7 +113,10 @@ class InsertField(ReadsStructs):
         return SameKeyRecords(records.topic, records.key, [value | added for value in values])
 
     def _reshape(self, fields: dict[str, Any], topic: str) -> dict[str, Any]:
-        """Add the configured fields to the placeholder columns of a JSON batch."""
+        """Add the configured fields to a whole JSON batch.
+
+        Each value in `fields` stands for one column of the batch.
+        """
         self._insert(fields, Record(topic, None), False)
         return fields
 
@@ -138,8 +141,9 @@ class InsertField(ReadsStructs):
 class _RemovesFields(MasksCopies, ReadsStructs, DataTransform):
     """The base of MaskField and ReplaceField.
 
-    In a log record, it first removes the flattened subfields of a removed field, and masks copies of its value. It then
-    does what Java's class does.
+    A log record needs two extra steps before the behaviour of Java's class applies. Removing `user` also removes
+    flattened subfields such as `user.id`. And the removed value is masked wherever else it occurs, for example in the
+    message. Such an occurrence is called a *copy*.
     """
 
     def _prepare_removal(self, names: Collection[str], mask: str | None = None) -> None:
@@ -158,7 +162,10 @@ class _RemovesFields(MasksCopies, ReadsStructs, DataTransform):
 
     @abstractmethod
     def _without_log_fields(self, record: Record, fields: dict[str, Any]) -> dict[str, Any]:
-        """Return a log record's fields with the named fields, their subfields and their copies removed or masked."""
+        """Remove or mask the configured fields of a log record, including subfields such as `user.id` for `user`.
+
+        Their values are also masked wherever they occur in other fields.
+        """
 
     @abstractmethod
     def _of_dicts(self, values: Sequence[dict[str, Any]]) -> list[Any]:
@@ -176,7 +183,7 @@ class _RemovesFields(MasksCopies, ReadsStructs, DataTransform):
         return super().apply(record)
 
     def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords | None:
-        """Transform a whole batch, handling separately the log records that may hold copies of removed values."""
+        """Transform a whole batch. A log record is handled separately if a removed value may occur in another field."""
         values = records.values
         if self.on_key or not _are_dicts(values):
             return self._removal.apply_to_each(records) if self._removal.is_on else super().apply_same_key(records)
@@ -192,9 +199,10 @@ class _RemovesFields(MasksCopies, ReadsStructs, DataTransform):
         return list(self._removal.parts_of(fields, self._named.__contains__))
 
     def _note_columns(self, fields: dict[str, Any], names: Collection[str]) -> None:
-        """Mark the named columns as removed, so that rows with a copy of their values are transformed separately.
+        """Mark these columns of a JSON batch as removed.
 
-        Raise ValueError if all rows must be transformed separately.
+        Rows in which a removed value also occurs in another field are then transformed one by one. Raise ValueError if
+        all rows must be transformed one by one.
         """
         columns = [value for value in map(fields.get, names) if isinstance(value, Column)]
         if any(not isinstance(fields[name], Column) and fields[name] for name in names if name in fields):
@@ -214,8 +222,8 @@ class _RemovesFields(MasksCopies, ReadsStructs, DataTransform):
 class MaskField(_RemovesFields):
     """Replaces fields by the empty value of their type, or by a fixed replacement.
 
-    It fails on a tombstone. In a log record, it also removes the field's flattened parts and masks its copies.
-    `copies=keep` gives Java's result.
+    It fails on a tombstone. In a log record, it also removes the field's subfields, and masks its value in other
+    fields. `copies=keep` gives Java's result.
     """
 
     fields = Setting("fields", list[str], doc="The fields to mask.")
@@ -255,7 +263,7 @@ class MaskField(_RemovesFields):
         return fields, schema
 
     def _without_log_fields(self, record: Record, fields: dict[str, Any]) -> dict[str, Any]:
-        """Return a log record's fields with the named fields, their subfields and their copies masked."""
+        """Mask the configured fields of a log record, their subfields, and their values in any other field."""
         names = [*(name for name in self._names if name in fields), *self._parts(fields)]
         masked = fields | {name: self._masked_part(name, fields[name]) for name in names}
         return self._removal.without_copies(record, fields, masked, [(name, fields[name]) for name in names])
@@ -267,7 +275,10 @@ class MaskField(_RemovesFields):
         return _EMPTY.get(type(parsed(value)))
 
     def _reshape(self, fields: dict[str, Any], topic: str) -> dict[str, Any]:
-        """Mask the placeholder columns of a JSON batch. Raise ValueError if each record needs separate handling."""
+        """Mask fields in a whole JSON batch. Raise ValueError if each record needs separate handling.
+
+        Each value in `fields` stands for one column of the batch.
+        """
         del topic
         if self._removal.applies_to(fields):
             if self._simply_removed(fields) is None:
@@ -303,8 +314,8 @@ class ReplaceField(_RemovesFields):
     """Removes and renames fields.
 
     Without a schema, if two fields get the same name, one of them is lost. This causes a warning, but is not counted.
-    In a log record, the renamed field is the one that stays. As with `MaskField`, removing a field of a log record also
-    removes its flattened parts and masks its copies.
+    In a log record, the renamed field stays. As with `MaskField`, removing a field of a log record also removes its
+    subfields, and masks its value in other fields.
     """
 
     exclude = Setting("exclude", list[str], None, doc="The fields to remove.")
@@ -339,7 +350,7 @@ class ReplaceField(_RemovesFields):
         return name in self._included or super().keeps(name)
 
     def removes(self, name: str) -> bool:
-        """Return whether the transform removes a field and masks its copies, through `exclude` or `include`."""
+        """Return whether `exclude` or `include` removes a field, so that its value is also masked in other fields."""
         names = {name, *(new for new, former in self.former_names.items() if former == name)}
         names.update(owners(name, is_log=False))
         is_omitted = self._removal.is_on and bool(self._included) and self._included.isdisjoint(names)
@@ -354,7 +365,7 @@ class ReplaceField(_RemovesFields):
         return self._renamed(fields, renames) if renames else fields
 
     def _with_parts(self, fields: Collection[str]) -> tuple[frozenset[str], dict[str, str]]:
-        """Return the included fields and the renames, with the flattened fields of the objects that they name."""
+        """Return the included fields and the renames, extended to subfields: `user` also covers `user.id`."""
         if self._wanted.issubset(fields) or self.copies == "keep":
             return self._included, self._renames
         renames = {
@@ -396,7 +407,7 @@ class ReplaceField(_RemovesFields):
         return self.without_schema(self.read_struct(data, schema)), self._schemas.get(schema)
 
     def _without_log_fields(self, record: Record, fields: dict[str, Any]) -> dict[str, Any]:
-        """Return a log record's fields without the removed fields, and with the copies of their values masked."""
+        """Remove the configured fields from a log record, and mask their values in the remaining fields."""
         kept = fields.copy()
         removed = [(name, kept.pop(name)) for name in self._removed_names(fields)]
         return self._removal.without_copies(record, fields, kept, removed)
@@ -410,7 +421,7 @@ class ReplaceField(_RemovesFields):
         return [name for name in fields if name not in included or name in excluded]
 
     def _reshape(self, fields: dict[str, Any], topic: str) -> dict[str, Any]:
-        """Remove and rename the placeholder columns of a JSON batch."""
+        """Remove and rename fields in a whole JSON batch. Each value in `fields` stands for one column of the batch."""
         del topic
         if self._removal.applies_to(fields):
             names = self._removed_names(fields)

@@ -87,7 +87,10 @@ class ExtractField(ReadsStructs, DataTransform):
         return data, schema
 
     def _is_flattened(self, fields: Collection[str]) -> bool:
-        """Return whether this is a log record that lacks the path's first name, so the path may be flattened."""
+        """Return whether the path may name a flattened field of a log record.
+
+        For the path `user.id`, this is the case if the log record has no field `user`.
+        """
         return self._path[0] not in fields and is_log_value(self, fields)
 
 

@@ -14,8 +14,8 @@ from moldau.connect.transforms.logs.detectors import Detector
 from moldau.connect.transforms.removal.assignments import Span
 from moldau.connect.transforms.removal.occurrences import MOST_LEVELS, TextForm
 
-# Each escaped ASCII character is decoded separately, so that a match does not include neighbouring escapes. Quotes and
-# backslashes that are escaped by a backslash are not decoded, because they hide no data and show where a secret ends.
+# Each escaped ASCII character is decoded separately, so that a match does not include neighbouring escapes. The escapes
+# \" and \\ are not decoded, because they hide no data and show where a secret ends.
 _ESCAPE = re.compile(
     r"%[0-7][0-9a-fA-F]|%[89a-fA-F][0-9a-fA-F](?:%[89a-fA-F][0-9a-fA-F])*|#0[0-3][0-7]|\x1b\[[0-9;:]{0,32}[mK]"
     r"|\\(?:[nrt/]|x[0-7][0-9a-fA-F]|x[89a-fA-F][0-9a-fA-F](?:\\x[89a-fA-F][0-9a-fA-F])*"
@@ -55,7 +55,7 @@ def matches_in(detector: Detector, text: str, forms: Sequence[TextForm]) -> dict
             if start in delimited:
                 continue  # a decoded quote or bracket is a part of the value, and does not delimit it
             if end in starts and _is_in_escape_before(text, starts[end], start):
-                matches.pop((starts[end], end), None)  # %208.8.8.8 is not the address 208.8.8.8
+                matches.pop((starts[end], end), None)  # %208.8.8.8 is a space and 8.8.8.8, not 208.8.8.8
             matches[start, end] = form.text[first:last]
     return matches
 

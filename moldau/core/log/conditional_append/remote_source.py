@@ -65,7 +65,7 @@ class RemoteSource:
         self._has_warned = False
         self._damaged: set[IndexCopy] = set()
         self._aborted: list[AbortedTransaction] = []  # the aborted transactions among the batches read last
-        self._history_end = -1  # the end of the last segment read if that is the point of a restore, otherwise -1
+        self._history_end = -1  # the last result of `_restored_at`
         self._commits: dict[int, bool] = {}  # the outcome of each open transaction, by producer id
 
     @property
@@ -100,7 +100,8 @@ class RemoteSource:
     def _best_copy(self, local_end: int, upto: int | None) -> IndexCopy | None:
         """Return the newest usable copy of the index in the bucket that reaches beyond `local_end`, or None.
 
-        If no copy is usable but one ends after `upto`, raise NotCached so that the follower catches up first.
+        A follower can use only a copy that ends at or before its committed offset, `upto`. If no copy is usable yet but
+        a later one exists, raise NotCached, so that the follower catches up first.
         """
         log, listed = self._log, self._remote.loaded_manifest().stream_indexes
         copies = [
@@ -172,10 +173,9 @@ class RemoteSource:
         return batches
 
     def _restored_at(self, offset: int) -> int:
-        """Return the end offset of the remote segment that contains `offset`, if that end is the point of a restore.
+        """Return the offset at which the topic was restored, if the remote segment with `offset` ends there, or -1.
 
-        The point of a restore is the offset from which a new topic continued the segments of an old topic. Return -1
-        for any other segment.
+        A restore creates a new topic that continues after the last remote segment of an old topic.
         """
         manifest = self._remote.loaded_manifest()
         segment, *following = manifest.segments[(position := manifest.position_of(offset)) : position + 2]
@@ -183,11 +183,11 @@ class RemoteSource:
         return segment.end_offset if successor and segment.producers_of not in ("", successor) else -1
 
     def replayed(self, index: VersionIndex, header: BatchHeader) -> None:
-        """Track the transaction of a replayed batch, and end open transactions where the topic was restored.
+        """Track open transactions while remote batches are replayed into the index.
 
-        A topic that was restored from remote storage has no markers for the transactions that were open at that offset.
-        Such a transaction counts as aborted if the remote segment lists it as aborted, and otherwise as committed.
-        Consumers see the same outcome.
+        If the topic was restored from remote storage, the transactions that were open at that time never get a marker.
+        They are ended when the replay reaches the offset of the restore. Such a transaction counts as aborted if the
+        remote segment lists it as aborted, and otherwise as committed. Consumers see the same outcome.
         """
         offset, producer_id = header[BASE_OFFSET], header[PRODUCER_ID]
         if header[ATTRIBUTES] & CONTROL:

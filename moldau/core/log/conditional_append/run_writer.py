@@ -1,4 +1,6 @@
-"""Writes a file of the stream index (a run) from a memtable or from other runs, without blocking the loop.
+"""Writes one file of the stream index, called a *run*, without blocking the event loop.
+
+The entries come from the in-memory index (the memtable), or from several runs that are merged.
 
 A task is a generator. It computes for a millisecond or two on the loop, then yields a file operation for a thread, and
 receives its result or its exception.
@@ -45,7 +47,10 @@ class RunWriter:
         self._position = self._synced = 0
 
     def flush(self, table: Memtable) -> Task:
-        """Write a frozen memtable to the file. Names are sorted bucket by bucket, so that each step is short."""
+        """Write the in-memory index entries to the file.
+
+        The entries are grouped by their first byte, and each group is sorted separately, so that each step is short.
+        """
         buckets: list[list[bytes]] = [[] for _ in range(256)]
         names = iter(table.by_name)
         while chunk := list(islice(names, 2 * SLICE_ENTRIES)):
@@ -66,7 +71,8 @@ class RunWriter:
         Below the log start offset, only the last entry of each key is kept.
         """
         floor = self._scope.floor.to_bytes(8, "big")
-        # Trimming makes the key counts inexact. Only a merge that starts at offset 0 can correct them.
+        # After old records were deleted, the inputs' key counts are inexact. The keys can be counted again only if this
+        # merge covers the index from offset 0.
         recount = self._scope.begin == 0 and self._scope.floor > 0
         keys = 0 if recount else sum(run.keys for run in runs)
         last_key: set[bytes] = set()
@@ -120,8 +126,8 @@ class RunWriter:
 def _without_trimmed(entries: list[bytes], floor: bytes) -> list[bytes]:
     """Drop the index entries below the offset `floor`, but keep the last entry of each key.
 
-    `entries` is one slice of a merge. If a key has more entries in the next slice, its last entry in this slice is kept
-    needlessly. This is harmless, because lookups skip such an entry.
+    `entries` is only one slice of a merge, so a key's last entry here may not be its last overall. Keeping such an
+    entry is harmless, because lookups skip it.
     """
     return [
         entry

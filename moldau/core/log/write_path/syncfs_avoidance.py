@@ -1,9 +1,9 @@
-"""Decides when a sync round with several files should sync them one by one instead of calling syncfs.
+"""Decides when several dirty files should be synced one by one instead of with one syncfs call.
 
 syncfs also writes all other dirty pages of the file system, including the pages of page-cache topics and of other
 processes. This is harmless if syncfs is called all the time, because few pages become dirty between two calls. But a
-rare call may have to write gigabytes, and every producer of the directory waits for it. So if rounds with several files
-are rare, they sync each file separately.
+rare call may have to write gigabytes, and every producer of the directory waits for it. So if it is rare that several
+files are dirty at once, they are synced separately.
 """
 
 from __future__ import annotations
@@ -15,7 +15,8 @@ REMEMBERED_ROUNDS = 256
 class SyncfsAvoidance:
     """Limits how often separate syncs may replace a syncfs.
 
-    Each round earns credit, and each extra sync spends credit. At most `syncs_max` syncs may replace one syncfs.
+    This works like a token bucket. Each round (one flush of all dirty files) earns credit, and each extra sync spends
+    credit. At most `syncs_max` syncs may replace one syncfs.
     """
 
     __slots__ = ("_credit", "_syncs_max")
@@ -25,11 +26,11 @@ class SyncfsAvoidance:
         self._credit = 0
 
     def admit(self, syncs: int, *, has_metadata: bool) -> bool:
-        """Account for a round that needs `syncs` separate syncs, and return whether there is enough credit for them.
+        """Return whether the dirty files may be flushed with `syncs` separate syncs instead of one syncfs.
 
-        A sync of the metadata log spends no credit, so that administrative requests do not change how records are
-        synced. A round spends credit even if it then uses syncfs, so that a steady load on many files keeps using
-        syncfs.
+        Separate syncs cost credit, which builds up slowly. The credit is spent even if the answer is no, so that a
+        steady load on many files keeps using syncfs. A sync of the metadata log is free, so that administrative
+        requests do not change how records are synced.
         """
         extra = max(0, min(syncs, self._syncs_max) - 1 - has_metadata)
         credit = self._credit + 1 - extra * ROUNDS_PER_EXTRA_SYNC

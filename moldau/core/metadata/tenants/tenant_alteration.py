@@ -60,7 +60,7 @@ class Surroundings(NamedTuple):
 def decide_tenants(
     image: MetadataImage, alterations: Sequence[ConfigAlteration], around: Surroundings
 ) -> Decision[list[AlterConfigResult]]:
-    """Alter distinct tenants, with one result each."""
+    """Create, change or delete tenants, and return one result for each. A tenant may appear only once."""
     if len(alterations) == 1 and is_deletion(alterations[0]):
         return _decide_deletion(image, alterations[0].name, keep_data=_KEEP_DATA in alterations[0].changes)
     decision = combine([_alter(image, alteration, around) for alteration in alterations])
@@ -95,7 +95,7 @@ def _alter(image: MetadataImage, alteration: ConfigAlteration, around: Surroundi
         after[ID] = uuid_text(random_uuid(around.random(16)))
         earlier = _deleted_names(image)
         # If a deleted tenant had this name, its external credentials may still exist, so disable external logins by
-        # default. Do the same if the list of deleted names is full, because it may have dropped this name.
+        # default. Do the same if the list of deleted tenants is full, because this name may have been evicted from it.
         if name in earlier or len(earlier) >= DELETED_NAMES_MAX:
             after.setdefault(EXTERNAL_LOGINS, "false")
     elif not before:
@@ -132,8 +132,8 @@ def _creation_problem(image: MetadataImage, name: str, id: str, voters: Collecti
 def _coordinators_problem(image: MetadataImage) -> AlterConfigResult:
     """Return an error if a partition of the group or transaction coordinators has no leader.
 
-    Before creating or deleting a tenant, the admin client looks for groups and transactional ids with its prefix. That
-    check would miss the contents of a leaderless partition.
+    Before creating or deleting a tenant, the admin client looks for groups and transactional ids whose names begin with
+    the tenant's name. That check would miss the contents of a leaderless partition.
     """
     for name in (CONSUMER_OFFSETS, TRANSACTION_STATE):
         topic = image.topics_by_name.get(name)
@@ -197,7 +197,7 @@ def _deleted_names(image: MetadataImage) -> list[str]:
 def _remember_deletion(image: MetadataImage, name: str) -> ConfigRecord:
     """Return the record that adds a tenant to the list of deleted tenants, whose logins are rejected.
 
-    The list is needed because credentials outside the metadata outlive their tenant.
+    The list is needed because external credentials, such as certificates, stay valid after the tenant is deleted.
     """
     earlier = [other for other in _deleted_names(image) if other != name]
     value = ",".join([*earlier, name][-DELETED_NAMES_MAX:])

@@ -211,7 +211,8 @@ class IsrState:
     def with_successor(self, id: int, broker_epoch: int, now_ms: int) -> IsrChange | None:
         """Propose an ISR of only this leader and follower `id`, so that the follower leads next.
 
-        Return None if that is not possible now. The follower's end offset stays unknown, so nothing more is committed.
+        Return None if that is not possible now. The follower's end offset is treated as unknown, which stops the high
+        watermark from advancing during the handover.
         """
         if self.pending is not None or not self._eligible(id, broker_epoch):
             return None

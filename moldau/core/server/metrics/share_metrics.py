@@ -139,7 +139,7 @@ class ShareMetrics:
                 yield SharePartitionKey(group.group_id, *place), ShareState(start_offset=0)
 
     def _select(self, values: Iterable[tuple[SharePartitionKey, T]], selected: dict[_Series, T]) -> Iterator[str]:
-        """Add the values whose group and topic may be exported to `selected`, up to the series limit."""
+        """Add values to `selected`, up to the series limit. Skip the groups and topics that may not be exported."""
         topics, sees = self.services.controller.image.topics_by_id, self.sees
         for batch in batched(values, LINES_PER_PIECE):
             for (group_id, topic_id, index), value in batch:

@@ -1,4 +1,4 @@
-"""Tests that a store behaves as tiered storage requires, using two small objects in a temporary folder."""
+"""Tests that an object store behaves as tiered storage requires, using two small temporary objects."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ log = logging.getLogger("moldau.server")
 
 
 class StoreCheck:
-    """Tests a store's conditional writes, listings and deletions until it has passed once."""
+    """Tests an object store's conditional writes, listings and deletions. A passed test is not repeated."""
 
     def __init__(self, store: ObjectStore) -> None:
         self._store = store
@@ -25,8 +25,8 @@ class StoreCheck:
     def run(self, is_in_use: bool = False) -> None:
         """Test the store, unless it has passed before. Raise RemoteError with the first fault.
 
-        `is_in_use` means that the cluster already keeps data in this store. Only a failure of If-None-Match is then
-        raised, and other faults are logged, because Moldau 0.4 accepted stores with those faults.
+        `is_in_use` means that the cluster already keeps data in this store. In that case, only a failed If-None-Match
+        test raises an error. Other faults are only logged, because Moldau 0.4 accepted them.
         """
         with self._lock:
             if self._has_passed:

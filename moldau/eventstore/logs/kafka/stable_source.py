@@ -59,7 +59,7 @@ class StableSource:
     async def wait_past(self, partition: int, offset: int) -> EventPage:
         """Wait for the open transaction at `offset` to end, and return the page there.
 
-        Try to abort a writer that holds its turn too long. Raise StoreError if the transaction stays open.
+        If the wait is long, try to abort the transaction. Raise StoreError if it stays open.
         """
         clock, queue = asyncio.get_running_loop().time, self._queue
         started = since = clock()

@@ -71,8 +71,8 @@ class SchemaPattern:
         for _ in range(length_max + 1):
             after: dict[int, str] = {}
             waiting = list(texts)
-            # The loop appends to `waiting`. It ignores assertions such as anchors; `search` checks them on the finished
-            # text.
+            # `waiting` grows during the loop. Assertions such as anchors are ignored here, because `search` checks them
+            # on the finished text.
             for index in waiting:
                 step, text = self._steps[index], texts[index]
                 if step.kind == "match" and self.search(text):

@@ -52,7 +52,8 @@ class TypedMessageReader:
         self._linked = linked
         self._loaders: dict[str, Conversion] = dict(_LOADERS)
         self._messages: dict[tuple[int, ...], tuple[Any, Conversion]] = {}
-        # The candidate messages for indexes that could name two messages. Each record's data decides between them.
+        # Some message indexes are ambiguous. This maps them to their two possible message types. Each record's data
+        # decides between the two.
         self._ambiguous: dict[tuple[int, ...], list[Any]] = {}
 
     def __call__(self, data: bytes, start: int) -> Any:

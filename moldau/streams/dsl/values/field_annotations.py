@@ -20,7 +20,7 @@ def annotation_of(value: ValueType, field: str) -> Any:
 
 
 def is_stored_field(expr: Expr, value: ValueType) -> TypeGuard[FieldExpr]:
-    """Return whether an expression only names a field, so that its value can be passed on unchanged."""
+    """Return whether an expression is a plain field reference, so that the field's value can be passed on unchanged."""
     return type(expr) is FieldExpr and not value.schema.split(expr.name)[1]
 
 
@@ -31,7 +31,7 @@ def without_none(annotation: Any) -> Any:
 
 
 def is_plain(annotation: Any) -> bool:
-    """Return whether a column holds values of this type without any conversion."""
+    """Return whether values of this type can be stored in a data frame column without conversion."""
     return annotation in _PLAIN
 
 

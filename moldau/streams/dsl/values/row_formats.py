@@ -72,10 +72,10 @@ class RowFormat(Protocol):
         """Return the names and paths that the header `moldau.json.strings` may list."""
 
     def typed_form(self, form: str) -> tuple[type, Callable[[Any], Any]]:
-        """Return the Struct for a format other than JSON, and the function that turns a row into one."""
+        """Return the Struct class for a format other than JSON, and a function that converts a row to that class."""
 
     def queried(self, row: Any) -> dict[str, Any]:
-        """Return a row as queries show it."""
+        """Convert a row to the dict that an interactive query returns."""
 
 
 def row_format(cls: Any) -> RowFormat | None:

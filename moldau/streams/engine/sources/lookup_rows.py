@@ -1,4 +1,4 @@
-"""Converts the records of a table topic that a stream-table join reads directly."""
+"""Converts the records of a joined table, if the join reads the table's topic without repartitioning it."""
 
 from __future__ import annotations
 

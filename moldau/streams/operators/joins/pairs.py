@@ -17,7 +17,10 @@ Outcome = bool | BaseException | None  # a pair matches only if this is True
 
 
 def outcomes(compute: Callable[[slice], Sequence[T]], stop: int, start: int = 0) -> list[T | BaseException]:
-    """Return the result or the error for each index. If `compute` raises, its range is bisected."""
+    """Return the result or the exception for each index from `start` to `stop`.
+
+    If `compute` raises an exception for a range, each half is tried separately, to find the failing indexes.
+    """
     try:
         return list(compute(slice(start, stop))) if start < stop else []
     except RECORD_ERRORS as error:

@@ -1,7 +1,8 @@
 """Serves a running program's tables and metrics over HTTP, as of the last commit.
 
-Any process can serve a whole table, by asking the other processes for their parts, called shares. During a rebalance,
-or if a process is unreachable, the response is 503. With logins, querying a table needs `read` on its changelog topic.
+Each process holds some partitions of a table, called its *share*. Any process can serve the whole table, by asking the
+other processes for their shares. During a rebalance, or if a process is unreachable, the response is 503. If logins are
+required, querying a table needs the right `read` on its changelog topic.
 """
 
 from __future__ import annotations

@@ -10,7 +10,9 @@
     of a join    key    the table's key               value  a `JoinRecord`
                  key    null                          value  [4, source partition, their count, shown, closing, idle]
 
-`window` is the window's start in ms, 0 without windows, and the id of a pane for hopping windows.
+`window` is the window's start in ms, or 0 without windows. For hopping windows, it is the id of a pane (a time slice
+that overlapping windows share). `part...` stands for the partial aggregates, such as a sum and a count. `shown`,
+`closing` and `idle` are the fields of a `TimeProgress`.
 
 The following older formats are still read. In them, `time` is read as `shown`, and a null time means that the partition
 has had no records:
@@ -41,7 +43,8 @@ from moldau.streams.state.formats.part_chunks import CHUNK_TAG, decode_chunk
 
 TIMES_KEY = msgspec.msgpack.encode("times")
 SHAPE_KEY = msgspec.msgpack.encode("shape")
-NO_KEY = b"\0moldau.null"  # Replaces a null key in a left join, because null keys are reserved for time records.
+# Replaces a null key in a left join, because a null key marks a record that reports time progress.
+NO_KEY = b"\0moldau.null"
 
 _EARLIER_PARTS = 1
 _PARTS = 3
@@ -130,8 +133,8 @@ def _parts_decoder(
 ) -> Callable[[bytes], Any]:
     """Return a decoder for stored rows of partial aggregates, including rows in older layouts.
 
-    `kinds` holds the cell types up to the last aggregate, and `trailer` the types after it. Missing remainders of float
-    sums become null.
+    `kinds` holds the column types up to the last aggregate, and `trailer` the types after it. Older rows lack the
+    columns that hold the rounding errors of float sums. These columns become null.
     """
     current = msgspec.msgpack.Decoder(stored_row([*kinds, *trailer]))
     if aggregator.layout.is_edited:

@@ -1,8 +1,8 @@
 """Decides whether a table appends a row for each record, instead of keeping one row for each source key.
 
-A table appends with `insert.mode=insert`, or if its key includes the record's offset, time or other metadata. Change
-capture sometimes sends existing rows again on its own. The sink skips those rows for an appending table, to avoid
-duplicates.
+A table appends with `insert.mode=insert`, or if its key includes the record's offset, time or other metadata. A change
+data capture source sometimes sends existing rows again on its own. The sink skips those rows for an appending table, to
+avoid duplicates.
 """
 
 from __future__ import annotations

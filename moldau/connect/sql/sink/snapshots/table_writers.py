@@ -1,8 +1,8 @@
 """Records which topics and source tables write to each target table.
 
-A snapshot may delete rows only from a table that is a copy of a single source. The facts are stored as rows of
-`moldau_connect_offsets`, because a sink may lack the right to create another table. In each row, `partition` is the
-CRC-32 of the target table's name.
+After a snapshot, the sink deletes the rows that the source no longer has. That is safe only if a single source writes
+to the target table. The writers are stored as rows of `moldau_connect_offsets`, because a sink may lack the right to
+create another table. In each row, `partition` is the CRC-32 of the target table's name.
 
     topic                 next_offset    meaning
     moldau:topic NAME     a `Tracking`   this topic writes to the table
@@ -11,8 +11,8 @@ CRC-32 of the target table's name.
     moldau:rows foreign   0              the table had rows before its first writer
     moldau:rows unknown   0              the table had rows when an upgraded sink first registered
 
-Only writers of captured records are registered. The tasks of a sink also lock the `moldau:topic` row to coordinate
-their work on the table's snapshot.
+Only topics with change data capture (CDC) records are registered. The tasks of a sink also lock the `moldau:topic` row
+to coordinate their work on the table's snapshot.
 """
 
 from __future__ import annotations
@@ -49,12 +49,12 @@ class Tracking(IntEnum):
     """What the sink knows about the snapshots that a table has received from a topic."""
 
     NONE = 0  # nothing is known, so earlier records may have been part of any snapshot
-    UNMARKED = 1  # no record so far had a snapshot mark
+    UNMARKED = 1  # no record so far was marked as part of a snapshot
     STORED = 2  # the progress of the latest snapshot is stored
 
 
 def source_of(record: SinkRecord) -> tuple[str | None, str | None]:
-    """Return a captured record's source server (its topic prefix) and table. Either is None if unknown."""
+    """Return a CDC record's source server (its topic prefix) and table. Either is None if unknown."""
     if names_connector(record.value):
         source = record.value["source"]
         return str(source.get("name")), f"{source.get('schema') or source.get('db')}.{source.get('table')}"
@@ -65,7 +65,7 @@ def source_of(record: SinkRecord) -> tuple[str | None, str | None]:
 
 
 def is_copy(database: Database, table: TableName) -> bool:
-    """Return whether any sink has written captured records to the table."""
+    """Return whether any sink has written change data capture records to the table."""
     is_writer = sa.and_(OFFSETS.c.partition == _number(database, table), OFFSETS.c.topic.startswith(TOPIC_WRITER))
     return database.connection.scalar(sa.select(OFFSETS.c.topic).where(is_writer).limit(1)) is not None
 
@@ -94,7 +94,10 @@ class TableWriters:
         self._registered: set[tuple[int, str]] = set()
 
     def register(self, copy: Copy, sources: Iterable[tuple[str | None, str | None]], *, is_tracked: bool) -> None:
-        """Register a table's topic and sources in separate transactions, before their records are written."""
+        """Register a topic and its source tables as writers of a target table. Call this before writing their records.
+
+        Each registration is committed in its own transaction.
+        """
         number, topic_text = _number(self._db, copy.table), _text(TOPIC_WRITER, copy.topic)
         names = (pair for source in sources for pair in zip(WRITERS[1:], source, strict=True))
         texts = {_text(kind, name) for kind, name in names if name is not None}
@@ -118,7 +121,10 @@ class TableWriters:
         return {text.removeprefix(WRITERS[2]).casefold() for text in texts}
 
     def _older_rows(self, copy: Copy) -> str | None:
-        """Return the marker to store if the table has rows before its first writer is registered, or else None."""
+        """Return a marker to store if the target table already has rows, but no registered writer. Otherwise None.
+
+        The marker is _UNKNOWN if this sink may have written the rows before an upgrade, and otherwise _FOREIGN.
+        """
         try:
             self._db.quote(copy.table)
         except ValueError:  # The table's name is invalid. The error is reported when its records are written.
@@ -158,7 +164,10 @@ class TableWriters:
         return None
 
     def lock(self, copy: Copy, *, is_shared: bool) -> Tracking:
-        """Lock the registration of a table and topic until the transaction ends, and return its tracking state."""
+        """Lock the row that registers a topic as a table's writer, and return its `Tracking` value.
+
+        The lock lasts until the transaction ends.
+        """
         number, text = _number(self._db, copy.table), _text(TOPIC_WRITER, copy.topic)
         select = sa.select(OFFSETS.c.next_offset).where(self._row(number, text)).with_for_update(read=is_shared)
         if (tracking := self._db.connection.scalar(select)) is None:  # The row was deleted by hand, so insert it again.
@@ -166,16 +175,16 @@ class TableWriters:
         return Tracking(tracking or 0)
 
     def track(self, copy: Copy, tracking: Tracking) -> None:
-        """Store the tracking state of a table and topic. The update also makes the row's lock exclusive."""
+        """Store what is known about the snapshots that a table got from a topic. This locks the row exclusively."""
         row = self._row(_number(self._db, copy.table), _text(TOPIC_WRITER, copy.topic))
         self._db.connection.execute(OFFSETS.update().where(row).values(next_offset=int(tracking)))
 
     def sharing(self, copy: Copy, may_write: Callable[[str], bool]) -> str | None:
-        """Return why the table may have rows from elsewhere, or None.
+        """Return why another topic or source may also have written to the table, or None.
 
         Args:
             copy: The table and its topic.
-            may_write: Tells whether an unregistered topic that the connector has read may write to the table.
+            may_write: Returns whether a topic's records may go to the table. It is called for unregistered topics.
         """
         number, columns = _number(self._db, copy.table), OFFSETS.c
         is_relevant = sa.or_(columns.connector == self._connector, columns.partition == number)
