@@ -243,7 +243,8 @@ class Authorizer:
 
     def is_super_user(self, principal: str, groups: frozenset[str] = NO_GROUPS) -> bool:
         users = self.super_users
-        # As in Kafka, `User:*` in super.users is not a wildcard. It is a wildcard in a tenant's list of administrators.
+        # As in Kafka, `User:*` in super.users matches no other users. In a tenant's list of administrators, it matches
+        # all.
         return (
             principal in users
             or not users.isdisjoint(groups)
@@ -251,7 +252,10 @@ class Authorizer:
         )
 
     def reaches(self, principal: str, operation: int, resource: int, name: str) -> bool:  # noqa: ARG002
-        """Return whether the principal's cluster-wide rights apply to this resource. Only tenants restrict that."""
+        """Return whether the principal's cluster-wide rights apply to this resource.
+
+        Without tenants, they always do.
+        """
         return True
 
     def explain(
@@ -297,7 +301,8 @@ class Authorizer:
 
     def _allows_any(self, principal: str, host: str, operation: int, resource: int, groups: frozenset[str]) -> bool:
         """Return whether some resource of this type is allowed to the principal and not also denied."""
-        # Kafka first checks a dummy name, so that super users and open clusters pass regardless of other denials.
+        # As Kafka does, first check a dummy resource name. That lets super users pass, and everyone with
+        # `allow.everyone.if.no.acl.found`, even if other resources are denied.
         if self.allows(principal, host, operation, resource, self._probe, groups):
             return True
         allowed: list[AclBinding] = []

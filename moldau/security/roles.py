@@ -105,7 +105,7 @@ class RolePart(NamedTuple):
     tenant: str = ""
 
     def acls(self) -> list[AclBinding]:
-        """Return the ACLs that this part of a role needs, followed by the marker ACL that records it."""
+        """Return the ACLs for this permission, followed by a dummy ACL that records that it was granted."""
         prefix = self.tenant and self.tenant + NAME_SEPARATOR
         acls = []
         for operations, kind, name in _RIGHTS[self.role][self.key](self.name, self.value):
@@ -133,7 +133,7 @@ def acls_of(parts: Iterable[RolePart]) -> list[AclBinding]:
 
 
 def parts_to_grant(principal: str, entry: Mapping[str, Any], tenant: str = "") -> list[RolePart]:
-    """Split a role grant into one part for each option value. Raise ValueError if the grant is invalid.
+    """Split a role grant into single permissions, such as one for each topic. Raise ValueError if the grant is invalid.
 
     If the role needs a name and `entry` has none, the user's name is used.
     """
@@ -151,7 +151,7 @@ def parts_to_grant(principal: str, entry: Mapping[str, Any], tenant: str = "") -
 
 
 def parts_to_revoke(principal: str, entry: Mapping[str, Any], existing: Iterable[AclBinding]) -> list[RolePart]:
-    """Return the granted parts of a role that `entry` selects for revocation.
+    """Return the granted permissions of a role that `entry` selects for revocation.
 
     An entry without values selects the whole role. Raise ValueError if it is invalid.
     """
@@ -161,7 +161,7 @@ def parts_to_revoke(principal: str, entry: Mapping[str, Any], existing: Iterable
         return held
     chosen = [part for part in held if part.value in values.get(part.key, ())]
     for grant_name in dict.fromkeys(part.name for part in chosen):
-        # When the last topic is revoked, also revoke the parts that are useless without it.
+        # When the last topic is revoked, also revoke the permissions that are useless without a topic.
         left = [part for part in held if part.name == grant_name and part not in chosen]
         keys = {part.key for part in left}
         if not keys & {"topics", "reads", "writes"}:
@@ -172,14 +172,14 @@ def parts_to_revoke(principal: str, entry: Mapping[str, Any], existing: Iterable
 
 
 def acls_to_delete(revoked: Sequence[RolePart], existing: Sequence[AclBinding]) -> list[AclBinding]:
-    """Return the existing ACLs of the `revoked` role parts that no remaining part needs."""
+    """Return the existing ACLs that were needed only by the permissions in `revoked`."""
     gone = set(revoked)
     unneeded = set(existing).difference(acls_of(part for part in granted(existing) if part not in gone))
     return [acl for acl in acls_of(revoked) if acl in unneeded]
 
 
 def granted(acls: Iterable[AclBinding]) -> list[RolePart]:
-    """Return the granted role parts, sorted, by parsing the marker ACLs among `acls`."""
+    """Return the permissions that were granted through roles, sorted. Each is recorded as a dummy ACL in `acls`."""
     parts = []
     for acl in acls:
         match = _MARKER.fullmatch(acl.name) if acl.resource == _TOPIC else None

@@ -1,4 +1,4 @@
-"""Lets a command default to the addresses and the login of the platform that `moldau up` runs in its folder.
+"""Lets commands connect by default to the platform, which is what `moldau up` runs in the current folder.
 
 The defaults apply only if the user has not chosen a cluster. Two rules protect the platform's login:
 
@@ -39,7 +39,7 @@ _DATA_KEYS = ("log.dirs", "log.dir", "metadata.log.dir")
 
 @dataclass(slots=True)
 class PlatformUse:
-    """Records whether the running command uses this folder's platform, and which notes it has printed."""
+    """Records whether the running command connects to this folder's `moldau up`, and which notes it has printed."""
 
     is_overridden: bool = False  # the user has chosen a cluster
     platform: RunningPlatform | None = None  # None until the command uses a platform
@@ -61,13 +61,16 @@ class PlatformUse:
 
 
 def platform_use() -> PlatformUse:
-    """Return the running command's record of which platform it uses. Outside a command, no platform is used."""
+    """Return the object that records whether the running command connects to this folder's `moldau up`.
+
+    Outside a command, the result says that it does not.
+    """
     context = click.get_current_context(silent=True)
     return PlatformUse(is_overridden=True) if context is None else context.meta.setdefault(__name__, PlatformUse())
 
 
 def running_platform(fallback: str, section: str = "bootstrap") -> RunningPlatform | None:
-    """Return this folder's platform if it is running and has `section`, otherwise None.
+    """Return the platform that `moldau up` runs in this folder, if it has `section`. Otherwise return None.
 
     If the platform is stopped or lacks the section, print a note that the command uses `fallback`.
     """
@@ -115,7 +118,7 @@ def _cluster_options(file: Path) -> str:
 
 
 def platform_at(servers: str) -> RunningPlatform | None:
-    """Return this folder's platform if `servers` names one of its brokers, otherwise None."""
+    """Return the platform that `moldau up` runs in this folder, if `servers` names one of its brokers, or None."""
     with suppress(CliError):
         platform = find_platform(Path.cwd())
         if isinstance(platform, RunningPlatform) and is_same_cluster(servers, platform.addresses["bootstrap"]):
@@ -145,7 +148,7 @@ def has_own_login(settings: Mapping[str, str]) -> bool:
 def without_login(client: Mapping[str, str], own: Mapping[str, str]) -> dict[str, str]:
     """Reduce the platform's client settings to the security protocol and the certificate authority.
 
-    The certificate authority is dropped too if the user's settings, `own`, name one.
+    If the user's settings (`own`) name a certificate authority, keep only the protocol.
     """
     has_own_ca = any(key.startswith("ssl.ca.") for key in own)
     kept = ("security.protocol",) if has_own_ca else ("security.protocol", "ssl.ca.")
@@ -153,7 +156,7 @@ def without_login(client: Mapping[str, str], own: Mapping[str, str]) -> dict[str
 
 
 def platform_connection(own: Connection, *, lends_login: bool = True) -> Connection:
-    """Return the connection to this folder's platform.
+    """Return a connection to the platform that `moldau up` runs in this folder.
 
     Return the command's `own` connection if no platform is running, or if the user has chosen a cluster.
     """
@@ -199,7 +202,7 @@ def _knows_other_address(platform: RunningPlatform, settings: Mapping[str, str])
 
 
 def platform_url(section: str) -> str | None:
-    """Return the address of a service, such as "connect", of the platform that the command uses, or None."""
+    """Return the address of a service such as "connect", if the command uses `moldau up`'s platform. Else None."""
     platform = platform_use().platform
     return None if platform is None else platform.addresses.get(section)
 

@@ -237,7 +237,7 @@ def password_from(name: str, *, password_file: str | None, generate: bool) -> st
 
 
 def _first_line(file: BinaryIO) -> str:
-    """Return the first line of a stream. The rest is not read, because the writer may keep the pipe open."""
+    """Return the first line of a stream. The rest is not read, because a pipe may never be closed."""
     lines = LineSplitter("standard input")
     complete: list[bytes] = []
     while not complete and (content := file.readline()):

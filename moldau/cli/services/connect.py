@@ -203,7 +203,8 @@ def _connector_file(
 
     if settings.connectors_file == NO_FILE:
         return None
-    # Only regular files identify the worker, because a pipe has a different name in each run.
+    # The default file name is derived from `worker`, which includes the path of the worker's settings file. Ignore
+    # pipes, because a pipe has a different path in each run.
     worker_files = (name for name in files if os.path.isfile(name) and config_files.read({name: files[name]}).worker)
     worker = {
         "location": os.path.abspath(next(worker_files, ".")),
@@ -211,8 +212,8 @@ def _connector_file(
         "group.id": settings.group,
         "bootstrap.servers": ",".join(sorted(server.strip() for server in connection.bootstrap.split(","))),
     }
-    # Add the tenant to the worker's identity, unless a file for the identity without it exists. Such a file may come
-    # from a release without tenants, in which any user name could contain a slash.
+    # Give each tenant its own file, but keep using a file that already exists without the tenant. It may be from a
+    # release before tenants, when `red/alice` was an ordinary user name.
     if connection.tenant and not os.path.exists(default_path(worker, os.environ)):
         worker["tenant"] = connection.tenant
     chosen = os.path.expanduser(settings.connectors_file)
@@ -226,9 +227,7 @@ def _connector_file(
         message(f"warning: {error}")
     if not chosen and not os.path.exists(file.path):
         for path, difference in file.similar_files():
-            message(
-                f"not starting the connectors of the worker with {difference}; the setting {SETTING}={path} adopts them"
-            )
+            message(f"the worker with {difference} has stored connectors; to run them here, set {SETTING}={path}")
     return file
 
 

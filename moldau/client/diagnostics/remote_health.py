@@ -26,8 +26,8 @@ _EFFECTS = {
     "upload": "nothing is uploaded or deleted",
     "purge": "a deleted topic's objects cannot be deleted",
 }
-# Matches the object names and offsets in an error message. Without them, all partitions report an outage with the same
-# text, so their reports can be grouped.
+# Matches the object names and offsets in an error message. Once they are removed, all partitions report an outage with
+# the same text, so their reports can be grouped.
 _PLACE = re.compile(r"topics/[\w.-]+/[\w-]{22}/[\w./-]+|^offsets \d+ to \d+")
 
 

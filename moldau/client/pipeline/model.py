@@ -73,11 +73,11 @@ class PartHealth:
 class WaitingInput(NamedTuple):
     """Input that a pipeline node has not processed yet, such as a partition with lag.
 
-    `description` is shown if the input waits too long. The node is making progress if `offset` or the counter `work`
+    `description` is shown if the input waits too long. The node is making progress if either `offset` or `work`
     changes. `reader` identifies the group member, which processes its inputs one after another.
 
-    `offset` is `NO_OFFSET` if the consumer has not committed. It may have started at the end of the partition, so only
-    records that arrive later count as waiting.
+    `offset` is `NO_OFFSET` if the consumer has not committed. Such a consumer may have started at the end of the
+    partition, so only records that arrive later count as waiting.
     """
 
     name: str
@@ -145,7 +145,7 @@ class PipelineNode:
     lag: int | None = None
     """The number of records that the node has not consumed and committed yet. None for topics and sources."""
     records: int | None = None
-    """The counter behind ``rate``: the sum of a topic's end offsets, or a part's count of records."""
+    """The counter behind ``rate``: the sum of a topic's end offsets, or any other node's count of records."""
     error_count: int = 0
     errors: tuple[PipelineError, ...] = ()
     """The most recent errors: fatal ones first, then the newest first."""
@@ -156,7 +156,7 @@ class PipelineNode:
     internal_topics: tuple[str, ...] = ()
     """A program's changelog and repartition topics, which get no nodes of their own."""
     is_lag_exact: bool = True
-    """If False, ``lag`` is an upper bound: some of its offsets may be markers, aborted or compacted."""
+    """If False, ``lag`` is an upper bound: it may count markers, and aborted or compacted records."""
     is_waiting: bool = False
     """True if a connector is running but its target or its schema registry is unavailable."""
     dead_letters: int = field(default=0, compare=False)
@@ -167,7 +167,7 @@ class PipelineNode:
 
     @property
     def shown_state(self) -> str:
-        """The state to display: `blocked` or `degraded` if that applies to a node that is up, or else `state`."""
+        """The state to display. A node that is up may show `blocked` or `degraded` instead of its `state`."""
         return self.problem.state if self.problem and self.state not in DOWN_STATES else self.state
 
     @property

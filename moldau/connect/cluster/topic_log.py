@@ -68,7 +68,7 @@ class TopicLog(Generic[S]):
         self._moved = threading.Condition()
         self._asking = threading.Lock()
         self._ends_reader = BulkReader(connection)
-        self._partitions: list[PartitionKey] = []  # empty while `_ends_reader` must look up the leaders
+        self._partitions: list[PartitionKey] = []  # empty until `_ends_reader` has looked up the partitions' leaders
         self._stops = threading.Event()
 
     def start(self) -> None:
@@ -83,7 +83,7 @@ class TopicLog(Generic[S]):
     def read_to_end(self, timeout_s: float | None = None, *, with_open: bool = False) -> S:
         """Wait until all committed records are replayed, and return the state. May raise Unreachable or KafkaError.
 
-        `with_open` also waits for open transactions, and for the markers of those that have just ended.
+        `with_open` also waits until open transactions have ended and all transaction markers are written.
         """
         ends = self._ends(with_open=with_open)
 

@@ -25,7 +25,8 @@ _CURSOR = re.compile(r"s=(\w+);i=[0-9a-f]+;b=(\w+);m=([0-9a-f]+);t=[0-9a-f]+;x=\
 class LastEntries:
     """Remembers the last entry that was read or skipped in each series of journal files.
 
-    Any series may be a runtime journal, whose entries can later appear again as copies.
+    Any series may be the runtime journal. journald can later copy its entries to the persistent journal, where they
+    must be recognized.
     """
 
     def __init__(self, cursors: Iterable[str] = ()) -> None:
@@ -44,7 +45,7 @@ class LastEntries:
             self._entries[fields[1]] = fields[2], int(fields[3], 16), cursor
 
     def not_before(self, cursor: str) -> list[str]:
-        """Return the remembered cursors from the same boot as `cursor` whose time is equal or later."""
+        """Return the remembered cursors that are from the same boot as `cursor`, and are not older than it."""
         if not (fields := _CURSOR.fullmatch(cursor)):
             return []
         boot, monotonic_us = fields[2], int(fields[3], 16)
@@ -80,12 +81,12 @@ class RuntimeMarks:
             self._marks[name] = _Mark(boot, int(monotonic, 16), entry_hash)
 
     def text(self) -> str:
-        """Return the marks as text for the source offset."""
+        """Encode the last duplicate entry of each file series as text, for the source offset."""
         marks = self._marks.items()
         return ",".join(f"{name}:{mark.boot}:{mark.monotonic_us:x}:{mark.hash}".rstrip(":") for name, mark in marks)
 
     def note(self, name: str, cursor: str) -> None:
-        """Record that the file series `name` repeats entries that were already read, up to `cursor`."""
+        """Record that the entries of the file series `name` up to `cursor` are duplicates of entries already read."""
         fields = cursor_fields(cursor)
         self._marks.pop(name, None)
         self._marks[name] = _Mark(fields["b"], int(fields["m"], 16), fields["x"])
@@ -93,7 +94,7 @@ class RuntimeMarks:
             del self._marks[next(iter(self._marks))]
 
     def covers(self, name: str, cursor: str) -> bool:
-        """Return whether the entry at `cursor` lies in the already read part of the file series `name`."""
+        """Return whether the entry at `cursor` in the file series `name` was already read from the runtime journal."""
         mark = self._marks.get(name)
         return mark is not None and mark.boot in cursor and int(cursor_fields(cursor)["m"], 16) <= mark.monotonic_us
 
@@ -102,7 +103,8 @@ class RuntimeMarks:
         if not self.covers(name, cursor):
             return False
         mark, fields = self._marks[name], cursor_fields(cursor)
-        # This is the last copy. Move the mark back, because further entries with the same time are new.
+        # This is the last duplicate. Further entries with the same time are new, so end the range of duplicates just
+        # before this time.
         if (int(fields["m"], 16), fields["x"]) == (mark.monotonic_us, mark.hash):
             self._marks[name] = _Mark(mark.boot, mark.monotonic_us - 1)
         return True

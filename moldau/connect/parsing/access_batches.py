@@ -18,9 +18,9 @@ from moldau.connect.parsing.severity import severity_of_status
 from moldau.connect.parsing.timestamps import TimestampParser
 from moldau.connect.records import Texts
 
-# A class that excludes a single character is several times faster than other classes, but also matches line feeds. A
-# match that spans lines is detected by counting the matches. Unusual lines match the last alternative, which has no
-# groups.
+# A character class such as `[^"]`, which excludes one character, is several times faster than other classes. But it
+# also matches line feeds, so the matches are counted to detect one that spans lines. Unusual lines match the last
+# alternative, which has no groups.
 _LINE = re.compile(
     r"(?:([0-9a-f.:]+) - ([\w.@-]+) \[([^\]]{26})\] "
     r'"(([A-Z]+) ([^ ]+) (HTTP/[0-9.]+))" ([1-5][0-9][0-9]) ([0-9]{1,18}|-) "([^"]*)" "([^"]*)"'
@@ -100,7 +100,7 @@ def _columns(texts: Sequence[str]) -> list[list[Any]] | None:
 
 
 def _replaced(column: Sequence[Any], replacements: Mapping[Any, Any]) -> Iterable[Any]:
-    """Return a column's values with the single replacement in `replacements` applied.
+    """Return a column's values with one value replaced. `replacements` has a single entry: {old: new}.
 
     Often all or none of the values are replaced. Counting detects that faster than a dict lookup for each value.
     """

@@ -40,8 +40,8 @@ _CLOCK = (
 )
 _REGION = r"(?:Africa|America|Asia|Atlantic|Australia|Europe|Indian|Pacific|Etc)(?:/[A-Z][\w+-]{1,30}){1,2}"
 _OFFSET = r"[+-](?:0\d|1[0-4]):?(?:00|15|30|45)"
-# After a space, "-15" is more likely the start of the message. It counts as a zone only at the end of the time, or
-# before PostgreSQL's "[pid]" or level.
+# After a space, a short offset such as "-15" is more likely the start of the message. It counts as a zone only at the
+# end of the text, before "]", or before PostgreSQL's "[pid]" or a level.
 _ZONE = (
     rf"(?:\s?(?P<zone>(?<!\s)[+-]\d\d(?::?\d\d)?|{_OFFSET}|[+-]\d\d(?=$|\]| \[| (?:LOG|INFO|WARN|ERROR|FATAL|DEBUG))"
     rf"|(?:UTC|GMT)[+-]\d\d?(?::?\d\d)?|{_REGION}|{'|'.join(NAMED_ZONES)})(?!\w))?"
@@ -58,8 +58,8 @@ _NUMBER = re.compile(r"([0-9]{1,21})(?:[.,]([0-9]*+))?(?:[eE]\+?([0-9]{1,2}))?")
 _UNITS_NS = {
     digits: unit for most, unit in ((10, 10**9), (13, 10**6), (16, 10**3), (19, 1)) for digits in (most - 1, most)
 }
-# Ticks of 100 ns count from the year 1 in .NET, and from 1601 in Windows. They are unlikely to be confused with epoch
-# nanoseconds, because such a number would mean a time before 1991.
+# .NET counts ticks of 100 ns from the year 1, and Windows from 1601. Ticks are unlikely to be confused with epoch
+# nanoseconds: read as nanoseconds, they would mean a time before 1991.
 _TICKS_AT_1970 = (621_355_968 * 10**9, 116_444_736 * 10**9)
 _TICK_YEARS_MS = range(946_684_800_000, 4_102_444_800_000)  # 2000 to 2099
 _YEAR_10000_MS = 253_402_300_800_000
@@ -139,8 +139,8 @@ class TimestampParser:
     def of_parts(self, year: str | None, month: int, day: str, clock: str, *more: str | None) -> int | None:
         """Return the epoch milliseconds for a date that is given as year, month and day, or None if it is invalid.
 
-        `more` has the remaining arguments of `of`. A two-digit year means 20xx, and the time may then be at most a day
-        in the future.
+        `more` has the remaining arguments of the method `of`. A two-digit year means 20xx. If that puts the time more
+        than a day into the future, return None.
         """
         if not 1 <= month <= 12:
             return None
@@ -163,7 +163,10 @@ class TimestampParser:
         return time_ms if time_ms <= now_ms + _DAY_MS else self._minute(day, clock, zone, str(year - 1))
 
     def _minute_of(self, day: str, clock: str, zone: str | None, year: str | None) -> int:
-        """Return the epoch milliseconds at the start of a minute, as a `RepeatedMinute` if it occurs twice."""
+        """Return the epoch milliseconds at the start of a minute.
+
+        Return a `RepeatedMinute` if that local time occurs twice because daylight saving time ends.
+        """
         if year is not None:
             date = int(year), MONTHS[day[:3]], int(day[4:])
         elif day[2] == "/":
@@ -182,9 +185,10 @@ class TimestampParser:
 
 
 def _in_zone(moment: datetime, zone: str) -> datetime:
-    """Return a time in the zone that a region name, an abbreviation or an offset describes.
+    """Return `moment` with its time zone set from a region name, an abbreviation or an offset.
 
-    Raise ValueError for an ambiguous abbreviation that the time's current zone does not use.
+    An ambiguous abbreviation such as CST is accepted only if the existing zone of `moment` uses it. Otherwise, raise
+    ValueError.
     """
     if "/" in zone:
         return moment.replace(tzinfo=ZoneInfo(zone))

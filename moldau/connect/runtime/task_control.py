@@ -22,7 +22,7 @@ from moldau.worker.tracing import tracer_from_environment
 logger = logging.getLogger("moldau.connect")
 
 _INTERRUPT_AFTER_S = 3.0  # a stopping task gets this long to finish its batch
-_INTERRUPT_AGAIN_S = 0.5  # interrupts are repeated, because a task that is between two calls misses one
+_INTERRUPT_AGAIN_S = 0.5  # an interrupt has no effect between two blocking calls, so it is repeated
 Prepare = Callable[[WorkerTask, ConnectorConfig], None]
 
 

@@ -45,7 +45,7 @@ def not_stopped(name: str) -> ConfigError:
 class TaskView:
     """A snapshot of a task's status, without secrets.
 
-    `failure` is the class name of the exception in `trace`. `skipped` includes lost input.
+    `failure` is the class name of the exception in `trace`. The count `skipped` also includes input that was lost.
     """
 
     state: TaskState

@@ -1,8 +1,8 @@
 """Keeps the `moldau.` headers of captured records correct as the records pass through transforms.
 
 A sink may delete the rows that a snapshot did not find, but only if ordinary deletes reach that sink. A record's
-snapshot header (its mark) lists the forms in which deletes arrive: as events, as tombstones, or both. Each step updates
-this list. When no form is certain to pass, the mark becomes `kept`, and the sink keeps the rows.
+snapshot header therefore lists the forms in which deletes arrive: as events, as tombstones, or both. Each transform
+step removes the forms that it may drop. If no form is left, the header says `kept`, and the sink keeps the rows.
 
 Each step declares what it does to deletes. It is not tested with an artificial delete, because user code may have side
 effects, and a filter may pass one delete and drop the next.
@@ -50,9 +50,9 @@ def has_marks(records: Iterable[Record]) -> bool:
 
 
 def deletes_after(step: Step, topic: str, forms: Deletes) -> Deletes | None:
-    """Return whether a topic's deletes leave a step as events or tombstones, given the `forms` that enter it.
+    """Return the forms (events, tombstones) that a topic's deletes have after a transform step.
 
-    Return None if the result may differ from one delete to the next.
+    `forms` are their forms before the step. Return None if the result may differ from one delete to the next.
     """
     transform, predicate = step.transform, step.predicate
     is_by_topic = isinstance(predicate, TopicNameMatches)
@@ -71,7 +71,7 @@ def deletes_after(step: Step, topic: str, forms: Deletes) -> Deletes | None:
 
 
 class MarkedStep:
-    """Applies one step to captured records, and keeps their snapshot and other capture headers correct."""
+    """Applies one transform step to change data capture records, and keeps their `moldau.` headers correct."""
 
     def __init__(self, step: Step) -> None:
         self._step = step
@@ -83,10 +83,10 @@ class MarkedStep:
         self._warned: dict[str, int] = {}  # by topic, the id of the last snapshot that caused a warning
 
     def apply(self, apply: Apply, record: Record) -> Outcome:
-        """Transform a captured record with `apply`, and update its capture headers for what the step may change.
+        """Transform a change data capture record with `apply`, and keep its `moldau.` headers correct.
 
-        `apply` includes the step's predicate. A row that was captured again is dropped if the step would turn it into a
-        new event.
+        `apply` includes the step's predicate. The connector sometimes sends a row a second time. Such a row is dropped
+        if the transform would make it look like a new event.
         """
         step, mark = self._step, find_mark(record.headers)
         repeated = next((header for header in record.headers if header[0] == REPEATED_HEADER), None)
@@ -103,8 +103,8 @@ class MarkedStep:
         if not self._keeps_values and (texts := find_texts(record.headers)) and step.applies_to(record):
             self._filter_texts(record, texts)
         if READS_CASCADES in record.headers and not self._deletes_after(record.topic, Deletes.BOTH):
-            # The step may drop deletes, so a snapshot will not remove rows from child tables. Remove the header, so
-            # that the target still cascades deletes itself.
+            # The header READS_CASCADES promises that snapshots remove the child rows of cascading deletes. That fails
+            # if the step may drop deletes. Remove the header, so that the target cascades deletes itself.
             record.headers = [header for header in record.headers if header != READS_CASCADES]
         if mark is not None and mark.state is not SnapshotState.KEPT:
             forms = self._deletes_after(record.topic, mark.deletes)
@@ -123,9 +123,9 @@ class MarkedStep:
         return outcome
 
     def _filter_texts(self, record: Record, texts: Texts) -> None:
-        """Remove every field that the step may change from the header that holds the database's original values.
+        """Update the header `moldau.texts`, which holds the database's original values of some fields.
 
-        Otherwise the header would still carry data that the step removes.
+        Remove every field that the step may change. Otherwise, the header would still carry data that the step removes.
         """
         step = self._step
         kept = {
@@ -145,10 +145,10 @@ class MarkedStep:
                 )
 
     def _carried(self, apply: Apply, carrier: Record) -> Outcome:
-        """Transform the artificial delete that reports an empty table, and warn if the step drops it.
+        """Transform the artificial delete that tells sinks that a table is empty. Warn if the step drops it.
 
-        A tombstone of this kind represents delete events too. It therefore bypasses a step that drops tombstones,
-        because that step still passes delete events.
+        If this delete is a tombstone, it bypasses a step that drops tombstones. Such a step still passes ordinary
+        delete events, so the sinks are meant to delete rows.
         """
         if carrier.value is None and self._deletes_after(carrier.topic, Deletes.TOMBSTONE) == Deletes.NONE:
             return carrier
@@ -166,7 +166,7 @@ class MarkedStep:
         return outcome
 
     def _warn(self, mark: SnapshotMark, *, is_certain: bool) -> None:
-        """Warn once per snapshot that the step may drop deletes, so that copies keep deleted rows."""
+        """Warn once per snapshot that the step may drop deletes. Target tables would then keep deleted rows."""
         if not (mark.is_counted or mark.carrier) or self._warned.get(mark.topic) == mark.id:
             return
         self._warned[mark.topic] = mark.id

@@ -31,7 +31,7 @@ from moldau.worker.user_code import describe_user_error
 
 logger = logging.getLogger(__name__)
 
-_QUIET_S = 10.0  # how long after the first record a configured field may stay unseen before a warning
+_QUIET_S = 10.0  # warn if no record has had a configured field this long after the first record
 
 
 class Rejection(NamedTuple):
@@ -88,12 +88,12 @@ class Chain:
 
     @property
     def removes_data(self) -> bool:
-        """Whether a step drops, masks or redacts."""
+        """Whether any transform drops, masks or redacts data."""
         return any(step.transform.removes_data for step in self.steps)
 
     @property
     def parses(self) -> bool:
-        """Whether a step makes log records."""
+        """Whether any transform parses text into log records."""
         return any(step.transform.parses for step in self.steps)
 
     @property
@@ -102,7 +102,7 @@ class Chain:
         return {name for step in self.steps for name in step.transform.removed_by_name}
 
     def may_set(self, field: str) -> bool:
-        """Return whether a step may give a field other content, apart from parsing and masking."""
+        """Return whether any transform may write a new value to `field`. Parsing and masking do not count."""
         return any(
             step.is_user_code
             or field in step.transform.inputs
@@ -117,7 +117,7 @@ class Chain:
         return any(field in step.transform.constant_fields for step in self.steps)
 
     def warn_of_missing_fields(self, *, is_last_call: bool, now_s: Callable[[], float] = time.monotonic) -> None:
-        """Warn about fields that the transforms name but that have occurred in no record.
+        """Warn about configured field names that have not occurred in any record.
 
         A task calls this regularly, so that the warning also appears when there are few records.
         """
@@ -131,7 +131,8 @@ class Chain:
     def apply(self, records: list[Record], long_lines: Mapping[int, Hashable] | None = None) -> Transformed:
         """Apply all steps to the records, which may be changed in place.
 
-        `long_lines` maps the index of each record that is a piece of a long line to an id of that line.
+        An overlong line is split into several records. `long_lines` maps the index of each such record to an id of its
+        line.
         """
         self.masked_keys.clear()
         self.redacted_keys.clear()
@@ -163,15 +164,19 @@ class Chain:
         return self._apply([step], records, self._stepwise)
 
     def _announce(self, are_logs: bool) -> None:
-        """Tell each step whether it gets log records, because earlier steps may remove the fields that show this."""
+        """Tell each transform whether its input consists of log records.
+
+        A transform cannot detect that itself, because earlier transforms may have removed the typical fields.
+        """
         for step in self.steps:
             step.transform.gets_log_records = are_logs
             are_logs = are_logs or (step.transform.parses and step.predicate is None)
 
     def apply_same_key(self, records: SameKeyRecords) -> tuple[SameKeyRecords, Transformed | None]:
-        """Transform a batch with one key, processing it as a whole for as many steps as possible.
+        """Transform a batch whose records all have the same key.
 
-        Return the batch after these steps, and the result of the remaining steps, which is None if no steps remain.
+        As many leading steps as possible process the batch as a whole. Return the batch after these steps, and the
+        result of the remaining steps. That result is None if no steps remain.
         """
         given, done = len(records), 0
         self.masked_keys.clear()
@@ -228,9 +233,9 @@ class Chain:
         return result
 
     def _for_piece(self, step: Step, apply: Apply, line: Hashable) -> Apply:
-        """Wrap a step so that it treats all pieces of a long line consistently.
+        """Wrap a transform so that it treats all records that were split from one overlong line alike.
 
-        This is needed because only the first piece has the parsed fields that filters and predicates test.
+        Only the first of these records has the parsed fields that filters and predicates test.
         """
         decisions, transform = self._line_decisions, step.transform
         if transform.filters and not step.is_user_code:
@@ -260,7 +265,7 @@ class Chain:
             self._warn_of_unparsed_lines()
 
     def _warn_of_unparsed_lines(self) -> None:
-        """Warn once if a line could not be parsed, because it still contains the data that transforms should remove."""
+        """Warn once if a line could not be parsed. Such a line may still contain data that should have been removed."""
         counters = ["unparsed_lines", *(f"transforms.{step.name}.unparsed_lines" for step in self.steps)]
         if any(map(self.counts.get, counters)):
             self._warns_of_unparsed = False
@@ -297,8 +302,8 @@ def _reshaped(records: SameKeyRecords, steps: Sequence[Step]) -> tuple[SameKeyRe
     if result is None:
         return records, 0
     _look_at_columns(records, steps)
-    # Redo the rows that may hold a copy of a removed value. This cannot fail, because the steps have already accepted
-    # all rows.
+    # A removed value may also occur in another field, so transform such rows again one by one. This cannot fail,
+    # because the steps have already accepted all rows.
     for index in result.suspects:
         record = Record(records.topic, msgspec.Raw(contents[index]), records.key)
         for step in steps:
@@ -308,7 +313,7 @@ def _reshaped(records: SameKeyRecords, steps: Sequence[Step]) -> tuple[SameKeyRe
 
 
 def _look_at_columns(records: SameKeyRecords, steps: Sequence[Step]) -> None:
-    """Show each step the field names that it would see, so that it does not warn of missing fields."""
+    """Tell each transform which fields its input has, so that it does not warn that they are missing."""
     if any(step.missing_fields is not None and step.missing_fields.unseen for step in steps):
         fields = {name: Column(0) for name in msgspec.json.decode(records.values[0])}
         for step in steps:

@@ -1,8 +1,10 @@
-"""Makes filters and routers decide only once for a line that exceeds `line.max.bytes` and is read in pieces.
+"""Makes filters and routers treat an overlong line as a whole.
 
-They see the first piece, and the other pieces are dropped, skipped or routed with it. A Python transform also gets the
-later pieces of a line that it keeps. The decisions are only in memory: after a restart, the rest of a line counts as a
-new line.
+A line that exceeds `line.max.bytes` is split into several records, called pieces. Filters and routers see only the
+first piece, and their decision also applies to the other pieces. If a Python transform keeps the first piece, it gets
+the later pieces too.
+
+The decisions are only in memory. After a restart, the rest of a line counts as a new line.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ T = TypeVar("T")
 
 
 class LineDecisions:
-    """Remembers what each step did with the first piece of a long line, so that later pieces follow it."""
+    """Remembers what each transform did with the first record of a split line, to repeat it for the later records."""
 
     def __init__(self) -> None:
         self._topics: dict[Hashable, list[str]] = {}  # by line, step and the topic before that step
@@ -36,7 +38,10 @@ class LineDecisions:
         self._warnings = LogLimiter(logger)
 
     def once(self, line: Hashable, step_name: str, apply: Apply) -> Apply:
-        """Wrap a filter so that it runs only on the first piece of `line`, and later pieces get the same topics."""
+        """Wrap a filter so that it runs only on the first record of a split line.
+
+        The line's later records are dropped or routed like the first.
+        """
 
         def decide(record: Record) -> Outcome:
             key = line, step_name, record.topic
@@ -47,9 +52,9 @@ class LineDecisions:
         return decide
 
     def following_first(self, line: Hashable, step_name: str, apply: Apply, counts: Counter[str]) -> Apply:
-        """Wrap a user's transform so that later pieces of `line` are dropped or routed like the first.
+        """Wrap a user's transform so that the later records of a split line are dropped or routed like the first.
 
-        The transform still runs on each piece of a line that it keeps, because it may remove data.
+        If the line is kept, the transform still runs on each of its records, because it may have to remove data.
         """
 
         def decide(record: Record) -> Outcome:
@@ -71,7 +76,10 @@ class LineDecisions:
         return decide
 
     def from_first_match(self, line: Hashable, step_name: str, test: Callable[[Record], bool], apply: Apply) -> Apply:
-        """Wrap a step so that it applies to the first piece of `line` that passes `test`, and to all later pieces."""
+        """Wrap a conditional transform for a line that was split into several records.
+
+        Once one of these records passes `test`, the transform applies to that record and to all later ones.
+        """
 
         def decide(record: Record) -> Outcome:
             key = line, step_name, record.topic

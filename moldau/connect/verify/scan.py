@@ -1,4 +1,6 @@
-"""Makes the first pass over a copy, which finds the rows that may differ in the cheapest possible way.
+"""Makes the first pass of a comparison between source and target tables.
+
+It finds, as cheaply as possible, the rows that may differ.
 
 - If both databases sort the key alike, they compute a checksum for each range of keys.
 - If a checksum differs, the keys sort differently, or several tables share a target, the databases send a key and a
@@ -21,7 +23,7 @@ _Hashes = Iterator[tuple[Texts, int]]
 
 
 class Scan:
-    """Reads a copy and its sources once, and enters the rows that may differ in a ledger.
+    """Reads a target table and its source tables once, and records the rows that may differ in a `Ledger`.
 
     `advance` reports progress. It is called with the number of source rows that were just read.
     """
@@ -36,7 +38,7 @@ class Scan:
         self.rows = 0
 
     def run(self) -> None:
-        """Scan the copy by checksums of key ranges if possible, and otherwise row by row."""
+        """Compare source and target by checksums of key ranges if possible, and otherwise row by row."""
         if self.on_servers and (key := self._copy.shared_key):
             # Query both servers in parallel, which is faster and lets them see nearly the same moment.
             with ThreadPoolExecutor(1) as thread:
@@ -49,12 +51,12 @@ class Scan:
         self._advance(rows)
 
     def _by_ranges(self, key: Sequence[str], thread: Executor) -> None:
-        """Compare the checksums of each key range, and enter the row hashes of differing ranges in the ledger."""
+        """Compare the checksums of each key range. If they differ, record the hash of each row in that range."""
         copy = self._copy
         [feed], target = copy.feeds, copy.reader
         source, low = feed.table.reader, None
         for key_range in source.ranges(self._range_rows):
-            # The target cannot search for this bound, so merge this range with the next.
+            # This range's upper bound is not a valid key in the target, so merge the range with the next.
             if not target.can_search(key, key_range.high):
                 continue
             key_range, low = key_range._replace(low=low), key_range.high
@@ -68,9 +70,9 @@ class Scan:
                 self._ledger.add(TARGET, self._target_hashes(theirs))
 
     def _by_rows(self) -> None:
-        """Enter the hashes of all rows in the ledger.
+        """Record the hashes of all source and target rows, so that they can be matched.
 
-        Source and target are read in turns, so that most rows find their match before the ledger must use the disk.
+        Source and target are read alternately, so that most rows are matched before they would spill to disk.
         """
         copy, rows = self._copy, self._range_rows
         sources = ((feed, piece) for feed in copy.feeds for piece in feed.table.reader.pieces(rows))
@@ -81,7 +83,7 @@ class Scan:
                 self._ledger.add(TARGET, self._target_hashes(piece))
 
     def _add_source(self, feed: Feed, condition: str) -> None:
-        """Enter the hashes of the source rows that match a condition in the ledger."""
+        """Record the hashes of the source rows that satisfy a SQL condition, for matching with the target's rows."""
         copy = self._copy
         if self.on_servers:
             identity = list(filter(None, feed.origins))
@@ -91,20 +93,20 @@ class Scan:
         self._count(self._ledger.add(SOURCE, hashes))
 
     def _target_hashes(self, condition: str) -> _Hashes:
-        """Return the identity and hash of each row of the copy that matches a condition."""
+        """Return the identifying columns and the hash of each target row that satisfies a SQL condition."""
         copy = self._copy
         if self.on_servers:
             return self._split(copy.reader.hashes(copy.columns[: copy.width], copy.target_texts_sql, condition))
         return self._hashed(copy.target_rows(condition))
 
     def _split(self, rows: Iterable[Sequence[Any]]) -> _Hashes:
-        """Split each result row into its identity and its hash.
+        """Split each result row into its identifying columns and its hash.
 
         A row that was too large to hash gets a unique negative number, so that it matches no other row.
         """
         return ((tuple(row[:-1]), next(self._unhashed) if row[-1] is None else int(row[-1])) for row in rows)
 
     def _hashed(self, rows: Iterable[Texts]) -> _Hashes:
-        """Return the identity and the locally computed hash of each row."""
+        """Return the identifying columns and the locally computed hash of each row."""
         width = self._copy.width
         return ((row[:width], digest(row)) for row in rows)

@@ -18,7 +18,9 @@ from moldau.client.grouping import grouped
 N = TypeVar("N")
 Arc = tuple[int, int]
 
-WAYPOINTS_MAX = 5000  # a layout that needs more waypoints is redone with shorter edges, some leading left
+# A waypoint is where a long edge crosses a layer. A layout that needs more than this many is redone with shorter edges,
+# even if some then point left.
+WAYPOINTS_MAX = 5000
 SWEEPS = 8
 SWEEP_BUDGET = 60_000  # the most edge segments that all sweeps may visit, so a dense graph gets fewer sweeps
 
@@ -66,7 +68,7 @@ def layered(count: int, edges: Sequence[Arc], wide: Collection[int] = ()) -> Lay
 
 
 def neighbours_of(edges: Iterable[tuple[N, N]]) -> dict[N, list[N]]:
-    """Return each node's neighbours in both directions, in the order of the edges. Any other node has none."""
+    """Return each node's neighbours in both directions, in the order of the edges. Unknown nodes map to []."""
     return grouped(pair for source, target in edges for pair in ((source, target), (target, source)))
 
 

@@ -78,7 +78,7 @@ def read_plain(data: bytes) -> list[RecordKeyValue] | None:
 
 
 def split_batches(stored: Iterable[bytes]) -> Iterator[bytes]:
-    """Split large batches into smaller ones, so that loading can yield in between.
+    """Split large batches into smaller ones, so that loading them does not block the event loop for long.
 
     Compressed, transactional and corrupt batches stay whole.
     """

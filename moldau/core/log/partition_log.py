@@ -1,7 +1,7 @@
 """The log of one partition (Kafka's UnifiedLog): append, roll, roll back failed writes, truncate.
 
-Appends get their offsets and are buffered; `LogWriter` writes each loop turn's buffer. Reading is in `LogReader`.
-Other modules change a log only through its methods and those of its parts (`log_state.py`).
+Appends get their offsets and are buffered. `LogWriter` writes the buffer once per iteration of the event loop. Reading
+is in `LogReader`. Other modules change a log only by calling methods, on the log or on the classes in `log_state.py`.
 
 Invariant: synced_offset <= written_offset <= end_offset, and each is a batch boundary.
 """
@@ -110,15 +110,16 @@ class StreamIndex(Protocol):
 
     @property
     def last_marker(self) -> int:
-        """An upper bound for the offsets of the indexed deletion markers, or -1 if there are none."""
+        """An offset that is at or after every indexed record that deletes a stream, or -1 if there is none."""
 
     def can_trim(self, offset: int, retry: Callable[[], None]) -> bool:
         """Return whether the index allows deleting the records below `offset`. If not, call `retry` later."""
 
     def committed_runs(self, offset: int) -> list[str]:
-        """Return the index files if they have all entries below `offset` and cover only committed records.
+        """Return the index files that cover the log below `offset`.
 
-        Otherwise start storing the missing entries, and return an empty list.
+        The files must be complete, and must cover only committed records. If they do not, start storing the missing
+        entries, and return an empty list.
         """
 
     def discard_run(self, path: str, reason: str) -> None:
@@ -149,7 +150,7 @@ class DirectoryWriter(Protocol):
         """Truncate `log` without blocking the loop for long."""
 
     def start_moved(self, log: PartitionLog, gone: list[LogSegment]) -> None:
-        """Persist the advanced start offset of `log`, and delete the files of the segments `gone`."""
+        """Store the new start offset of `log`, and delete the files of the segments in `gone`."""
 
     def refusal(self, log: PartitionLog) -> Refusal | None:
         """Return the rejection for appends if the disk is full or too slow, or else None."""
@@ -320,7 +321,7 @@ class PartitionLog(LogReader):
         self.fence()
 
     def take_unsynced(self) -> dict[LogSegment, None]:
-        """Hand the unsynced segments to a sync round."""
+        """Return the unsynced segments and forget them. The caller must sync them."""
         segments, self.unsynced = self.unsynced, {}
         return segments
 
@@ -350,7 +351,9 @@ class PartitionLog(LogReader):
     def append(
         self, batch: Buffer, leader_epoch: int, *, internal: bool = False, transactional: bool = False
     ) -> int | DuplicateBatch | Refusal:
-        """Buffer one batch for this loop turn's write, and return its base offset.
+        """Buffer one batch, and return its base offset.
+
+        The batch is written at the end of this iteration of the event loop.
 
         `batch` is one partition's records field of a Produce request; the caller may reuse the buffer afterwards.
         `internal` batches come from the broker and may hold control records and have any size. `transactional` means
@@ -454,7 +457,9 @@ class PartitionLog(LogReader):
         self.adopt([empty], offset, offset, LeaderEpochCache(), clean=self._closed_cleanly)
 
     def make_file(self) -> None:
-        """Schedule creating the file of the empty active segment, whose name preserves the offset across a restart.
+        """Schedule the creation of a file for the empty active segment.
+
+        The file's name preserves the log's offset across a restart.
 
         `file_pending` is cleared when the creation has succeeded or failed.
         """
@@ -527,16 +532,16 @@ class PartitionLog(LogReader):
 
     @property
     def is_searching(self) -> bool:
-        """Whether the log is empty, but the bucket must still be searched for its records."""
+        """Whether the local log is empty, and remote storage has yet to be searched for the partition's records."""
         return self.remote is not None and self.remote.is_searching
 
     def attach_remote(self, remote: RemoteLog) -> RemoteLog:
-        """Attach `remote` if the log has no remote part yet, and return the log's remote part."""
+        """Attach `remote` as the log's remote storage, unless one is already attached. Return the attached one."""
         self.remote = self.remote or remote
         return self.remote
 
     def prepare_starts_with(self, preparer: StartPreparer) -> None:
-        """Have retention ask `preparer` before it deletes local copies."""
+        """Set the object that retention must ask before it deletes the local files of uploaded segments."""
         self.local_start = preparer
 
     def extend_to_remote(self, earliest_offset: int, *, is_stored: bool) -> None:
@@ -548,7 +553,7 @@ class PartitionLog(LogReader):
         self.has_remote_start = is_stored
 
     def _drop(self, gone: list[LogSegment]) -> None:
-        """Stop tracking the removed segments `gone`, and have the writer delete them and save the start offset."""
+        """Forget the removed segments in `gone`. The writer then deletes their files and saves the start offset."""
         for segment in gone:
             self.unsynced.pop(segment, None)
         self.checkpoint.drop_segments(gone)
@@ -838,7 +843,10 @@ class PartitionLog(LogReader):
         self.unsynced[segment] = None  # sync the trim, or a power loss could bring back zeros inside the log
 
     def flush_ms_due(self, now_ms: int) -> bool:
-        """Return whether the log has been unsynced for `flush.ms`, counted from the first call that noticed it."""
+        """Return whether the log has had unsynced data for `flush.ms`.
+
+        The time counts from the first call of this method that saw the unsynced data.
+        """
         if self.durable or not self.unsynced or self.config.flush_ms == LONG_MAX:
             self._unsynced_since_ms = None
             return False

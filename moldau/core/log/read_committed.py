@@ -37,11 +37,14 @@ _base_offset = attrgetter("base_offset")
 def collect_aborted_transactions(
     log: PartitionLog, offset: int, piece: FileSlice, upto: int
 ) -> list[AbortedTransaction]:
-    """Return the aborted transactions for a Fetch of `piece`, from `offset` to the stable offset `upto`.
+    """Return the aborted transactions that a Fetch response must list for the file slice `piece`.
 
-    They are in marker order, and may include transactions that start later in the same segment. If the index is not
-    verified yet, a check is attached to `piece`. If the index is known to be wrong, `piece` is cut before that point.
-    If nothing would remain, `piece` is released and CorruptData is raised.
+    The fetch covers `offset` up to the last stable offset `upto`. The result is in marker order, and may include
+    transactions that start later in the same segment.
+
+    If the transaction index is not verified yet, a check is attached to the slice. If the index is known to be wrong
+    from some position on, the slice is shortened to end there. If nothing would remain, the slice is released and
+    CorruptData is raised.
     """
     segments = log.segments
     start = number = max(0, bisect_right(segments, offset, key=_base_offset) - 1)
@@ -132,8 +135,8 @@ class _OutcomeCheck:
     def _markers(self) -> Generator[ScannedMarker, None, None]:
         """Yield the markers from the start of the slice until all its transactions have ended.
 
-        If that point is N bytes after the end of the slice, the scan continues for another N bytes. This verifies the
-        following slices in advance, so that they do not scan the same bytes again and again.
+        If the last of these markers is N bytes after the end of the slice, scan another N bytes. This verifies the
+        following slices in advance, so that each later fetch need not scan the same bytes again.
         """
         transactions = AbortScan(self._offset)
         passed, start, stop = 0, self._start, None
@@ -159,4 +162,4 @@ class _OutcomeCheck:
                     self._unreadable = f"a transaction continues past damage in {segment.path()}: {scan.problem}"
                 return
             passed, start = passed + size, 0
-        self._confirmed = max(self._confirmed, self._end)  # still open transactions have no marker to check
+        self._confirmed = max(self._confirmed, self._end)  # transactions that are still open have no marker to check

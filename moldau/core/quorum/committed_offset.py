@@ -64,9 +64,9 @@ class CommittedOffsetFile:
     def scan(self, batch: bytes) -> None:
         """Infer the committed offset from a stored batch. Call this for each batch, in log order.
 
-        In a quorum of several voters, a leader appends data only after the first batch of its epoch is committed. So a
-        data batch proves that this first batch was committed. This gives a lower bound even if the committed offset was
-        not saved, as in a backup.
+        In a quorum of several voters, each leader first writes a LeaderChange batch, and appends data only after that
+        batch is committed. So a data batch proves that the LeaderChange batch of its epoch was committed. This gives a
+        lower bound even if the committed offset was not saved, as in a backup.
         """
         view = RecordBatch(batch)
         if not view.is_control:
@@ -109,7 +109,7 @@ class CommittedOffsetFile:
         """Record that the file was written, and schedule the next write after a pause."""
         if error is not None:
             log.warning("%s cannot be written: %s", self._path, error)
-        self._written = offset  # also after a failure, so that only the next commit causes a retry
+        self._written = offset  # set even after a failure, so that the retry waits for the next commit
         self._owner.host.after(WRITE_INTERVAL_MS, self._write_again)
 
     def _write_again(self) -> None:

@@ -12,7 +12,7 @@ from moldau.core.metadata.image.metadata_image import PartitionImage
 from moldau.core.replication.replica import LocalReplica
 from moldau.core.replication.throttle import ReplicationThrottle
 
-CREDIT_MS = 200  # unused rate is kept this long, because throttles are checked only every 100 ms
+CREDIT_MS = 200  # unused allowance is kept this long, because throttles are checked only every 100 ms
 PIECES_PER_SECOND, PIECE_BYTES_MIN, PIECE_BYTES_MAX = 200, 64 * KIB, 10 * MIB
 
 
@@ -53,7 +53,7 @@ class MoveThrottle:
         return self._receiving if follower == self._node_id else self._sending
 
     def allow_produced(self, leader: LocalReplica, now_ms: int) -> None:
-        """Credit the sending throttle with the bytes that were produced to the partition since the last call."""
+        """Let the leader send extra bytes: as many as were produced to the partition since the last call."""
         key, end = (leader.topic_id, leader.index), leader.log.end_mark
         produced = leader.log.bytes_since(self._ends.get(key, end))
         self._ends[key] = end

@@ -83,7 +83,7 @@ class PostgreSQLStaging:
 
     @contextmanager
     def redirected(self, live: Sequence[str]) -> Iterator[None]:
-        """Direct the block's statements to the staged tables. Raise StoreError if it used a live table."""
+        """Make SQL in the `with` block use the new version's tables. Raise StoreError if it has used a live table."""
         with self._search_path():
             yield
         for (name,) in self._query(_TOUCHED, schema=self._live_schema, names=list(live)):
@@ -124,7 +124,7 @@ class PostgreSQLStaging:
         self._run(f"DROP SCHEMA IF EXISTS {quoted(self._schema)} CASCADE")
 
     def _is_shared(self, statement: Any) -> bool:
-        """Return whether a statement creates an object that should not be staged.
+        """Return whether a statement creates an object that does not belong in the new version's temporary schema.
 
         Such objects are the sequences of other tables, and enums that already exist with the same labels.
         """

@@ -1,8 +1,8 @@
 """A small key-value table stored in one stream, which loads without reading the stream's whole history.
 
-Each record sets or deletes a key. It also carries a floor, the version up to which all records are obsolete. A reader
-takes the floor from the last record, and reads on from there. Writers copy old entries forward, so that the floor keeps
-rising.
+Each record sets or deletes a key. It also carries a "floor": all records up to that stream version are obsolete. A
+reader takes the floor from the last record, and starts reading there. Writers append the oldest entries again, so that
+the floor keeps rising.
 """
 
 from __future__ import annotations
@@ -99,7 +99,7 @@ class StreamTable(Generic[V]):
         return wanted
 
     async def _write(self, changes: Mapping[str, V | None]) -> None:
-        """Append the changes, and copy a few of the oldest entries forward so that loads stay short."""
+        """Append the changes. Also append a few of the oldest entries again, so that loading can skip old records."""
         kept = ((key, entry) for key, entry in self._entries.items() if key not in changes)
         oldest = list(islice(kept, 2 * len(changes) + 1))
         limit = self._version - 2 * len(self._entries) - _SPARE_RECORDS

@@ -82,7 +82,7 @@ class AuditEventQueue:
         self._add(AuditEventType.LIMIT, data, self._config.queue_bytes_max // 2)
 
     def moved(self, data: Mapping[str, Any]) -> None:
-        """Log a move of the balancer. Moves may use only half of the queue, because a plan can be large."""
+        """Log a partition move by the balancer. Moves may use only half of the queue, because a plan can be large."""
         self._add(AuditEventType.MOVE, data, self._config.queue_bytes_max // 2)
 
     def closed(self) -> None:

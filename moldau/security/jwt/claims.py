@@ -75,7 +75,8 @@ def validate_claims(
 ) -> ValidatedToken:
     """Return a token's subject, expiry time, tenant and groups. Raise InvalidToken if a claim is unacceptable.
 
-    As in Kafka, an `unsigned` token need not say when it was issued, and may name an audience where none is expected.
+    As in Kafka, an `unsigned` token need not say when it was issued. It may also name an audience even if none is
+    expected.
     """
     expires_ms = _time(claims, "exp")
     if "iat" in claims or not unsigned:

@@ -40,9 +40,10 @@ def flat_columns(values: ValueSpans, fields: Mapping[str, Shape], wanted: Sequen
 
 
 def _notations(values: ValueSpans, fields: Mapping[str, Shape]) -> Iterator[tuple[ValueSpans, Sequence[bytes]]]:
-    """Yield pairs of values and encoded field names for the JSON kernel to try, the most likely pair first.
+    """Yield variants of the input for the JSON parser to try, the most likely first.
 
-    Several attempts are needed, because some producers escape non-ASCII names or end each value with a line feed.
+    Each variant has the values and the encoded field names. Variants are needed because some producers escape non-ASCII
+    names, or end each value with a line feed.
     """
     spellings = dict.fromkeys(
         tuple(quote(name)[1:-1].encode() for name in fields) for quote in (encode_basestring, encode_basestring_ascii)
@@ -82,7 +83,7 @@ def _projected(
 
 
 def _kind(kernels: ModuleType, shape: Shape) -> int:
-    """Return the JSON kernel's code for a column type. An unsupported type gets the code for null only."""
+    """Return the JSON parser's code for a column type. For an unsupported type, the code accepts only null."""
     if not isinstance(shape, Scalar):
         return int(kernels.NESTED if isinstance(shape, StructShape) else kernels.NULL)
     if shape.name == FIXED_POINT:

@@ -93,8 +93,8 @@ def result_column(name: str, annotation: Any, values: Sequence[Any]) -> pl.Serie
 def bounded(state: bytes, aggregate: Aggregate) -> bytes:
     """Return the state, or raise OverflowError if it is too large for a changelog record.
 
-    Growing aggregates, such as `collect`, are not checked. They use this function only in sessions and sliding windows,
-    whose store has no size limit.
+    Aggregates whose state grows without limit, such as `collect`, are not checked. They get here only from sessions and
+    sliding windows, whose store has no size limit.
     """
     if len(state) > STATE_BYTES_MAX and not aggregate.grows:
         hint = "keep fewer or smaller values"

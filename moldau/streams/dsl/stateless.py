@@ -75,7 +75,7 @@ class SelectNode(StatelessNode):
     computed: Mapping[str, Expr]
     extends: bool
     text: str
-    # Describes how the passed fields were decoded, if the input's class does not show that. It is part of the
+    # Describes how the fields in `passed` were decoded, if the input's class does not show that. It is part of the
     # fingerprint that detects edits to the program.
     declared: str = ""
 
@@ -184,7 +184,7 @@ class RecordMapNode(StatelessNode):
 
 @dataclass(frozen=True, eq=False)
 class RouteNode(StatelessNode):
-    """Describes an output that chooses a topic for each record. Its next steps are the declared topics' sinks."""
+    """Describes an output that chooses a topic for each record. It is followed by one sink per declared topic."""
 
     topic: Selector
     format: str

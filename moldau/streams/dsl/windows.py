@@ -153,8 +153,8 @@ class Calendar(FixedWindow):
     def start(self, timestamp: int) -> int:
         first = self._first_day(timestamp)
         following = self._midnight(self._after(first))
-        # If the clock was set back across midnight, the local date can be the old one although the next window has
-        # begun.
+        # Daylight saving time can set the clock back across midnight. The local date is then yesterday's again,
+        # although the next window has already begun.
         return following if following <= timestamp else self._midnight(first)
 
     def end(self, start: int) -> int:

@@ -18,7 +18,7 @@ Write = tuple[str, bytes | None, bytes | None, int | None, int, Headers | None]
 
 
 class TaskProgress(NamedTuple):
-    """A committed offset and its metadata. `start` is the offset at which the streams began to read."""
+    """A committed offset and its metadata. `start` is the offset at which the program's streams began to read."""
 
     offset: int
     times: str
@@ -54,7 +54,10 @@ class ProgramStorage(Protocol):
     def save(self, manifest: Manifest) -> None: ...
 
     def routed_topics(self) -> set[str]:
-        """Return the topics that routes without declared topics have chosen so far."""
+        """Return the undeclared output topics that the program has used so far.
+
+        The names of these topics are computed from the records, so they are known only at run time.
+        """
 
     def progress(self, *, stable: bool = False) -> dict[Partition, TaskProgress]:
         """Return the program's committed offsets with their metadata.
@@ -98,7 +101,7 @@ class ProgramStorage(Protocol):
     def fetch_schemas(self, ids: SchemaIds) -> None: ...
 
     def partition_counts(self, replaced: Collection[str]) -> dict[str, int]:
-        """Return the partition counts that the program's topics will have after `replaced` are recreated."""
+        """Return the partition counts of the program's topics after the topics in `replaced` are recreated."""
 
     def exclusive(self, is_needed: Callable[[], bool]) -> AbstractContextManager[None]:
         """Return a lock that keeps the program's other processes from running.
@@ -107,7 +110,7 @@ class ProgramStorage(Protocol):
         """
 
     def require_rights(self, outputs: Collection[str], replaced: Collection[str]) -> None:
-        """Raise an error if the ACLs forbid reading or writing `outputs`, or recreating the topics `replaced`."""
+        """Raise an error if the ACLs forbid reading or writing `outputs`, or recreating the topics in `replaced`."""
 
     def has_rights(self, outputs: Collection[str], replaced: Collection[str]) -> bool:
         """Return whether `require_rights` would pass."""

@@ -36,7 +36,8 @@ class Switch:
     def run(self, results: ReplayResults, progress: Progress, since: Mapping[str, int | None]) -> None:
         """Store the new state, correct the outputs, and commit the offsets in `progress`.
 
-        `since` has the stream time from which each stream output gets results, as passed to the last `Replay`.
+        `since` maps each stream output to the stream time from which it gets results. Pass the same value as to the
+        last `Replay`.
         """
         comparison, storage, scope = self._comparison, self._storage, self._scope
         logger.info("rebuild: comparing the outputs")
@@ -62,7 +63,8 @@ class Switch:
         earlier = stored.unfinished or UnfinishedRebuild([], [], {})
         outputs = sorted({*earlier.outputs, *self._scope.table_outputs, *self._scope.stream_outputs})
         unfinished = UnfinishedRebuild(sorted({*earlier.stages, *names}), outputs, {**earlier.since, **since})
-        # List the new topics as retired for now, so that a reset deletes them even if the rebuild never finishes.
+        # A reset deletes the topics that the manifest lists as retired. List the new topics there for now, so that they
+        # are deleted even if the rebuild never finishes.
         retired = sorted({*stored.retired, *self._scope.topics} - stored.topics)
         self._storage.save(replace(stored, unfinished=unfinished, retired=retired, rebuilds=self._next_number))
 
@@ -113,5 +115,5 @@ class Switch:
 
 
 def filled_outputs(comparison: Comparison, scope: RebuildScope) -> set[str]:
-    """Return the outputs that hold all results of the new version after the rebuild."""
+    """Return the output topics that, after the rebuild, will hold the new program's complete results."""
     return scope.table_outputs | (scope.stream_outputs & comparison.unfilled_streams)

@@ -50,7 +50,10 @@ class StreamTableJoin:
         return [self._matched(piece, keys, rejections) for piece, keys in keyed]
 
     def commit(self, progress: TimeProgress, now_ms: int) -> None:  # noqa: ARG002
-        """Report the stream's watermark to the table, and sample a table key to detect mismatched encodings."""
+        """Report the stream's watermark to the table.
+
+        Also sample one of the table's keys, to detect that the stream and the table encode their keys differently.
+        """
         if table := self._table():
             table.passed(progress.shown)
             if not self._key_forms.is_decided:

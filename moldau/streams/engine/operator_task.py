@@ -55,7 +55,7 @@ from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.snapshot_file import PendingSnapshot
 
-_FIRST_PIECE = 4096  # the number of rows in the first piece of work
+_FIRST_PIECE = 4096  # the row limit for the first call in `in_pieces`
 _EXAMPLES = 5  # the most dropped records that one call keeps as examples
 _TABLE_JOINS = (TableJoinNode, MatchNode, TableLookupNode)
 
@@ -119,7 +119,7 @@ class OperatorTask:
         self._labels = [plan.inputs[index].stored_label for index in sorted(plan.inputs)]
         if stored.labels != self._labels and sorted(stored.labels) == sorted(self._labels):
             raise StateMismatch(plan.what.name, f"its inputs were in another order: {', '.join(stored.labels)}")
-        self.least_closing = UNKNOWN  # a lower bound for the senders' times, set by a rebuild
+        self.least_closing = UNKNOWN  # a lower bound for the upstream tasks' times, set by a rebuild
         self.watermark = stored.shown
         self.progress = TimeProgress(stored.shown, stored.shown)  # the input's progress at the last commit
         self._partitions = stored.partitions
@@ -156,7 +156,7 @@ class OperatorTask:
     # The methods of `StreamTask`.
 
     def feed(self, records: RecordColumns) -> None:
-        """Process repartitioned records: pass rows to the operator, and record each sender's progress."""
+        """Process repartitioned records: pass rows to the operator, and record each upstream task's progress."""
         self._is_used = True
         for value in records.values:
             self.fed_bytes += len(value or b"")
@@ -170,8 +170,8 @@ class OperatorTask:
                 self._senders[sender] = TimeProgress(*message.progress)
                 self.input_offsets.report(sender, {(topic, at): offset for topic, at, offset in message.offsets})
                 continue
-            # A sender that sends rows is no longer idle. Record that now, because its next progress message may arrive
-            # only after the next commit.
+            # An upstream task that sends rows is no longer idle. Record that now, because its next progress message may
+            # arrive only after the next commit.
             if known := self._senders.get(sender):
                 self._senders[sender] = TimeProgress(known.shown, known.shown)
             self.input_offsets.report(sender, {})
@@ -221,7 +221,7 @@ class OperatorTask:
         return frame
 
     def _progress(self) -> InputProgress:
-        """Combine the senders' times into the progress of the inputs, and advance the watermark."""
+        """Combine the times that the upstream tasks have reported, and advance the watermark."""
         least = self.least_closing  # this lower bound also applies to inputs that have sent nothing
         partitions = self._partitions if least == UNKNOWN else dict.fromkeys(self.plan.inputs, 1) | self._partitions
         expected = (Sender(input, at) for input, count in partitions.items() for at in range(count))
@@ -283,8 +283,8 @@ class OperatorTask:
     def _with_future_marked(self, frame: pl.DataFrame) -> pl.DataFrame:
         """Set the stream time to FUTURE for the records that are too far ahead of the clock.
 
-        The source sets the same mark, but repartitioning removes it. The windows after this operator need the mark to
-        drop such records.
+        The source already does this, but the value FUTURE is lost in repartitioning. The windows after this operator
+        need it to drop such records.
         """
         ahead_ms = max(policy.source.ahead_ms for policy in self._policies)
         is_future = frame[TIME] > max(self.clock.now_ms, self.clock.followed_ms) + ahead_ms

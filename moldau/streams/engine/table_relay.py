@@ -1,7 +1,7 @@
-"""Forwards a table's input records to the operators that keep the history of its rows for lookups.
+"""Forwards a table's input records to the operators that store its row history for stream-table joins.
 
 Those operators cannot use the table's output, which has only the last change of each key in a commit. A newly added
-operator first gets the table's stored rows, so that a lookup can be added to an existing table.
+operator first gets the table's stored rows, so that a join can be added to an existing table.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Orders the events of a captured table around "cutoffs", which are truncates and the ends of snapshots.
+"""Orders the events of a captured table around truncates and the ends of snapshots. Both are called cutoffs.
 
-The table's current rows do not depend on this order, but the history that lookups read does. For a correct history, a
-cutoff must be applied after all earlier cutoffs and changes, from every source partition.
+The order does not affect the table's current rows. It does affect the row history, which stream-table joins use. For a
+correct history, a cutoff must be applied after all earlier cutoffs and changes, from every source partition.
 
 When a cutoff arrives, the topic's end offsets are therefore recorded. The cutoff and the later events of its partition
 wait until these offsets are reached. They wait in a `RowQueue` whose name is the partition number (u32).

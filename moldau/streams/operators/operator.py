@@ -48,12 +48,13 @@ class Sender(NamedTuple):
 class InputProgress(NamedTuple):
     """How far the time of an operator's inputs has advanced.
 
-    `combined.shown` is the watermark of all inputs together, and never decreases. It does not advance until every
-    sender has reported its time. Once an input has reported, `senders` lists all of its senders. A sender that has not
-    reported yet has unknown times. `is_complete` is true once every input has reported.
+    A sender is an upstream task that writes to the operator. `combined.shown` is the watermark of all inputs together,
+    and never decreases. It does not advance until every sender has reported its time. Once any sender of an input has
+    reported, `senders` lists all senders of that input, with unknown times for the silent ones. `is_complete` is true
+    once that has happened for every input.
 
-    A record may still arrive with a stream time before `combined.shown`, if its topic has gained a partition, or if it
-    is a correction. If the state that it needs is gone, drop it as EXPIRED.
+    A record can still arrive with a stream time before the watermark in two cases: its topic has gained a partition, or
+    it corrects an earlier result. If the state that it needs is gone, drop it as EXPIRED.
     """
 
     combined: TimeProgress
@@ -75,7 +76,8 @@ class OperatorContext(Protocol):
     has_idleness: bool  # false if every input has `idle=None`
     plan: OperatorPlan
     input_offsets: InputOffsets
-    output_offsets: Offsets  # the source offsets that the output reflects; `advance` must set them if it defers work
+    # The source offsets up to which all results have been emitted. If `advance` postpones work, it must set them.
+    output_offsets: Offsets
     source_ends: Offsets  # end offsets of the `awaited_topics`, looked up after the latest fetch; empty until then
 
     def values(self, input: int, frame: pl.DataFrame) -> list[Any]:
@@ -116,12 +118,13 @@ class Operator(Protocol):
     """One partition of an operator. It is created with a store that is restored already."""
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
-        """Receive a frame of input rows from a sender."""
+        """Receive a frame of input rows from an upstream task."""
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
         """Do the work of one commit, and return the time progress of the output.
 
-        All later output, except for corrections, must have a stream time of at least the returned `shown`.
+        The result's `shown` is the output's watermark. No later record may have an earlier stream time, unless it
+        corrects an earlier result.
         """
 
 

@@ -49,9 +49,10 @@ class RowResults:
         ]
 
     def known(self, changes: Iterable[tuple[bytes, int]]) -> set[int]:
-        """Return the indexes of the retractions that will find a stored result when the changes are applied.
+        """Return the indexes of the retractions in `changes` whose row will have a stored result.
 
-        Each change is a row id and a sign.
+        Each change is a row id with 1 for an insert or -1 for a retraction. Earlier changes in the list are taken into
+        account.
         """
         counts: dict[bytes, int] = {}
         indexes = set()

@@ -19,7 +19,7 @@ from moldau.streams.engine.frontiers import grouping_of
 
 logger = logging.getLogger("moldau.streams")
 
-_LAG_MINUTES = 10  # warn only from this lag on, because partitions always end at slightly different times
+_LAG_MINUTES = 10  # smaller lags cause no warning, because partitions always end at slightly different times
 
 
 def warn_of_held_windows(engine: StreamEngine) -> None:

@@ -57,7 +57,7 @@ def prepare_topics(cluster: Admin, plan: ExecutionPlan, deleted: Collection[str]
 
 
 def planned_partitions(cluster: Admin, plan: ExecutionPlan, deleted: Collection[str]) -> dict[str, int]:
-    """Return the partition counts that the program's topics would have after `deleted` are recreated.
+    """Return the partition counts of the program's topics, assuming that the topics in `deleted` are recreated.
 
     This changes nothing, but raises the same errors as `prepare_topics`.
     """
@@ -144,7 +144,8 @@ def reset(cluster: Admin, plan: ExecutionPlan, earlier: Iterable[str] = ()) -> l
     `earlier` lists the internal topics of earlier versions, which are deleted too.
     """
     deleted = []
-    # Delete the group first. That fails while the program runs or if the right is missing, and then no topic is lost.
+    # Delete the group first. That fails if the program is running or the user lacks the permission, so no topic is
+    # deleted in those cases.
     if any(group.name == plan.app for group in cluster.groups()):
         cluster.delete_group(plan.app)
         deleted.append(f"group {plan.app}")

@@ -1,4 +1,4 @@
-"""Checks that a topic that a route has chosen exists, before the first write to it.
+"""Checks that an output topic exists before the first write, if its name was computed from a record.
 
 A write to a missing topic would only show up as a transaction timeout.
 """

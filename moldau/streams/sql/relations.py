@@ -37,7 +37,7 @@ class Relation:
 
     - `key` lists the fields that identify a current row; NULL counts as equal to NULL. It is empty if there is at most
       one row, and None if rows may repeat.
-    - `times` maps each event-time field to the milliseconds that must be added to get the record's timestamp.
+    - `times` maps each event-time field to a number of milliseconds: the record's timestamp minus the field.
     - `windows` holds the fields that are bounds of the record's window.
     - `grace` is how far the records may be out of order.
     - `grows` means that the number of rows has no bound. It is false for a keyed table.

@@ -1,7 +1,7 @@
 """Stores the value of each row over time, from changes that may arrive out of time order.
 
-A version in the `RowHistory` is a msgpack map from owner to value. An "owner" is a sender whose changes of a row arrive
-in order. A row briefly has two owners when it moves between senders.
+A version in the `RowHistory` is a msgpack map from owner to value. An owner is an upstream task that sends changes of
+the row. The changes from one owner arrive in order. A row briefly has two owners when it moves between tasks.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class SpanChange(NamedTuple):
 class RowTimelines:
     """Stores each row's value over time, under keys that start with "v".
 
-    If several senders have given a row a value for the same time, the greatest value wins.
+    If several upstream tasks have given a row a value for the same time, the greatest value wins.
     """
 
     def __init__(self, store: KeyedStore, *, is_backdated: bool = False) -> None:
@@ -111,7 +111,10 @@ def _assign(versions: list[Version], span: Span) -> None:
 
 
 def _with_value(owners: bytes | None, span: Span) -> bytes | None:
-    """Set or remove the span's value in an encoded map from owner to value. Return None if it becomes empty."""
+    """Set or remove the span's value in `owners`, an encoded map from upstream task to value.
+
+    Return the new map, or None if it is empty.
+    """
     values = {} if owners is None else _decode(owners)
     if span.value is None:
         values.pop(span.owner, None)
@@ -121,7 +124,7 @@ def _with_value(owners: bytes | None, span: Span) -> bytes | None:
 
 
 def _value(owners: bytes | None) -> bytes | None:
-    """Return the greatest value of an encoded map from owner to value, or None for no map."""
+    """Return the greatest value in `owners`, an encoded map from upstream task to value. None stays None."""
     return None if owners is None else max(_decode(owners).values())
 
 

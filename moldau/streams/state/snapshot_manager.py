@@ -43,7 +43,7 @@ from moldau.streams.state.state_dir import (
 
 logger = logging.getLogger("moldau.streams")
 
-# Unchanged state is saved again after this time, because old snapshots are not used.
+# Unchanged state is saved again after this time, because a snapshot expires; see `_too_old`.
 _REFRESH_MS = 3_600_000
 # The time between snapshots is at least this many times the duration of writing them.
 _MIN_PAUSE_FACTOR = 10
@@ -219,7 +219,7 @@ class _SavedFrames:
     def __iter__(self) -> Iterator[pl.DataFrame]:
         """Yield the snapshot's frames. Raise SpillCorrupt if the file was replaced or cannot be read.
 
-        After that error, the next session looks for a snapshot again.
+        After that error, the program looks for a snapshot again when it next restores the state.
         """
         try:
             header, frames = load(self.files, self.path)

@@ -236,10 +236,10 @@ class BinlogSettings(CaptureSource):
         return pack([self.settings[name] for name in _LISTS])
 
     def added_since(self, packed_lists: Scalar, tables: Sequence[TableId]) -> list[TableId]:
-        """Return the tables that the stored include and exclude lists did not select.
+        """Return the tables that were added to the connector's selection since `packed_lists` was stored.
 
-        A newly created table that those lists already selected is not returned. It needs no snapshot, because the
-        binlog has all its rows.
+        A new table that the stored lists already match is not returned. It needs no snapshot, because the binlog has
+        all its rows.
         """
         lists = [Patterns(listed) for listed in unpack(packed_lists, list[str | None])]
         databases, names = Selection(*lists[:2]), Selection(*lists[2:])

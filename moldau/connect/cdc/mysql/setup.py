@@ -1,4 +1,4 @@
-"""Checks that a MySQL server logs what capture needs, and tells the administrator what to change if it does not.
+"""Checks that a MySQL server is set up for change data capture, and tells the administrator what to change.
 
 The advice for managed services (RDS, Aurora, Cloud SQL and Azure) has not been tried on them.
 """

@@ -19,8 +19,8 @@ class MySqlSource(BinlogSettings):
 
     @property
     def stop_scope(self) -> str:
-        # A stored fatal error is cleared when this text changes. It includes these settings, because the error about
-        # unlogged changes tells the user to change them.
+        # A stored fatal error is cleared when this text changes. The error about changes that are missing from the
+        # binlog tells the user to edit these settings, so editing them must clear the error.
         return f"{super().stop_scope} {self.requires_replica_updates} {self.packed_lists}"
 
     def start(self, positions: Positions) -> None:

@@ -190,7 +190,8 @@ class Stream:
     def _open(self, event: Event, gtid: str | None = None, commit_us: int | None = None) -> Transaction:
         """Begin a transaction at this event.
 
-        If the stored offset is inside it, mark the part that is already written.
+        If the stored offset points into the transaction, record which events were already sent, so that they are
+        skipped.
         """
         # If the previous transaction is still open, the server crashed while logging it and has rolled it back.
         if self._transaction is not None:
@@ -221,7 +222,7 @@ class Stream:
                 transaction.is_tentative = bool(int.from_bytes(extra) & _START_OR_ROLLBACK_ALTER)
 
     def _commit(self, event: Event) -> None:
-        """End the current transaction: release its records, and advance the position and the GTID set."""
+        """End the current transaction: make its records ready to send, and advance the position and the GTID set."""
         transaction, self._transaction = self._transaction, None
         if transaction is None:
             return
@@ -235,7 +236,7 @@ class Stream:
         self._tables.by_number.clear()
 
     def _release(self, transaction: Transaction) -> None:
-        """Move a transaction's held records to the output, and carry out its signals."""
+        """Move a transaction's buffered records to the output, and run its requests from the signal table."""
         self.size += transaction.held_bytes
         self.records += transaction.release()
         while transaction.signals:
@@ -289,8 +290,8 @@ class Stream:
             for table in named:
                 self._migrations.cascades.changed_by_statement(table)
         elif kind == "TEMPORARY" and not settings.captures(statement.effects[0].table):
-            # Ignore temporary tables. Other DDL discards the waiting snapshot chunk, and doing so for each temporary
-            # table could stall the snapshot.
+            # Ignore temporary tables. Any other DDL makes an incremental snapshot read its current chunk again. If
+            # temporary tables did that too, the snapshot might never advance.
             return
         elif kind == "GRANT":  # new privileges may make more foreign keys visible in the catalog
             self._tables.forget_definitions()
@@ -309,7 +310,7 @@ class Stream:
                 transaction.is_begun = True
 
     def _roll_back(self, transaction: Transaction, savepoint: str) -> None:
-        """Discard a transaction's records back to a savepoint. Raise Unreadable if some were already released.
+        """Discard a transaction's records back to a savepoint. Raise Unreadable if some are already in the output.
 
         The binlog has rolled-back rows if their transaction also changed a non-transactional table.
         """
@@ -354,7 +355,10 @@ class Stream:
             raise self._unreadable_change(list(tables), str(error)) from None
 
     def _on_rows(self, event: Event) -> None:
-        """Decode a row event into records, and pass its rows on to cascades, signals and the incremental snapshot."""
+        """Decode a row event into records.
+
+        Also check its rows for foreign key cascades, for signals, and for overlap with the incremental snapshot.
+        """
         transaction = self._transaction
         if transaction is None or event.body[:6] not in self._tables.by_number:
             raise Unreadable("the offset is inside a transaction. Set it to the position of a GTID or BEGIN event")
@@ -389,16 +393,19 @@ class Stream:
             self._migrations.cascades.changed(filterfalse(self._is_unread, tables))
 
     def _note_signals(self, transaction: Transaction, images: list[list[Any]]) -> None:
-        """Parse rows inserted into the signal table, and hold the signals until the transaction is released."""
+        """Parse rows inserted into the signal table. The signals run when the transaction's records are output."""
         for row, (_, kind, data, *_) in enumerate(images):
             if not transaction.is_written(row) and (signal := parse_signal(self._settings, str(kind), data)):
                 transaction.signals.append(signal)
 
     def _note_changes(self, captured: CapturedTable, op: str, images: list[list[Any]]) -> None:
-        """Drop or update the changed rows in the waiting snapshot chunk, so that it sends no outdated values."""
+        """Apply row changes to the incremental snapshot's current chunk, which is read but not sent yet.
+
+        Changed rows are dropped from the chunk or updated, so that no outdated values are sent.
+        """
         try:
             indexes = captured.table.indexes(self._chunks.identity)
-        except KeyError:  # the chunk was read after a later change of the table
+        except KeyError:  # the table was altered between this event and the reading of the chunk
             self._incremental.discard_chunk()
             return
         identities = [tuple(image[at] for at in indexes) for image in images]
@@ -406,7 +413,8 @@ class Stream:
             for identity in identities:
                 self._incremental.changed(identity)
             return
-        # The settings may suppress this change's record. Keep the row in the chunk, and give it the new values.
+        # The settings may suppress this change's record, so dropping the row from the chunk could lose it. Update the
+        # row instead.
         for at in range(1, len(images), 2) if op == "u" else range(len(images)):
             if op == "u" and identities[at - 1] != identities[at]:
                 self._incremental.changed(identities[at - 1])

@@ -50,7 +50,7 @@ def source_block(
 
 
 class CapturedTable:
-    """Converts the rows of one definition of a table. `is_read` means that the rows come from a snapshot."""
+    """Converts a table's rows, for one version of its columns. `is_read` means that the rows come from a snapshot."""
 
     def __init__(
         self,
@@ -80,7 +80,7 @@ class CapturedTable:
     def values(self, cells: Sequence[Any]) -> list[Any]:
         """Convert a row's cells into Debezium's values.
 
-        Raise ConfigError if a value cannot be converted and may not become null.
+        Raise ConfigError if a value cannot be converted and null is not allowed as a substitute.
         """
         row = list(cells)
         for at, convert in self._conversions:
@@ -112,7 +112,7 @@ class CapturedTable:
         return InexactRow(row, {**row.texts, at: text} if isinstance(row, InexactRow) else {at: text})
 
     def _not_converted(self, at: int, error: ValueError) -> None:
-        """Count a value that cannot be converted. Raise ConfigError if it may not become null."""
+        """Count a value that cannot be converted. Raise ConfigError if null is not allowed as a substitute."""
         settings = self._settings
         what = f"a value of {self.table.id}.{self.table.columns[at].name} cannot be converted: {error}"
         # Always fail for a NOT NULL column, because its field would get a misleading zero in place of null.

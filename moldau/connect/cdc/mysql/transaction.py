@@ -24,7 +24,7 @@ class Transaction:
     is_begun: bool = False  # false until BEGIN is read; a standalone statement has no BEGIN
     is_xa: bool = False
     is_tentative: bool = False  # whether this is the start or rollback of MariaDB's two-phase ALTER TABLE
-    # DDL has changed the stored table definitions, so the offset must advance past it in the same batch.
+    # Whether DDL has changed the stored table definitions. If so, the offset must move past the DDL in the same batch.
     has_migration: bool = False
     thread: int | None = None
     query: str | None = None

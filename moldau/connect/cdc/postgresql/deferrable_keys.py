@@ -1,4 +1,6 @@
-"""Keeps copies correct for tables with a deferrable key, which two rows may share inside a transaction.
+"""Keeps target tables correct if the source table has a deferrable key.
+
+Two rows may share such a key inside a transaction.
 
 For example, `SET id = id + 1` moves row 1 to key 2 before row 2 leaves it. A delete of key 2 would then remove the row
 that has just arrived, so the connector leaves that delete out.
@@ -40,7 +42,7 @@ class DeferrableKeys:
         return is_deleted
 
     def commit(self) -> None:
-        """End the transaction, and request a snapshot of each table whose copies may now be wrong."""
+        """End the transaction, and request a snapshot of each table for which sinks may now hold wrong rows."""
         for table, keys in self.tables.values():
             if keys.is_wrong or self._has_any(table, keys.passed_keys()):
                 self._context.watch.doubt(table.id, "rows have shared values of its deferrable key in a transaction")
@@ -64,11 +66,11 @@ class SharedKeys:
 
     def __init__(self, keys_max: int) -> None:
         self._keys_max = keys_max
-        # The rows written under each key, in order. A sink's copy holds the last of them.
+        # The rows written under each key, in order. A sink's table holds the last of them.
         self._rows: dict[Key, list[int]] = {}
         self._vacated: set[Key] = set()  # the keys whose original row was deleted or moved in this transaction
         self._is_complete = True
-        self.is_wrong = False  # whether a copy may end up with a different row than the table
+        self.is_wrong = False  # whether a sink may end up with a different row than the source table
 
     def forget(self) -> None:
         """Stop tracking rows, because there are too many or their columns have changed."""
@@ -112,6 +114,6 @@ class SharedKeys:
     def passed_keys(self) -> list[Key]:
         """Return the keys that a row occupied only temporarily in this transaction.
 
-        Sinks have deleted these keys. That is wrong if another row had the same key all along.
+        Sinks deleted such a key when the row left it. That was wrong if another row had the same key the whole time.
         """
         return [key for key, rows in self._rows.items() if not rows and key not in self._vacated]

@@ -1,11 +1,11 @@
 """Searches for the rotated files of one log, and starts to track the files that have unread lines.
 
-1. A file that was read before is found by its inode, or by its content if it was copied or compressed.
-2. That file's new name shows the naming scheme. Newer files with such names were never read.
+1. Find a file that was read before, by its inode. If it was copied or compressed, find it by its content.
+2. That file's new name shows how rotated files are named. Any newer file with such a name has not been read.
 
-The search covers the log's folder, the folder of its symlink target, and their subfolders. If the file that was read
-last is not there, the search extends to sibling folders. It then also includes any folder in which the settings select
-rotated files of a log with the same name. If the file is still missing, a possible loss is reported.
+The search covers the log's folder, the folder of its symlink target, and their subfolders. If the most recently read
+file is not there, two more places are searched: sibling folders, and configured folders that have rotated files of a
+log with the same name. If the file is still missing, a possible loss is reported.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _CLOSING_NS = 60 * 10**9
 class RotationSearch:
     """One search for the rotated files of the log at `key`. Call `run` first; the other methods give its results.
 
-    Files that were modified after `since_ms`, and after the log was last read, may have unread lines.
+    A file may have unread lines if it was modified both after `since_ms` and after the log was last read.
     """
 
     def __init__(self, context: SearchContext, listings: DirectoryListings, key: str, since_ms: int) -> None:
@@ -58,24 +58,33 @@ class RotationSearch:
 
     @property
     def layout(self) -> Layout:
-        """The rotations that this search saw. If a later search sees different files, some may have been missed."""
+        """The rotated files that this search saw.
+
+        If a later search sees different files, a rotation has happened in between, and a file may have been missed.
+        """
         stats = self.files.stats
         return frozenset((path, stats[path].id, stats[path].size > 0) for path in self._unread.rotations)
 
     @property
     def lost(self) -> str | None:
-        """The log's last generation, if no file holds it and the loss still needs a warning."""
+        """The id of the log's most recently read file, if it cannot be found and the loss still needs a warning."""
         missing = self._locator.missing
         return missing if missing in self.log.positions and missing not in self._context.generations.closed else None
 
     @property
     def replaced(self) -> str | None:
-        """The log's last generation, if its file was replaced and no rotated file has its content. Otherwise None."""
+        """The id of the log's most recently read file, if it was replaced and no rotated copy exists.
+
+        Otherwise None.
+        """
         is_gone = self._locator.last_path() in (None, self.log.target + BACKUP_SUFFIX)
         return self.log.generations[-1] if self.log.generations and self.log.exists and is_gone else None
 
     def olddir_paths(self) -> set[str]:
-        """Return the log's file name joined to each other folder that has its rotated files, such as `old/app.log`."""
+        """Return the paths that the log would have in the other folders that hold its rotated files.
+
+        For example, if `app.log` is rotated to `old/app.log.1`, the result has `old/app.log`.
+        """
         paths = (path for path in self._locator.known_rotations() if self.log.listings.is_named_for(path, self.log.key))
         return {self.log.path_beside(path) for path in paths} - {self.log.key}
 
@@ -93,7 +102,7 @@ class RotationSearch:
         return True
 
     def copies(self, since_ms: int) -> Iterator[Copy]:
-        """Yield the rotated files made after `since_ms` that were skipped as mere copies.
+        """Yield the rotated files from after `since_ms` that were skipped because they seemed to be copies.
 
         A file counts as a copy if a newer file begins with the same lines. That may be wrong: the log may have been
         truncated and then given the same lines again.
@@ -102,7 +111,7 @@ class RotationSearch:
         current = [file for file in context.trackers.of(self.log.key) if file.path == self.log.key and file.matched]
         for path in filter(self.log.may_be_rotation, sorted(stats)):
             stat = stats[path]
-            # A file that was matched to an earlier generation may really be a newer file with the same lines.
+            # A file that was recognized as already read may really be a newer file with the same lines.
             if path in known:
                 later, after_ms = [self.log.key], current[0].began_ms if current else math.inf
             elif stat.id not in context.trackers.by_id and stat.size and not self.files.is_being_compressed(path):
@@ -159,7 +168,7 @@ class RotationSearch:
                 yield path
 
     def _layout_in(self, listings: DirectoryListings, folders: Iterable[str]) -> Layout:
-        """Return the layout of the log's rotations and similarly named files in the given folders."""
+        """Return a comparable summary of the log's rotated files and similarly named files in these folders."""
         return frozenset(
             (path, listing.files[path].id, listing.files[path].size > 0)
             for listing in map(listings.of, folders)
@@ -179,7 +188,8 @@ class RotationSearch:
     def _may_be_rotated(self, *, retry: bool) -> bool:
         """Return whether a rotation is likely enough to justify searching further folders.
 
-        The search matters if the log was rewritten with the same lines, because only its rotated copy reveals that.
+        A log may have been rotated and then filled with the same lines again. It then looks unchanged, and only finding
+        the rotated copy reveals the rotation.
         """
         has_changed = retry or (self.log.current is not None and self.log.current.modified_ns > self.log.since_ns)
         is_cheap = len(self._context.generations.by_key) < MANY_FILES
@@ -190,10 +200,11 @@ class RotationSearch:
 def was_copied_and_rewritten(
     context: SearchContext, listings: DirectoryListings, tracker: TrackedFile, *, is_first_scan: bool
 ) -> bool:
-    """Return whether a file was copied, truncated and given the same content again, as a daily job's log may be.
+    """Return whether a log was copied, truncated and filled with the same content again, as by a daily job.
 
-    If a log was only appended to since it was copied, it contains the whole copy and is longer. So a log that was
-    modified after the copy must have been rewritten if it equals the copy, or if it lacks the copy's last lines.
+    This concerns a log that was modified after the copy was made. If lines had only been appended, the log would
+    contain the whole copy and be longer. So it was rewritten if it equals the copy, or if it lacks the copy's last
+    lines.
     """
     stat, position = tracker.stat, tracker.position
     if position is None or tracker.path != tracker.key or stat.modified_ns <= position.seen_ms * 1_000_000:
@@ -229,7 +240,7 @@ def was_copied_and_rewritten(
 def _is_unchanged(files: LogFiles, tracker: TrackedFile) -> bool:
     """Return whether a file still has the stat that the scan saw.
 
-    The scan may have seen a write in progress, which changes the time before the size.
+    The scan may have seen a write in progress, because a write updates the modification time before the size.
     """
     with suppress(OSError):
         return files.stat(tracker.path) == tracker.stat

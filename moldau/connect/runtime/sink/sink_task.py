@@ -3,7 +3,8 @@
 A sink that stores offsets with its data continues from these offsets. Other sinks get the uncommitted records again
 after a failure. While the target or the schema registry is unavailable, the task reads nothing, but stays in its group.
 
-A topic that may have caused a failure is called a suspect, and is written alone. See `held_topics`.
+A topic that may have caused a failure is called a suspect. Its records are written in a batch of their own, to find out
+whether they cause the failure. See `held_topics`.
 """
 
 from __future__ import annotations
@@ -56,8 +57,9 @@ from moldau.worker.tracing import Tracer
 logger = logging.getLogger("moldau.connect")
 
 _POLL_S = 0.25  # the poll timeout, which limits how long an idle task takes to notice a stop
-_ONCE_SILENCE_S = 60.0  # How long --once waits without progress. It exceeds a rebalance that waits for a killed member.
-_ALONE_S = 60.0  # the longest that other topics wait for the commit of a suspect
+# How long --once waits without progress. This is longer than a rebalance that waits for a killed member.
+_ONCE_SILENCE_S = 60.0
+_ALONE_S = 60.0  # how long other topics may wait while a topic is written alone to test it
 _LOGIN = ("bootstrap.servers", "security.", "sasl.", "ssl.", "enable.ssl.", "enable.sasl.")
 _NEW_TOPICS_MS = 10_000  # how often a sink looks for new and deleted topics
 _REFRESH_MAX_MS = 3_600_000  # librdkafka's limit
@@ -148,9 +150,12 @@ class SinkTask:
         self._remote_wait = RemoteWait(logged_in, task)
         self._found_topics: set[str] = set()  # assigned topics, until they are reported missing
         self._outage = RegistryOutage(task, worker)
-        self._held: list[Message] = []  # read, but waiting for the schema registry, or for a suspect's commit
-        self._put_offsets: dict[TopicPartition, int] = {}  # the next offsets after the messages passed to the delivery
-        self._alone: str | None = None  # the suspect that is being written; see `held_topics`
+        # Messages that were read but must wait, because the schema registry is down or another topic is being written
+        # alone.
+        self._held: list[Message] = []
+        # For each partition, the offset after the last message that was passed to `_delivery`.
+        self._put_offsets: dict[TopicPartition, int] = {}
+        self._alone: str | None = None  # the topic that is being written alone to test it; see `held_topics`
         self._alone_until_s = 0.0
         self._paused: set[TopicPartition] = set()
         self._assignments = 0  # the number of assignments so far
@@ -221,7 +226,8 @@ class SinkTask:
                     raise TopicHeld from error
                 raise
             finally:
-                # Uncommitted offsets must not be committed when closing revokes the partitions.
+                # Closing the consumer revokes its partitions, which triggers a commit. Forget the pending offsets, so
+                # that they are not committed.
                 self._delivery.written.clear()
                 self._consumer.close()
         finally:
@@ -360,7 +366,7 @@ class SinkTask:
                 self._connection.check()
 
     def _is_at_end(self) -> bool:
-        """Return whether a --once run has read all partitions that are not held back to their ends."""
+        """Return whether a --once run has reached the end of all partitions, ignoring topics paused after a failure."""
         if not self._task.once or self._is_joining or self._held:
             return False
         return self._at_end >= self._assigned - self._held_partitions()
@@ -409,7 +415,10 @@ class SinkTask:
         return [message for message in messages if message.topic() in first], later
 
     def _do_what_is_due(self) -> None:
-        """Retry failed calls, call the sink's `tick`, and commit if due. If all succeed, any outage ends."""
+        """Retry failed calls, call the sink's `tick`, and commit if due.
+
+        If all succeed, mark the target as available.
+        """
         failures, is_retry = self._target.failures, self._target.is_on
         if self._unopened:
             self._open()
@@ -491,7 +500,8 @@ class SinkTask:
             messages += more
         is_checked = isinstance(self._sink, FingerprintingSink)
         if is_checked and self._connection_failures != connection_failures:
-            # The cluster may have been restored from a backup in the middle of this batch, so read the batch again.
+            # A connection failed during this batch, so the cluster may have been restored from a backup. Read the batch
+            # again.
             for place, message in last_messages(messages[::-1]).items():
                 if place in self._assigned and (offset := message.offset()) is not None and offset >= 0:
                     self._consumer.seek(KafkaPartition(*place, offset))
@@ -549,7 +559,8 @@ class SinkTask:
         began_s = time.monotonic()
         converted = self._conversion.convert(messages, after)
         if isinstance(self._sink, FingerprintingSink):
-            # This must follow the conversion, because a batch is repeated if the registry is unavailable.
+            # Do this only after the conversion, which fails if the registry is unavailable. The same batch is then
+            # passed in again.
             self._history.advance(self._last_offsets(messages[:1] if len(after) == 1 else messages[::-1]), after)
         self._put_offsets |= after
         self._delivery.put(converted, after)
@@ -623,8 +634,8 @@ class SinkTask:
         # Resume explicitly, because a paused partition stays paused when it is assigned again.
         self._consumer.resume([KafkaPartition(*place) for place in places])
         self._pause_while_waiting()
-        # Have the sink's own offsets committed. After a crash the group's offsets may be lower, and would show lag
-        # until the next record arrives.
+        # Commit the offsets that the sink has stored to the group too. After a crash, the group's offsets may be lower,
+        # and would show lag until the next record arrives.
         self._delivery.written |= {place: stored[place] for place in places if place in stored}
 
     # Rebalance callbacks, which run inside poll and consume.

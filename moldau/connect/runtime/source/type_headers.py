@@ -1,7 +1,7 @@
 """Adds headers to captured records with the types and values that their format would lose.
 
-This lets a SQL sink write the same copy with every converter. Keys and values stay in Debezium's format. The headers
-are added after the source's transforms, and `restored_types.py` reads them.
+This lets a SQL sink write the same rows whichever converter is used. Keys and values stay in Debezium's format. The
+headers are added after the source's transforms, and `restored_types.py` reads them.
 
 - `moldau.types` has the schemas of the key and the value. Avro and JSON with schemas do not need it.
 - `moldau.values` has the values that the format cannot hold, such as a null list in Protobuf.
@@ -47,7 +47,7 @@ class _Part(NamedTuple):
 
 class _Plan(NamedTuple):
     headers: _Headers
-    parts: Sequence[_Part]  # only the parts whose values must be checked in each record
+    parts: Sequence[_Part]  # the key, the value or both, if their fields must be checked in each record
 
 
 class TypeHeaders:
@@ -118,7 +118,7 @@ class TypeHeaders:
             converter = self._converters[side]
             if self._is_enabled and not converter.keeps_types:
                 lost[side] = schema
-            # Approximate only values. Approximated keys might no longer be distinct.
+            # Never replace a key's fields by approximations, because two keys could become equal.
             is_row = self._is_enabled and side == "value" and schema.type == "struct"
             places = list(places_at_risk(schema, converter.limits, (side,))) if is_row else []
             if places or has_bits(schema):

@@ -62,7 +62,10 @@ def with_carrier_source(record: SinkRecord) -> SinkRecord:
 
 
 def as_in_topic(record: SinkRecord) -> SinkRecord:
-    """Return a change event as the converter read it, before the types in its header were applied."""
+    """Return a change event with its rows as the converter decoded them.
+
+    This undoes the conversion to the types in the header `moldau.types`.
+    """
     if record.untyped_rows is None:
         return record
     return msgspec.structs.replace(record, value=record.value | record.untyped_rows, value_schema=None)

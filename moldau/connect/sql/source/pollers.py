@@ -201,8 +201,9 @@ class BulkPoller(TablePoller):
 class IncrementingPoller(TablePoller):
     """Reads rows by an incrementing column, and tracks gaps for rows that commit late.
 
-    Rows with the same number are delivered in one batch. If the column is not unique, the position also stores how many
-    rows have the last number, so that further rows with that number are noticed.
+    A row's number is its value in that column. Rows with the same number are delivered in one batch. If the column is
+    not unique, the position also stores how many rows have the last number, so that further rows with that number are
+    noticed.
     """
 
     def __init__(
@@ -238,9 +239,9 @@ class IncrementingPoller(TablePoller):
         return self._repeated() or self._next()
 
     def _repeated(self) -> SourceBatch | None:
-        """Return new rows that have the same number as the last row read, or None.
+        """Return new rows whose incrementing column has the same value as in the last row read, or None.
 
-        If such rows appeared while the source was stopped, all rows with that number are delivered again.
+        If such rows appeared while the source was stopped, all rows with that value are delivered again.
         """
         if self._is_unique or self._last is None or self._ahead:
             return None
@@ -260,7 +261,7 @@ class IncrementingPoller(TablePoller):
         return self._batch(new, self._position())
 
     def _whole(self, select: Selected, rows: Sequence[Any], limit: int) -> Sequence[Any]:
-        """Extend a result with any rows that LIMIT cut off and that have the same number as its last row."""
+        """Extend a result so that LIMIT does not split rows with the same value in the incrementing column."""
         if self._is_unique or len(rows) < limit:
             return rows
         end = rows[-1][-1]
@@ -268,9 +269,9 @@ class IncrementingPoller(TablePoller):
         return [*(row for row in rows if row[-1] != end), *rest]
 
     def _next(self) -> SourceBatch | None:
-        """Return the next batch: late rows that fill gaps, and then new rows. Return None if there are none.
+        """Return the next batch, or None. It has late rows that fill gaps in the ids, and then new rows.
 
-        Gaps are dropped once no transaction can fill them. While there are too many gaps, no new rows are read.
+        Gaps are forgotten once no transaction can fill them. While there are too many gaps, no new rows are read.
         """
         if self._ahead and len(self._gaps) < self._asked.gaps:
             return self._advance((), self._ahead.take(self._asked.rows))
@@ -307,7 +308,7 @@ class IncrementingPoller(TablePoller):
         return self._advance(late, self._ahead.take(limit - len(late)) if len(late) < limit else ())
 
     def _advance(self, late: Sequence[Any], new: Sequence[Any]) -> SourceBatch | None:
-        """Move the position past the `new` rows and note their gaps. Return a batch of all rows, or None."""
+        """Move the position past the `new` rows, and record gaps in their ids. Return all rows as a batch, or None."""
         numbers = [int(row[-1]) for row in new]
         if self._table.kinds[self._name] is ColumnKind.DECIMAL and numbers != [row[-1] for row in new]:
             raise ValueError(f"the column {self._name} of {self._table.name} cannot be incrementing: it has fractions")
@@ -336,7 +337,7 @@ class IncrementingPoller(TablePoller):
         return None if maximum is None else int(maximum)
 
     def _begin_to_settle(self, top: int | None) -> None:
-        """Start waiting for the transactions that could still commit a row up to the highest known number."""
+        """Start waiting for the running transactions, which could still commit rows below the highest known id."""
         # Also consider the last number that was read. It can exceed `top` if rows have been deleted since.
         seen = [number for number in (top, self._last) if number is not None]
         if seen:
@@ -344,7 +345,7 @@ class IncrementingPoller(TablePoller):
             self._settling = WriterBarrier(max(seen), writers, time.monotonic())
 
     def _is_settled(self) -> bool:
-        """Return whether the awaited transactions have ended, so all rows up to the awaited number are visible."""
+        """Return whether the transactions from `_begin_to_settle` have ended, so that all their rows are visible."""
         if self._settling is None:
             return False
         writers = self._from.writers(self._name)
@@ -405,7 +406,10 @@ class TimestampPoller(TablePoller):
         return self._db.jdbc_time(self._table, self._time, self._type, at.astimezone(self._zone or UTC))
 
     def read(self) -> SourceBatch | None:
-        """Return the next batch of changed rows, or None. Rows of previously skipped times come first."""
+        """Return the next batch of changed rows, or None.
+
+        Rows that were postponed because of an open transaction come first.
+        """
         # Store the starting time at once. Otherwise a restart would begin at a later time and miss rows.
         if self._begins_now:
             self._begins_now = False
@@ -441,7 +445,10 @@ class TimestampPoller(TablePoller):
         return self._advance(self._ahead.take(self._asked.rows)) if rows else None
 
     def _late(self, start: datetime, order: Sequence[Column]) -> Sequence[Any]:
-        """Return the next rows with the time `start`, which was skipped until its transaction ended."""
+        """Return the next rows whose time is `start`, the start time of a transaction that has now ended.
+
+        These rows were postponed while the transaction was open.
+        """
         after = self._skipped.pop(start)
         if not self._has_passed(start):
             return ()  # the regular query has not reached this time yet, and will read these rows
@@ -493,7 +500,7 @@ class TimestampPoller(TablePoller):
     def _advance_time_limit(self) -> None:
         """Move forward the time up to which rows may be read.
 
-        A new limit takes effect only after the transactions that were writing when it was chosen have ended.
+        A new limit does not take effect at once. It waits for the transactions that are writing at that moment.
         """
         if self._asked.once and self._until is not None:
             return
@@ -503,8 +510,8 @@ class TimestampPoller(TablePoller):
             if self._zone is not None:
                 until = local_limit(until, self._zone)
             self._settling = WriterBarrier(until, self._from.writers(), 0.0)
-        # Read the start times before the writers. A transaction that is prepared in between no longer shows a start
-        # time, but is still listed as a writer.
+        # Read the start times before the list of writers. If a transaction runs PREPARE TRANSACTION in between, it
+        # loses its start time, but is still listed as a writer.
         starts = self._db.open_starts(self._clock_type)
         if self._zone is not None:
             starts = frozenset(start.astimezone(self._zone).replace(tzinfo=None) for start in starts)
@@ -517,12 +524,15 @@ class TimestampPoller(TablePoller):
 
 
 def _skipped_text(skipped: Mapping[datetime, int | None]) -> str:
-    """Format skipped times as `TIME,TIME/NUMBER`. A number says how far the rows of that time were read."""
+    """Format the times whose rows were postponed, as in `TIME,TIME/NUMBER`.
+
+    NUMBER is the last incrementing value that was read among the rows with that time.
+    """
     return ",".join(start.isoformat() + ("" if after is None else f"/{after}") for start, after in skipped.items())
 
 
 def _parse_skipped(text: str) -> dict[datetime, int | None]:
-    """Parse the skipped times of a stored position, which have the form `TIME,TIME/NUMBER`."""
+    """Parse the times whose rows were postponed. A stored position lists them as in `TIME,TIME/NUMBER`."""
     parts = (entry.partition("/") for entry in text.split(",") if entry)
     return {datetime.fromisoformat(start): int(after) if after else None for start, _, after in parts}
 

@@ -18,18 +18,18 @@ from moldau.connect.transforms.schemas import SchemaCache
 _RULES = "source:TABLE, topic:TOPIC or just the name, each optionally followed by :FIELD"
 _EPOCH = datetime(1970, 1, 1)
 _PER_SECOND = {"Timestamp": 10**3, "MicroTimestamp": 10**6, "NanoTimestamp": 10**9}
-# PostgreSQL's infinite timestamps as capture writes them: as text, or as the numbers that its JDBC driver uses.
+# PostgreSQL's infinite timestamps as the capture connector writes them: as text, or as the JDBC driver's numbers.
 _INFINITIES = ("infinity", "-infinity", 9223372036825200000, -9223372036832400000)
 _ZONED = re.compile(r"(.*\d\d:\d\d:\d\d)(\.\d+)?(Z|[-+][\d:]+)")
 
-_Conversions = Mapping[str, Mapping[str, Callable[[Any], Any]]]  # by the envelope's field, and then by the row's
+_Conversions = Mapping[str, Mapping[str, Callable[[Any], Any]]]  # keyed by "before" or "after", and then by column
 
 
 class TimezoneConverter(Transform):
     """Converts the times in a change event to or from the zone `converted.timezone`.
 
-    A time with a zone keeps its instant, and gets that zone's offset. A timestamp without a zone is read as a time in
-    that zone, and becomes UTC. Keys stay as they are.
+    A time with a zone keeps its instant, and gets the offset of `converted.timezone`. A timestamp without a zone is
+    read as a time in `converted.timezone`, and becomes UTC. Keys stay as they are.
     """
 
     zone_name = Setting("converted.timezone", str, doc="The zone, such as Europe/Prague or +02:00.")

@@ -46,7 +46,9 @@ def validate_and_apply(
     offset: int,
     tail: Buffer,
 ) -> DuplicateBatch | Refusal | None:
-    """Validate and record a batch at `offset` that is transactional or arrives while transactions are open.
+    """Validate and record the batch at `offset`.
+
+    This is for transactional batches, and for any batch while the partition has open transactions.
 
     `segment_for` returns the segment for a marker of a given size. `tail` is the CRC-covered part of the batch.
     """

@@ -40,8 +40,8 @@ class HeaderCheck:
     def damage(self, end_offset: int) -> Damage | None:
         """Return the suspected damage in a log that ends at `end_offset`, or None.
 
-        A gap is suspicious only before the last batch. If an earlier batch had a corrupt offset that is too high, the
-        next batch would have a lower offset, and recovery would have stopped there.
+        A gap is suspicious only directly before the last batch. If any earlier batch had a corrupt, too high offset,
+        the offsets would fall again at the next batch, and recovery would have stopped there.
         """
         if self._gap_start is not None:
             reason = f"its last batch does not continue at offset {self._gap_start}"

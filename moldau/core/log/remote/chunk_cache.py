@@ -30,7 +30,8 @@ Notify = Callable[[BaseException | None], None]
 class CachedChunk(LogReader):
     """A downloaded part of a remote segment, readable like a local log.
 
-    It stays open at least until the current loop turn ends. Slices and borrowed files stay valid after its eviction.
+    It stays open at least until the current iteration of the event loop ends. Slices and borrowed files stay valid
+    after its eviction.
     """
 
     __slots__ = ("aborted", "reads")
@@ -77,7 +78,7 @@ class _CachedSegment(LogSegment):
 class ChunkCache:
     """Downloads and caches the indexes and chunks of remote segments.
 
-    A method that starts a download calls `notify` at its end, with the failure or None.
+    When a download ends, its `notify` callback is called with the error, or with None after a success.
     """
 
     def __init__(

@@ -78,7 +78,7 @@ class MetadataWriter:
         self.on_lead: Callable[[], None] = do_nothing
         self.on_rollback: Callable[[], None] = do_nothing
         self.active = False
-        self.unclean_elections = 0  # how many this node has held as the active controller
+        self.unclean_elections = 0  # the number of unclean elections while this node was the active controller
         self._appended: deque[_UncommittedImage] = deque()
         self._waiting: deque[_DeferredResponse] = deque()
         self._loader = MetadataLoader(self.image)
@@ -143,7 +143,7 @@ class MetadataWriter:
         return self.respond(refused, decision.answer, timeout_ms)
 
     def accept(self, decision: Decision[Refusal | None]) -> Pending[Refusal | bool]:
-        """Append a decision's records. Complete with its error, or with True once they are committed."""
+        """Append a decision's records. Return a `Pending` that gets its error, or True once they are committed."""
         return self.submit(Decision(decision.records, decision.answer or True))
 
     def append_all(self, decisions: Iterable[Decision[None]]) -> Refusal | None:
@@ -155,7 +155,7 @@ class MetadataWriter:
         return None
 
     def accept_all(self, decisions: Iterable[Decision[None]]) -> Pending[Refusal | bool]:
-        """Append decisions one by one. Complete with the first error, or with True once all are committed."""
+        """Append decisions one by one. Return a `Pending` that gets the first error, or True once all are committed."""
         return self.respond(self.append_all(decisions), True)
 
     def append(self, new: Sequence[MetadataRecord]) -> Refusal | None:
@@ -185,13 +185,16 @@ class MetadataWriter:
         return NOT_ACTIVE._replace(message=text)
 
     def respond(self, refused: Refusal | None, answer: A, timeout_ms: int = COMMIT_TIMEOUT_MS) -> Pending[A | Refusal]:
-        """Complete with `answer` once everything appended is committed, or at once with `refused`."""
+        """Return a `Pending` that gets `answer` once all appended records are committed.
+
+        If `refused` is set, the `Pending` gets that error at once.
+        """
         if refused is not None or not self._appended:
             return completed(refused or answer)
         return self._wait_for(self._appended[-1].end, answer, timeout_ms)
 
     def when_committed(self) -> Pending[Refusal | bool]:
-        """Complete with True once the whole log is committed, including the quorum's control records."""
+        """Return a `Pending` that gets True once the whole log is committed, including its control records."""
         end = self.quorum.end_offset
         return self._wait_for(end, True, COMMIT_TIMEOUT_MS) if end > self.quorum.high_watermark else completed(True)
 
@@ -305,7 +308,7 @@ class MetadataWriter:
         self._take_snapshot_when_due()
 
     def failed(self, end_offset: int) -> None:
-        """Roll back to what the log still holds, and fail the responses that waited for more."""
+        """Roll back the metadata after a failed write, and fail the responses that wait for the lost records."""
         while self._appended and self._appended[-1].end > end_offset:
             self._appended.pop()
         self.latest = self._appended[-1].image if self._appended else self.image

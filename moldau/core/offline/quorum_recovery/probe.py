@@ -141,7 +141,7 @@ async def probe_controller(ask: Ask, id: int, address: NodeAddress, stored: Stor
 async def probe_broker(ask: Ask, id: int, address: NodeAddress, stored: StoredLog) -> Peer:
     """Find out whether a broker has applied more metadata than `stored` contains.
 
-    A broker that is unreachable now makes the same check itself, when it first contacts the recovered quorum.
+    If the broker is unreachable now, it makes the same check itself when it first contacts the recovered quorum.
     """
     response = await ask(address, ApiVersionsRequest("moldau", "recover-quorum"))
     if isinstance(response, RequestFailure):

@@ -30,8 +30,9 @@ MoveEvent: TypeAlias = Literal["started", "done", "cancelled"]
 
 LOOKAHEAD = 200  # planned moves that are examined in one tick
 STALL_MS = 300_000
-# Moves with these goals are not cancelled to make room for an evacuation, and do not count against its limits.
-# Cancelling them would waste the copied data, and would leave a partition on its full disk during the cooldown.
+# An evacuation moves all replicas off a broker, and cancels other moves to make room. Moves with these goals are
+# exempt, and do not count against its limits. Cancelling them would waste the copied data, and could leave a partition
+# on a full disk until it may be moved again.
 KEPT_WHILE_HEALING = (Goal.FACTOR, Goal.DISK)
 
 
@@ -84,8 +85,8 @@ class Moves:
     def cancel_hopeless(self, states: Mapping[int, BrokerState]) -> None:
         """Cancel moves to a broker that is gone, so that they can be planned again.
 
-        If a move has another new replica that is already in sync, only the broker that is gone is removed from the
-        move. The new replica may be the leader, and the ISR would shrink without it.
+        A move may also add another replica that is already in sync. Such a move is not cancelled, and only loses the
+        broker that is gone. Cancelling it would remove the in-sync replica, which may be the leader.
         """
         cancelled, shortened = [], []
         for place, state in list(self._partitions()):
@@ -138,7 +139,7 @@ class Moves:
             self._make_room()
 
     def _make_room(self) -> None:
-        """Cancel moves for rack placement or balance, so that an evacuation need not wait for them.
+        """Cancel moves that only improve rack placement or balance, so that moving replicas off a broker need not wait.
 
         A move whose new replica is already in sync is nearly done, so it continues.
         """
@@ -180,7 +181,8 @@ class Moves:
     ) -> bool:
         """Return whether the target disks still have room for a move. They may have filled up since planning.
 
-        Required moves are not checked, because they are planned again in each interval.
+        Moves for the goals up to `Goal.RACKS` are not checked. They are planned again in each interval, so their plan
+        is recent.
         """
         if move.goal <= Goal.RACKS or not move.adding:
             return True

@@ -50,7 +50,8 @@ class ControllerRegistrationManager:
     def _again(self) -> None:
         """Register again if the metadata still lacks this controller.
 
-        This call is delayed even after a success, because the metadata arrives after the response.
+        Even after a successful registration, this check runs with a delay, because the metadata arrives after the
+        response.
         """
         self.in_flight = False
         self._register()

@@ -9,8 +9,8 @@ Ports are counted up from the configured listener port. For example:
 Node ids and metrics ports are consecutive. The first broker uses the configured directories, so that a former single
 broker keeps its data. The other brokers append their node id, as in `DIR-2`.
 
-Only the first broker is a controller, because copies on one machine would fail together. The brokers share one
-`broker.rack`, so that replicas spread over machines once there are several.
+Only the first broker is a controller, because several controllers on one machine would fail together. The brokers share
+one `broker.rack`, so that replicas are spread over machines if more machines join.
 """
 
 from __future__ import annotations

@@ -43,8 +43,9 @@ ALTER_USER_SCRAM_CREDENTIALS_KEY = 51
 SIZE_BYTES = SIZE.size
 HEAVY_MS = 20  # after a request blocks the loop this long, its connection is muted for the same time
 TURN_MAX = 256  # requests handled for one connection before yielding to the others
-# Building a Produce template (`RepeatedProduce`) pays off only after a few matching requests. So if a client's requests
-# never match, a new template is built only once in this many requests.
+# A template (`RepeatedProduce`) speeds up Produce requests that have the same layout as an earlier one. Building it
+# pays off only after a few matches. So if a client's requests never match, a new template is built only once in this
+# many requests.
 TEMPLATE_INTERVAL = 64
 FIRST_TEMPLATE_AFTER = 4
 TEMPLATE_HEADER_MAX = 512  # no template is built for a larger header, because it would stay in memory
@@ -192,7 +193,8 @@ class ClientSession(asyncio.BufferedProtocol):
         partial = self._unhandled.partial
         if partial is not None:
             return partial.view()
-        # Another large request is likely. Read only a little into the shared buffer, because that part must be copied.
+        # After a large request, another is likely. Its first bytes must be copied from the shared buffer to its own
+        # buffer, so read only a few.
         if self._after_large_frame:
             return self._connections.pool.small_room
         return self._connections.pool.room
@@ -291,7 +293,7 @@ class ClientSession(asyncio.BufferedProtocol):
             self._pause()
 
     def _reserve_memory(self) -> None:
-        """Reserve the next bytes of the partial frame, or stop reading until the budget has them."""
+        """Reserve memory for more bytes of a partly received request. If none is free, pause reading until some is."""
         if not self._unhandled.reserve(self._resume_if_clear):
             self._pause()
 

@@ -52,8 +52,8 @@ class SessionLogin:
         ctx = self._ctx
         tenant, table_of, authorizer = ctx.tenant, ctx.services.tenant_table, ctx.services.authorizer
         if tenant is None:
-            # A starting controller authorizes with its stored metadata, which may know tenants that the committed
-            # metadata does not know yet.
+            # While a controller starts, its authorizer uses all metadata on its disk. That may include tenants that are
+            # not in the committed metadata yet.
             if isinstance(authorizer, TenantAuthorizer) and authorizer.confines(ctx.principal):
                 raise PermissionError(f"{ctx.principal} belongs to a tenant that this node has not loaded yet")
             self._tenant_id = None

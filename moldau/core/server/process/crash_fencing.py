@@ -1,7 +1,7 @@
 """Lets the supervisor fence a crashed broker at once, by sending a last heartbeat in its name.
 
 Apache Kafka's controller would otherwise wait for the session timeout. Each supervised broker sends the supervisor a
-"note" with what that heartbeat needs: its broker epoch and the address of the active controller.
+"note" with the data for that heartbeat: its broker epoch and the address of the active controller.
 """
 
 from __future__ import annotations

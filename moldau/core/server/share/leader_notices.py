@@ -1,7 +1,7 @@
 """Tells partition leaders when they must load or reload a share group's stored state.
 
-A leader keeps the state in memory while a session lasts, and a session can outlive its group membership. A change is
-announced only once. A leader that misses the notice detects the change at its next write, or within `REVALIDATE_MS`.
+A leader keeps the state in memory as long as a share session is open, even if the consumer has left the group. A change
+is announced only once. A leader that misses the notice detects the change at its next write, or within `REVALIDATE_MS`.
 """
 
 from __future__ import annotations

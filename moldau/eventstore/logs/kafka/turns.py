@@ -1,8 +1,8 @@
 """Lets writing processes take turns, using the single partition of `TOPIC-turns` as a queue.
 
-A transaction starts with a ticket, a record whose key is its transactional id. The last stable offset points to the
-first ticket whose transaction is still open, so the brokers keep the order. A waiting process aborts a transaction that
-holds its turn for too long.
+A transaction joins the queue by writing a ticket: a record whose key is its transactional id. The last stable offset
+points to the first ticket whose transaction is still open, so it shows whose turn it is. A waiting process aborts a
+transaction that holds its turn for too long.
 
 No write depends on the queue for safety, and the topic may be deleted at any time.
 """
@@ -61,7 +61,10 @@ class TurnQueue(AsyncTopic):
         return bytes(build_batch([Record(0, time.time_ns() // 1_000_000, self.transactional_id.encode(), b"")]))
 
     async def wait_for(self, ticket: int) -> None:
-        """Wait until the transactions of all earlier tickets have ended. Raise Interrupted on a timeout."""
+        """Wait until all transactions ahead of the offset `ticket` in the queue have ended.
+
+        Raise Interrupted on a timeout.
+        """
         clock = asyncio.get_running_loop().time
         started = since = clock()
         head, patience_s = -1, self.patience_s
@@ -87,7 +90,9 @@ class TurnQueue(AsyncTopic):
             return True  # retention has deleted the earlier tickets
 
     async def evict(self, ticket: int | None = None) -> None:
-        """Abort the transaction that owns a ticket by fencing its producer. The default is the head of the queue.
+        """Abort the transaction at the queue offset `ticket` by fencing its producer.
+
+        By default, abort the first transaction in the queue.
 
         Errors are ignored: a reader may lack the permission, and the coordinator aborts the transaction later anyway.
         """

@@ -1,7 +1,7 @@
-"""Keeps a process's commands in the same order when a step is repeated.
+"""Keeps a process manager's commands in the same order when it handles an event again.
 
-If a step sends several commands of the same class to the same stream, their ids depend on their order. A handler that
-loops over a set may send them in a different order after a restart.
+If a handler sends several commands of the same class to the same stream, their ids depend on their order. A handler
+that loops over a set may send them in a different order after a restart.
 """
 
 from __future__ import annotations
@@ -16,7 +16,10 @@ from moldau.eventstore.subscriptions.processes.process import Sent
 
 
 def order_of(commands: Sequence[Sent]) -> tuple[int, ...]:
-    """Return, in order, the checksums of the commands that share their class and stream with another command."""
+    """Return checksums that record the order of the commands, for `restore_order`.
+
+    A command is included only if another command has the same class and stream.
+    """
     return tuple(_checksum(commands[index]) for index in _alike(commands))
 
 
@@ -37,6 +40,7 @@ def _alike(commands: Sequence[Sent]) -> list[int]:
 
 
 def _checksum(sent: Sent) -> int:
+    """Return a checksum of a command and its stream, which identifies the command when it is sent again."""
     try:
         return zlib.crc32(msgspec.json.encode((sent.stream, sent.command), order="deterministic", enc_hook=vars))
     # Commands that cannot be encoded all get the same checksum.

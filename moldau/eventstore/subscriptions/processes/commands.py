@@ -4,8 +4,8 @@ A command is a transaction with a deterministic id. A rejected transaction store
 accepted when it is sent again. To make a rejection final, a receipt record is written with the command's id. Only one
 write with that id can commit.
 
-The ids survive some code changes before a replay: renaming the classes of a stream's commands, or adding and removing
-commands of other classes. See `CommandKeys`.
+A step is a process manager's handling of one event. A step may be replayed after the code has changed. Its commands
+keep their ids if their classes were renamed, or if commands of other classes were added or removed. See `CommandKeys`.
 """
 
 from __future__ import annotations
@@ -40,10 +40,10 @@ class _Rejected(Exception):
 
 
 class _Receipt(Receipt, tag=RECEIPT_TYPE):
-    """A command's receipt, which also records a rejection. `cause` is a digest of the correlation id.
+    """The record that stores a command's outcome, including a rejection. `cause` is a digest of the correlation id.
 
-    The rejection is also stored in the process's step. It is repeated here because the step can be lost, and a receipt
-    without it would look like a success.
+    The process manager also stores the rejection in its own stream, but that record can be lost. If the rejection were
+    not repeated here, the command would then look like a success.
     """
 
     rejection: tuple[str, str] | None = None
@@ -55,17 +55,19 @@ class Outcome(NamedTuple):
 
     receipt: Written
     rejection: tuple[str, str] | None = None
-    stored: StoredEvent | None = None  # the receipt's record, if it existed before
+    stored: StoredEvent | None = None  # the record that holds the outcome, if an earlier attempt wrote it
 
 
 class CommandKeys:
-    """Iterates over a step's commands with stable keys, including commands that are added during the iteration.
+    """Yields the commands that a process manager sends for one event, each with a key that is stable across replays.
 
-    A key contains the command's number among the commands of the same class to the same stream. Adding or removing
-    commands of other classes therefore does not change it.
+    Commands that are added during the iteration are included.
 
-    In a key, a label represents the class. The label is the name that the class had when it was first sent, which keeps
-    the keys compatible with earlier releases. The step stores the labels by destination, as `names`. A renamed class
+    A key identifies a command as, for example, "the second `Ship` command to this stream". Adding or removing commands
+    of other classes therefore does not change it.
+
+    In a key, a label stands for the class. The label is the name that the class had when it was first sent, which keeps
+    the keys compatible with earlier releases. The labels are stored by destination, as `names`. A renamed class
     inherits its old label, so a rename changes no key.
     """
 
@@ -91,15 +93,16 @@ class CommandKeys:
     def _kind(self, number: int) -> tuple[str, str]:
         """Return the destination and the class name of the command at index `number`.
 
-        The destination ends in "+" for a command from a rejection handler. When a step is repeated, such commands are
-        missing until that handler has run. Without the suffix, their classes would seem to have been removed.
+        Commands that a rejection handler sends are kept apart by a "+" after the destination. When an event is handled
+        again, these commands appear only after the rejection handler has run. If they were not kept apart, their
+        classes would at first look as if they had been removed from the code.
         """
         sent = self._process.commands[number]
         suffix = "" if number < self._first_count else "+"
         return digest(sent.to, sent.stream)[:12] + suffix, type(sent.command).__name__
 
     def _label_new_kinds(self) -> None:
-        """Give each new command class a label: its own name, or the label of the class that it replaces."""
+        """Choose the name that stands for each new command class in keys. A renamed class keeps its old name."""
         current: dict[str, list[str]] = {}
         stored: dict[str, list[str]] = {}
         kinds = dict.fromkeys(map(self._kind, range(len(self._process.commands))))
@@ -115,7 +118,7 @@ class CommandKeys:
 
 
 def _renames(labels: list[str], names: list[str]) -> dict[str, str]:
-    """Map each new class name to the stored label that it replaces. Raise NeedsOperator if that is ambiguous."""
+    """Map each renamed command class to its stored old name. Raise NeedsOperator if that is ambiguous."""
     gone, new = [label for label in labels if label not in names], [name for name in names if name not in labels]
     renames = dict(zip(new, gone, strict=False))
     if renames and len(gone) + len(new) > 2 and [renames.get(name, name) for name in names] != labels:
@@ -168,9 +171,9 @@ class CommandSender:
         return outcome or await self.send(digest(key, correlation_id), sent, correlation_id)
 
     async def confirm_rejection(self, key: str, sent: Sent, correlation_id: str, reason: tuple[str, str]) -> Outcome:
-        """Make a command's rejection final by writing its receipt, and return the stored outcome.
+        """Make a command's rejection final by storing it under the command's id. Return the stored outcome.
 
-        The outcome is a success if another host got the command accepted first.
+        That outcome is a success if another instance of the program has already sent the command and it was accepted.
         """
         log, id = self.store_of(sent).parts.log, self._id(key, sent)
         record = EncodedEvent(RECEIPT_TYPE, msgspec.json.encode(_Receipt({}, reason, digest(correlation_id))))
@@ -188,7 +191,10 @@ class CommandSender:
         return outcome or await self.earlier_outcome(digest(key, correlation_id), sent, correlation_id)
 
     def _id(self, key: str, sent: Sent) -> str:
-        """Derive a command's id so that its receipt is in the stream's partition, and the commit is one batch."""
+        """Derive a command id that hashes to the same partition as the command's stream.
+
+        The command's events and the record of its outcome can then be written as one batch.
+        """
         log = self.store_of(sent).parts.log
         partition = log.partition_of(sent.stream)
         return next(id for id in (digest(key, salt) for salt in count()) if log.partition_of(id) == partition)
@@ -197,10 +203,11 @@ class CommandSender:
 async def _stored_outcome(
     log: EventLog, id: str, correlation_id: str, reason: tuple[str, str] | None, *, is_own: bool = False
 ) -> Outcome | None:
-    """Read a command's outcome from its receipt. Raise Overtaken if there is no receipt.
+    """Read a command's outcome from its receipt, which is the record stored under the command's id.
 
-    Return None if the receipt has another correlation id. It then belongs to the command of a lost event that had the
-    same stream and version.
+    Raise Overtaken if there is no receipt. Return None if the receipt has another correlation id. That happens if the
+    log has lost an event and a new event has taken its stream and version: the commands of both events get the same
+    ids.
     """
     name = receipt_name(log.partition_of(id), id)
     (page,) = await log.read_streams([StreamQuery(name, limit=1)])

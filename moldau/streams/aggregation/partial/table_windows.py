@@ -181,6 +181,7 @@ class TableWindows:
 
     @property
     def has_retired(self) -> bool:
+        """Whether any pane (a time slice of the windows) is no longer needed and is waiting to be deleted."""
         return bool(self._store.retired)
 
     def delete_retired(self, most_rows: int) -> int:  # noqa: ARG002 - a page is small enough

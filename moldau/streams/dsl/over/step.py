@@ -49,7 +49,7 @@ class OverOptions(NamedTuple):
 class OverNode(OperatorNode):
     """Describes a step that adds the results of window functions to each row.
 
-    `of` is the type of the input. `limit` holds the name of a ranking function, one of RANKS, and the highest rank to
+    `of` is the type of the input. `limit` is a pair: the name of a ranking function from RANKS, and the highest rank to
     keep.
     """
 
@@ -81,7 +81,7 @@ class OverNode(OperatorNode):
 
     @property
     def columns(self) -> list[str]:
-        """The fields that the order and the functions read as columns."""
+        """The names of the input fields that the sort keys and the window functions need as columns."""
         names = [name for key in self.order for name in fields_of(key.of)]
         for function in self.functions.values():
             names += function.aggregate.columns(self.of) if function.aggregate is not None else []
@@ -149,7 +149,10 @@ class OverNode(OperatorNode):
         return any(function.kind == "accumulate" for function in self.functions.values())
 
     def awaits_table(self, input: int, step: Step) -> bool:  # noqa: ARG002
-        """Return whether a later step waits for this step's input table, so that its progress must be tracked."""
+        """Return whether to track how far the input table has been read.
+
+        That is needed if a later join waits for it.
+        """
         return not self.is_timed and is_awaited(step)
 
     def __str__(self) -> str:
@@ -184,7 +187,7 @@ def looks_ahead(function: WindowFunction) -> bool:
 
 
 def allows_limit(function: WindowFunction) -> bool:
-    """Return whether the function can be used with a rank limit. That requires that it reads no later row."""
+    """Return whether the function can be used in a top-N. It can if it reads no later row."""
     return function.frame.unit == "rows" and not looks_ahead(function)
 
 

@@ -1,7 +1,7 @@
 """Describes the tables that can be queried, and reads their partitions as of the last commit.
 
-A table whose rows do not contain their key gets the column `_key`. For a topic's table, that is the text of the record
-key, which a query may compare as text or as numbers.
+If a table's rows do not contain their key, the table gets the column `_key`. For a table that is read directly from a
+topic, `_key` is the record key as text. A query may compare such keys as text or as numbers.
 
 Queries also read state that has spilled to disk. A query by key uses an index. A query that sorts with `by` reads the
 whole window in slices. A range query scans all rows, except in two cases: the key is a single string, or the table is a
@@ -91,7 +91,10 @@ class RowQuery:
         return self.since is not None or self.until is not None
 
     def selects(self, start: int, last: int) -> bool:
-        """Return whether the query selects a window. `last` is compared with `since`, and `start` with `until`."""
+        """Return whether the query selects the window that begins at `start`.
+
+        The window is in the query's time range if `last >= since` and `start < until`.
+        """
         is_between = (self.since is None or last >= self.since) and (self.until is None or start < self.until)
         return is_between and self.window in (None, start)
 
@@ -122,9 +125,9 @@ class QueriedTable(NamedTuple):
         return not self.key_columns and self.keys == [FieldType.STR]
 
     def with_comparison(self, query: RowQuery) -> RowQuery:
-        """Return the query with `compare` set, if it should compare record keys as numbers.
+        """Prepare a query for comparing record keys as numbers, if it should compare them that way.
 
-        In that case, its bounds are converted to record keys.
+        The result then has `compare` set, and its bounds converted to record keys.
         """
         if not self.has_record_keys:
             return replace(query, compare="")

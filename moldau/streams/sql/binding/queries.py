@@ -24,8 +24,8 @@ _ROW_CLAUSES = ("order", "limit", "offset")
 class NamedQuery:
     """A WITH query or a view, with the `tables` that were visible where it was defined.
 
-    If `materialized` is set, a use of the view normally reads those existing rows. Otherwise each use computes the
-    query again.
+    If `materialized` is set, it holds the view's computed rows, and queries normally read those. Otherwise, the query
+    is computed again wherever it is used.
     """
 
     query: exp.Expr

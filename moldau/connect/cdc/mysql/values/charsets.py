@@ -48,7 +48,10 @@ class Charsets:
         return bytes.decode if codec == "utf-8" else partial(bytes.decode, encoding=codec)
 
     def _translated(self, charset: str, known: dict[int, str], content: bytes) -> str:
-        """Decode text in a non-Unicode character set. The server converts each new character, and `known` caches it."""
+        """Decode text in a non-Unicode character set.
+
+        The server is asked to convert each character once. `known` caches its answers.
+        """
         codec = _MULTIBYTE.get(charset, "latin-1")
         try:
             text = content.decode(codec)

@@ -46,9 +46,10 @@ class AddedColumns:
     def with_defaults(
         self, name: TableName, table: SqlTable | None, rows: Sequence[SinkRecord]
     ) -> Sequence[SinkRecord]:
-        """Return the rows, with the defaults of the columns that were added after each row's event.
+        """Return the rows, adding the default value of each column that did not exist yet at the time of the row.
 
-        `rows` are flattened change events. `table` must be the table as it was before columns were added for them.
+        `rows` are flattened change events. `table` must describe the target table before this batch added columns to
+        it.
         """
         firsts = {
             (row.topic, row.original_topic, row.partition, id(row.value_schema)): row
@@ -97,7 +98,8 @@ class AddedColumns:
 def _is_after_drop(row: SinkRecord, field: str) -> bool:
     """Return whether the row's header says that the source had already dropped or renamed the field.
 
-    The header is needed because comparing offsets works only if an earlier event in the same partition had the field.
+    Without the header, a dropped field could look like a field that is not added yet. Offsets tell the two apart only
+    if an earlier event in the same partition had the field.
     """
     header = dict(row.headers).get(RENAMES)
     return header is not None and any(step.old == field for step in steps_in(row, header))

@@ -81,7 +81,7 @@ def _is_valid(request: FetchRequest) -> bool:
 
 
 def _led_partition(ctx: RequestContext, request: FetchRequest, version: int) -> Partition | ErrorCode:
-    """Return the requested partition if the client may read it and this broker surely leads it.
+    """Return the requested partition if the client may read it and this broker is certainly still its leader.
 
     Otherwise return an error code.
     """
@@ -135,8 +135,8 @@ class StreamFetch(Pending[FetchResponse]):
         self._timer: asyncio.TimerHandle | None = None
         self._locations: list[StreamLocation] = []
         self._start_offset = self._end_offset = 0  # the log's range at the time of the lookup
-        self._held: bytes | None = None  # a stream whose transaction is waited for
-        self._needed = 0  # the high watermark that is waited for
+        self._held: bytes | None = None  # the stream whose open transaction this fetch is waiting for
+        self._needed = 0  # the high watermark that this fetch is waiting for
         self._may_await_download = request.max_wait_ms > 0
 
     def start(self) -> None:
@@ -153,7 +153,8 @@ class StreamFetch(Pending[FetchResponse]):
     def _begin(self, *, may_block: bool = True) -> bool:
         """Locate the streams, then read them or start waiting. Return whether they were located.
 
-        False means that the request has ended, or that this method runs again once the index is loaded from disk.
+        False means either that the request has ended, or that the index must first be loaded from disk. In the second
+        case, this method is called again afterwards.
         """
         if self.done or self._fail_if_unusable() or not self._look_up(may_block=may_block):
             return False
@@ -209,7 +210,10 @@ class StreamFetch(Pending[FetchResponse]):
         return location
 
     def _look_up(self, *, may_block: bool = True) -> bool:
-        """Look up all queries and note what to wait for. Return False on failure or if the disk is needed."""
+        """Look up all queries, and record what the response must wait for.
+
+        Return False if the request has failed, or if the index must first be loaded from disk.
+        """
         log, left = self._partition.log, self._ctx.services.config.stream_fetch_max_records
         self._locations, self._held, self._needed = [], None, 0
         self._start_offset, self._end_offset = log.earliest_offset, log.end_offset
@@ -294,7 +298,7 @@ class StreamFetch(Pending[FetchResponse]):
     # -- responding
 
     def _readers_of(self, ranges: Sequence[VersionRange], used: set[ChunkKey]) -> list[LogReader] | ErrorCode:
-        """Return the log or downloaded chunk of each batch, up to the first batch that is unavailable.
+        """Return a reader for each batch: the local log or a downloaded chunk. Stop at the first unavailable batch.
 
         Return an error code if even the first batch is unavailable.
         """
@@ -395,7 +399,10 @@ def _lookup_of(query: StreamQueryData) -> StreamLookup:
 
 
 def _others_have_more(partition: Partition, damage: DamageKind) -> bool:
-    """Return whether another replica has records that this damaged log lacks. A stream could then look too short."""
+    """Return whether another replica has records that this damaged log lacks.
+
+    A stream that is read from this log could then be missing events.
+    """
     in_sync = partition.in_sync
     if damage is DamageKind.CORRUPT:
         return False  # the read itself stops at the broken batch

@@ -150,7 +150,7 @@ def _quantile(call: AggregateCall) -> exp.Expr:
     """Translate `median`, `quantile_cont` or `approx_quantile`, for one fraction or a list of them."""
     argument = call.constant(1) if len(call.arguments) > 1 else 0.5
     fractions = argument if isinstance(argument, list) else [argument]
-    # Exact quantiles of DECIMAL and FLOAT are left to DuckDB, so that they are rounded in its way.
+    # Leave exact quantiles of DECIMAL and FLOAT to DuckDB, so that the rounding matches DuckDB's.
     types = NUMBERS if call.function == "approx_quantile" else NUMBERS - {"decimal", "float"}
     are_plain = bool(fractions) and all(isinstance(part, int | float | Decimal) and part >= 0 for part in fractions)
     if call.is_distinct or call.type_id not in types or not are_plain:

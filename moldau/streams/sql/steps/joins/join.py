@@ -70,7 +70,8 @@ def _bound(
 ) -> tuple[dict[str, Any], list[Comparison]]:
     """Derive a time bound from a join's conditions.
 
-    Return the arguments for `Stream.join`, which are empty without a bound, and the equalities that remain as its key.
+    Return two things: the time arguments for `Stream.join`, and the remaining equalities, which form the join key. The
+    arguments are empty if there is no bound.
     """
     grace = max(left.grace, right.grace) or None
     sizes = [window_size(equality, left, right) for equality in equalities]
@@ -85,9 +86,9 @@ def _bound(
 def _join_in_time(node: Join, needed: set[str], left: Relation, right: Relation, options: dict[str, Any]) -> Relation:
     """Add a join of two streams with a time bound, and return its relation.
 
-    The results take their timestamp from one side if later steps use that side's time fields and the join never leaves
-    that side null. If both sides qualify, the left side is used. If neither does, a result gets the later of the two
-    timestamps.
+    The results take their timestamp from one side if two conditions hold: later steps use that side's time fields, and
+    that side is never null in a result. If both sides qualify, the left side is used. If neither does, a result gets
+    the later of the two timestamps.
     """
     names = {"inner": ["left", "right"], "right": ["right"], "outer": []}.get(node.kind, ["left"])
     sides = {name: left if name == "left" else right for name in names}
@@ -120,7 +121,7 @@ def _result_key(
 def _is_unique(side: Relation, values: Sequence[exp.Expr]) -> bool:
     """Return whether `values` identify at most one row of `side`.
 
-    If they include a window's start or end, both bounds count as included.
+    A window's start determines its end and vice versa, so `values` need to include only one of them.
     """
     names = {value.name for value in values if isinstance(value, exp.Column)}
     sizes = {bound.size_ms for name, bound in side.windows.items() if name in names}
