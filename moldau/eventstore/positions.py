@@ -60,7 +60,7 @@ class Anchor(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> Anchor:
-        """Parse the text form of an anchor, as returned by `str(anchor)`. For internal use.
+        """Return the anchor for a text that `str(anchor)` has produced. For internal use.
 
         Args:
             text: The offset, a dot, and both checksums in hex.
@@ -139,7 +139,7 @@ class Position(_Offsets):
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Parse the text form of a position, as returned by `str(position)`.
+        """Return the position for a text that `str(position)` has produced.
 
         Args:
             text: The offsets separated by commas, optionally followed by "@" and the topic id, by "!" and a

@@ -75,7 +75,7 @@ class Converter(Protocol):
         return
 
     def with_schema_id(self, content: bytes | None, headers: Sequence[tuple[str, bytes | None]]) -> bytes | None:
-        """Prepend the schema id to the bytes if the id is in a header. Otherwise return the bytes unchanged.
+        """Return the bytes, with the schema id prepended if that id is in a header.
 
         Args:
             content: The bytes of a key or a value, or None.
@@ -126,7 +126,7 @@ class Converter(Protocol):
         """
 
     def decode_from(self, topic: str, content: bytes | None) -> Converted:
-        """Decode a key or value that was read from the given topic, and return it with its schema.
+        """Return a decoded key or value from the given topic, with its schema.
 
         The worker calls it instead of `decode` and `decode_all` if the converter's `reads_by_topic` is true.
 
@@ -157,7 +157,7 @@ class Converter(Protocol):
         return [value for value, _ in decoded], [schema for _, schema in decoded]
 
     def decode_rows(self, contents: Sequence[bytes | None]) -> Rows | None:
-        """Decode a batch of objects into rows. Return None if that is not possible, as when their fields differ.
+        """Return a batch of objects as rows, or None if that is not possible, as when their fields differ.
 
         For internal use.
 

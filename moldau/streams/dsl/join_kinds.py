@@ -21,17 +21,18 @@ from moldau.streams.dsl.windowing import DynamicWindowNode
 
 
 def join_topic(
-    left: Step, source: TableSource, read: Callable[[], Step], options: JoinOptions, register: Register
+    left: Step, source: TableSource, read: Callable[[], Step] | None, options: JoinOptions, register: Register
 ) -> Step:
     """Join `left` with a table that is read from a topic, and return the join's step.
 
     `read` adds the topic to the topology as a stored table. It is called only if a plain lookup is not enough.
     """
-    if options.as_of is not None:
+    if options.as_of is not None and read is not None:
         return join_steps(left, read(), options, register)
     options.check_for_table()
     options.reject_lookup_options()
     if _has_table_rows(left):
+        assert read is not None
         return join_tables(_by_key(left, register), read(), options, register)
     return join_table(left, source, options, register)
 

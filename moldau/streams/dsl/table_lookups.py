@@ -55,7 +55,7 @@ class GlobalTable:
     """
 
     source: TableSource
-    read: Callable[[], Step]  # adds a step that stores the topic's rows, for a join with another table
+    read: Callable[[], Step] | None = None  # adds a step that stores the topic's rows, for a join with a table
 
 
 @dataclass(frozen=True, eq=False)

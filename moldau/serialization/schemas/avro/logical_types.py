@@ -68,7 +68,7 @@ def _store_date(text: Any) -> int:
     try:
         return datetime.date(year + 1, month, day).toordinal() - EPOCH_DAY + cycles * CYCLE_DAYS
     except ValueError:
-        raise ValueError("a valid calendar date") from None
+        raise ValueError("a date that exists in the calendar") from None
 
 
 def _show_time(digits: int, ticks: int) -> str:

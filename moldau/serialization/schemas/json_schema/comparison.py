@@ -388,8 +388,8 @@ class _ReaderConstraints:
             for name in sorted(types):
                 yield from self._choice(key, [*leaves, self.comparison.of_type(self.part, name)], frozenset((name,)))
         elif not fitting:
-            candidates = list(compress(reasons, near))
-            nearest = min(candidates or reasons, key=len)
+            candidates = list(compress(reasons, near)) or reasons
+            nearest = min(candidates, key=len)
             kinds = _type_names(types)
             why = f"no branch of {key} takes all {kinds} of the data; nearest: {nearest[0]}"
             failure = self._difference("SUM_TYPE_NARROWED", why, kinds, key)

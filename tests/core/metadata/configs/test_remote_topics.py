@@ -70,7 +70,7 @@ def message(result: object) -> str:
     ("image", "settings", "problem"),
     [
         (cluster(SUPPORTED), {}, "Tiered Storage functionality is disabled in the broker"),
-        (cluster(ENABLED, SUPPORTED), {}, "restart broker 2 with it"),
+        (cluster(ENABLED, SUPPORTED), {}, "restart broker 2 with this setting"),
         (cluster(ENABLED, SUPPORTED, APACHE_KAFKA), {}, "broker 3 runs Apache Kafka"),
         (CLUSTER, {"cleanup.policy": "delete,compact"}, "A compacted topic cannot be tiered"),
         (CLUSTER, {"retention.ms": "5", "local.retention.ms": "6"}, "must not exceed retention.ms=5"),
