@@ -50,7 +50,7 @@ class SqlProgram:
     def add_streams(self, streams: Mapping[str, Stream], grace: timedelta) -> None:
         """Make Python streams available to SQL as tables, under the given names."""
         if milliseconds(grace, "grace") and not streams.keys() - self._streams.keys():
-            raise SqlError("grace= applies to new streams in tables=: give a declared table WITH (grace = '5 seconds')")
+            raise SqlError("grace= is only for new streams in tables=. In CREATE TABLE, use WITH (grace = '5 seconds')")
         for name, stream in streams.items():
             if not isinstance(stream, Stream):
                 raise TypeError(f"tables[{name!r}] must be a stream or a table of the app, not {stream!r}")

@@ -388,8 +388,8 @@ class _ReaderConstraints:
             for name in sorted(types):
                 yield from self._choice(key, [*leaves, self.comparison.of_type(self.part, name)], frozenset((name,)))
         elif not fitting:
-            candidates = list(compress(reasons, near)) or reasons
-            nearest = min(candidates, key=len)
+            candidates = list(compress(reasons, near))
+            nearest = min(candidates or reasons, key=len)
             kinds = _type_names(types)
             why = f"no branch of {key} takes all {kinds} of the data; nearest: {nearest[0]}"
             failure = self._difference("SUM_TYPE_NARROWED", why, kinds, key)
@@ -400,7 +400,8 @@ class _ReaderConstraints:
                 for errors in candidates
                 if not any(error.kind.startswith("TYPE_") and error.field == failure.field for error in errors)
             ]
-            yield failure._replace(causes=tuple(min(inside, key=len, default=[])))
+            causes = min(inside, key=len, default=[])
+            yield failure._replace(causes=tuple(causes))
         elif key == "oneOf" and (fitting > 1 or self._is_covered(branches, reasons.index([]), types)):
             yield self._difference(
                 "SUM_TYPE_CHANGED", "the data fits more than one branch of oneOf, which allows exactly one; use anyOf"
