@@ -21,7 +21,8 @@ from moldau.eventstore.parts import StoreParts
 from moldau.worker.failures import reported_error
 
 CHECK_EVERY_S = 1.0
-TOLERATED_CHECKS = 5  # Checks are counted, not timed, so that a blocked event loop does not look like an outage.
+# A number of checks instead of a duration, so that a blocked event loop does not look like an outage.
+TOLERATED_CHECKS = 5
 
 logger = logging.getLogger("moldau.eventstore")
 
@@ -32,7 +33,8 @@ OutageListener = Callable[[PipelineError | None], None]
 def watching_cluster(parts: StoreParts, reader: str, report: OutageListener | None) -> Iterator[None]:
     """Log cluster outages while the block runs.
 
-    `report` is called with an error during an outage or while events are unreadable, and otherwise with None.
+    `report` is called with an error while the cluster is down or events are unreadable. Otherwise it is called with
+    None.
     """
     if not isinstance(parts.log, TopicLog):
         yield
@@ -71,8 +73,8 @@ async def watch(log: EventLog, topic: str, reader: str, report: OutageListener) 
 
 async def _wait_for_leader(log: EventLog, partition: int, watcher: asyncio.Task[None] | None) -> None:
     """Request the partition's end offset repeatedly until the leader responds or `watcher` is cancelled."""
-    # This task is cancelled one loop iteration later than the watcher. Check the watcher too, because a request in that
-    # gap would reconnect a log that was just closed.
+    # This task is cancelled one loop iteration later than `watcher`. Stop as soon as `watcher` is cancelled, because
+    # one more request would reconnect a log that was just closed.
     while watcher is None or not watcher.cancelling():
         try:
             await log.end(partition)

@@ -190,7 +190,8 @@ class RegistryClient:
     ) -> int:
         """Register the schema under `subject` if necessary, and return its id.
 
-        With `migration`, Moldau's registry checks compatibility only if a level was set. Other registries ignore it.
+        With `migration`, Moldau's registry skips the compatibility check unless a compatibility level was set. Other
+        registries ignore this option.
         """
         body, query = _body(text, kind, references), _query(normalize=normalize, migration=migration)
         response = self.request("POST", _versions_path(subject), body, query)

@@ -107,7 +107,9 @@ class ControlServer:
 
 
 def _program_settings(section: Mapping[str, str], state: Path) -> dict[str, str]:
-    """Return the settings that locate a stream program's state: state.dir, and the login that selects its tenant."""
+    """Return the settings that locate a stream program's state: `state.dir`, and the login, which implies the
+    tenant.
+    """
     login = from_java({key: value for key, value in section.items() if key.startswith(LOGIN_PREFIXES)})
     directory = os.path.expanduser(section.get("state.dir", str(state / "streams")))
     return {**_with_absolute_paths(login), "state.dir": os.path.abspath(directory)}
@@ -124,7 +126,8 @@ def _with_absolute_paths(settings: Mapping[str, str]) -> dict[str, str]:
 def _remove_stale_sockets() -> None:
     """Delete this user's control sockets on which no process listens.
 
-    This covers the platforms of all folders, because the folder of a killed platform may never be used again.
+    Sockets from other project folders are deleted too. After a crash, `moldau up` may never run in that folder again to
+    clean up.
     """
     for path in platform_socket.sockets_directory().glob("[!.]*"):
         with socket.socket(socket.AF_UNIX) as probe, suppress(OSError):

@@ -4,8 +4,8 @@ The state consists of the counts and the next offset of each partition. They cha
 saved state describes the topic exactly up to its offsets. A record before those offsets is a duplicate, whether it is
 redelivered after a rebalance or a restart.
 
-A run is one process. `begin_run` notes the end offsets, to separate the backlog of earlier runs from the lines that
-this run read.
+A run lasts from the start of the process to its end. `begin_run` records the topic's end offsets. Records before these
+offsets were written by earlier runs, and later records by this run.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class SavedCounts(msgspec.Struct, omit_defaults=True):
     nexts: dict[int, int]
     totals: dict[str, Severities]
     minutes: dict[str, dict[int, Severities]]
-    positions: dict[str, FilePosition] = {}  # written only by releases that stored no source offsets
+    positions: dict[str, FilePosition] = {}  # only in files from old releases, which kept file positions here
 
 
 @dataclass(slots=True)
@@ -78,7 +78,10 @@ class LineCounts:
         self.nexts[partition] = max(offset, self.nexts.get(partition, 0))
 
     def count(self, partition: int, offset: int, record: LineRecord) -> None:
-        """Count a record's line. Skip duplicates, and records of other producers, which have no position header."""
+        """Count the line in a record, unless the record is a duplicate.
+
+        A record without a position header comes from another producer, and is skipped too.
+        """
         if offset < self.nexts.get(partition, 0):
             self.repeated += 1
             return

@@ -45,10 +45,10 @@ class PartitionLag:
     end: int | None
     waiting_since_ms: int | None = None
     start: int | None = None
-    from_start: bool = False  # without a committed offset, the group reads from `start`
+    from_start: bool = False  # whether the group reads from `start` if it has no committed offset
     scan: RangeScan | None = None  # counts the records from the group's next offset
-    no_record_before: int = 0  # the offsets from `committed` to this one are known to have had no records
-    is_shared: bool = False  # True for a share group, which may have finished records after `committed`
+    no_record_before: int = 0  # There were no records from `committed` up to this offset.
+    is_shared: bool = False  # whether it is a share group, in which records after `committed` may be done already
     share_lag: int | None = None
     gets_aborted: bool | None = False  # whether the group receives aborted records; None if unknown
 
@@ -173,9 +173,9 @@ class LagReader:
         }
 
     def _note_gaps(self, behind: Iterable[Position], starts: Mapping[PartitionKey, int]) -> None:
-        """Remember the range after each committed offset that has no records, such as a run of transaction markers.
+        """Remember how many offsets after each committed offset hold no records, but only markers or gaps.
 
-        When retention later deletes that range, it must not be reported as lost records.
+        When retention later deletes these offsets, they must not be reported as lost records.
         """
         known, self._no_record_before = self._no_record_before, {}
         for key, committed in behind:
@@ -293,7 +293,7 @@ def _next_record(scan: RangeScan, with_aborted: bool = False) -> int:
 
 
 def _next_offsets(group: GroupDescription) -> Mapping[PartitionKey, int]:
-    """Return the offsets that a group reads next. A sink connector starts at 0 where it has not committed."""
+    """Return the offsets that a group reads next. For a sink connector, a missing offset counts as 0."""
     if not group.name.startswith(SINK_GROUP_PREFIX):
         return group.committed
     return {**dict.fromkeys(group.owners, 0), **group.committed}

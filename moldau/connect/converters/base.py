@@ -45,7 +45,7 @@ class Converted(NamedTuple):
 class Converter(Protocol):
     """Converts the keys or the values of records to and from bytes.
 
-    Get one from `create_converter`. None, which is a tombstone, stays None in both directions.
+    Get a converter from `create_converter`. A tombstone (None) is encoded and decoded as None.
     """
 
     exact_numbers: bool = False  # If true, a schemaless number that would lose digits as a float is read as a Decimal.
@@ -56,8 +56,8 @@ class Converter(Protocol):
     limits: FormatLimit = FormatLimit.NONE
     # The worker sets this if the schemas come from a database whose tables have already been migrated.
     follows_migrations: bool = False
-    reads_headers: bool = False  # whether contents must go through `with_schema_id` before they are decoded
-    reads_by_topic: bool = False  # whether the same content may mean different values in different topics
+    reads_headers: bool = False  # whether the bytes must pass through `with_schema_id` before decoding
+    reads_by_topic: bool = False  # whether the same bytes may decode differently in different topics
     writes_log_records: bool = False  # The worker sets this if the values come from a log parser.
     # Counts the log fields that were dropped because the configured schema lacks them. The worker resets the count.
     omitted_log_fields: int = 0
@@ -143,7 +143,7 @@ class Converter(Protocol):
     def decode_all(self, contents: Sequence[bytes | None]) -> tuple[Sequence[Any], Iterable[Schema | None]]:
         """Return the keys or values of many records, and their schemas, in the same order.
 
-        The iterable of schemas may be longer than the values.
+        The iterable of schemas may have more items than there are values, and may be endless.
 
         Args:
             contents: The bytes of the keys or values, each of which may be None.

@@ -51,8 +51,8 @@ class Expansion:
     """
 
     def __init__(self, setting: str, source: str, known: Mapping[str, str] | None, *, is_onigmo: bool) -> None:
-        self.own_sources: list[str] = []  # the source, and the user's definitions that it uses
-        self.fields: dict[str, tuple[str, str]] = {}  # the name and the type, by group
+        self.own_sources: list[str] = []  # the pattern's text, and the texts of the user-defined patterns in it
+        self.fields: dict[str, tuple[str, str]] = {}  # (field name, type), by regex group name
         self._setting = setting
         self._known = known
         self._is_onigmo = is_onigmo
@@ -138,7 +138,7 @@ class Expansion:
 def _further_value(text: str | None, kind: str) -> Any:
     """Convert a field's second or later captured value to the field's type. Keep it as text if that fails.
 
-    A wrong type makes the line fail to match only in the field's first value.
+    Only a field's first value must have the right type for the line to match.
     """
     try:
         return typed(text, kind)

@@ -71,8 +71,8 @@ class Suspect:
     def verdict(self) -> Verdict:
         """The kind of mismatch: missing, extra, different or changing.
 
-        A row is changing only if both sides have changed, and lag can explain the mismatch. Lag cannot explain a column
-        that was always wrong although it never changed in the source.
+        A row is `changing` only if it has changed in both databases, and lag can explain the mismatch. Lag is ruled out
+        if a column stayed constant in the source and still never matched.
         """
         source, target = self._source, self._target
         surplus = len(target.rows) - len(source.rows)

@@ -42,7 +42,7 @@ class _OpenContainer:
     """An object or list whose end has not been reached."""
 
     place: int  # the index of its opening markup in the output
-    start: str  # that markup, up to the bracket
+    start: str  # the opening markup, up to the bracket
     is_object: bool
     members: int = 0
 
@@ -50,8 +50,8 @@ class _OpenContainer:
 def tree(text: str) -> Markup | None:
     """Render a valid JSON object or list as foldable HTML. Return None if it is too large or too deep.
 
-    For building filters by a click, each value has a `data-literal` attribute with its filter literal. The `data-step`
-    attributes of the enclosing elements together form the value's path.
+    Clicking a value builds a filter. For this, the value's `data-literal` attribute holds the value in filter syntax.
+    Its path is the concatenation of the `data-step` attributes of the enclosing elements.
     """
     tokens = [(token.lastgroup, token[0]) for token in islice(_TOKEN.finditer(text), TOKENS_MAX + 1)]
     if len(tokens) > TOKENS_MAX:

@@ -51,8 +51,7 @@ class ChildProcesses:
     def take(self) -> Iterator[subprocess.Popen[bytes]]:
         """Yield a process that is ready for a query. Afterwards, kill it and start a spare for the next query.
 
-        A failure to start the spare is ignored. After an OSError, the next query tries again and reports the error. A
-        RuntimeError means that the console is shutting down.
+        Errors in starting the spare are ignored. If the cause persists, the next query reports it.
         """
         try:
             with closing(self._take_spare() or self._start()) as child:

@@ -108,7 +108,7 @@ class LogReader:
         self.damage = load_damage(self.files, self.directory)
 
     def add_gap(self, start: int, end: int) -> None:
-        """Record that startup found no segment for the offsets from `start` to `end`."""
+        """Record that no segment was found at startup for the offsets from `start` to `end`."""
         self.gaps += ((start, end),)
 
     def resolve_gaps(self, *, compacted: bool) -> None:
@@ -139,8 +139,8 @@ class LogReader:
     def verify_before_serving(self, offset: int, leader_epoch: int, *, again: bool) -> None:
         """Require the segment that holds `offset` to be verified before it is served.
 
-        `again` repeats an earlier verification. A batch with an epoch above `leader_epoch` counts as damage too,
-        because followers reject it.
+        With `again`, the segment is verified even if it has passed before. A batch with an epoch above `leader_epoch`
+        fails the verification, because followers would reject it.
         """
         segment = self.segment_of(offset)
         proof = segment.verification
@@ -159,9 +159,9 @@ class LogReader:
         return self.segments[-1].base_offset, self.segments[-1].size
 
     def bytes_since(self, mark: EndMark) -> int:
-        """Return how many bytes were written since `end_mark` was equal to `mark`.
+        """Return how many bytes were written since `mark`, an earlier value of `end_mark`.
 
-        Computing this from the segment sizes saves a counter in the append path.
+        The number is computed from the segment sizes, so that appends need not update a counter.
         """
         base_offset, size = mark
         later = self.segments[bisect_right(self.segments, base_offset, key=_base_offset) :]
@@ -172,9 +172,9 @@ class LogReader:
     def read(self, offset: int, max_bytes: int, *, upto: int, at_least_one: bool) -> FileSlice | Refusal | None:
         """Return a slice of one segment, from the batch that contains `offset` up to at most `upto`.
 
-        `upto` must be a written batch boundary. The slice may be cut within a batch at `max_bytes`, but its first batch
-        is always complete. A first batch larger than `max_bytes` is returned only if `at_least_one` is set. The caller
-        must release the slice.
+        `upto` must be a batch boundary in the written part of the log. The slice may end in the middle of a batch
+        because of `max_bytes`, but its first batch is always complete. A first batch larger than `max_bytes` is
+        returned only if `at_least_one` is set. The caller must release the slice.
 
         Return None if there is nothing to read, and a Refusal if `offset` is out of range. Raise OSError or CorruptData
         if the segment cannot be read.
@@ -225,7 +225,8 @@ class LogReader:
             return piece
         next_offset = proof.offset_at(start)
         if next_offset is None:
-            # Also verify the batches that the lookup skipped: a corrupt offset there could hide records.
+            # Start verifying at the preceding index entry. The search for `offset` skipped the batches in between, and
+            # a corrupt offset in one of them could hide records.
             entry = segment.offsets.floor(offset)
             start, next_offset = min(start, entry[1] if entry is not None else 0), segment.base_offset
         last = segment is self.segments[-1]
@@ -351,7 +352,7 @@ class LogReader:
         self._close_removed(old)
 
     def _close_removed(self, gone: list[LogSegment]) -> None:
-        """Close removed segments. Readers keep their open files."""
+        """Close the removed segments. A read that is in progress can still use its open file."""
         self._opened = tuple(segment for segment in self._opened if segment not in gone)
         for segment in gone:
             segment.close()

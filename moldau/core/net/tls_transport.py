@@ -92,9 +92,9 @@ class TlsTransport:
         self._receive_threshold = 1  # the current SO_RCVLOWAT
         self._polling = False
         self._paused = False
-        self._reading = False  # the loop watches for bytes
+        self._reading = False  # whether the event loop watches the socket for incoming bytes
         self._closing = False
-        self._ended = False  # the end of the stream came with the last bytes
+        self._ended = False  # whether the last read reached the end of the stream
         self.secured = False
 
     def begin(self, on_settled: HandshakeEnded) -> None:
@@ -260,7 +260,8 @@ class TlsTransport:
     def _poll(self) -> None:
         """Read periodically while SO_RCVLOWAT is raised.
 
-        The kernel then does not report small amounts of data, so a slow sender would otherwise look idle.
+        With a raised SO_RCVLOWAT, the kernel does not report small amounts of data. Without polling, a slow sender
+        would look idle.
         """
         self._polling = self._receive_threshold > 1 and not self._closing
         if self._polling:

@@ -14,8 +14,8 @@ from moldau.core.quorum.voters import VoterSet
 
 log = logging.getLogger("moldau.quorum")
 
-# Startup triggers a snapshot if it has replayed more than this many bytes, and more than twice the size of the newest
-# snapshot. Every start appends a record per partition, so otherwise each start would be slower than the last.
+# A snapshot is taken at startup if the replayed log exceeds both this size and twice the size of the newest snapshot.
+# Every start appends a record per partition, so without snapshots each start would be slower than the last.
 REPLAY_BYTES = 256 * KIB
 
 
@@ -38,7 +38,7 @@ class SnapshotGenerator:
         self._running = False
 
     def replayed(self, snapshot_size: int) -> None:
-        """Request a snapshot if the log that startup has replayed is large compared with the last snapshot."""
+        """Request a snapshot if the log replayed at startup was large compared with the last snapshot."""
         self.requested |= self.appended_bytes > max(REPLAY_BYTES, 2 * snapshot_size)
 
     @property

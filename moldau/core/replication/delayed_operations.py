@@ -45,7 +45,7 @@ class DelayedResponse(Pending[Any]):
 
 
 class DelayedProduce(DelayedResponse):
-    """A delayed Produce response. `part` is one partition's response, whose error is filled in here."""
+    """A Produce response that waits for its partitions. In its methods, `part` is one partition's response."""
 
     __slots__ = ()
 

@@ -44,7 +44,7 @@ class Ticker:
             self.handle = None
 
     def run_now(self) -> None:
-        """Tick now; the next one comes an interval later."""
+        """Run a tick now, and schedule the next tick one interval later."""
         if self.handle is not None:
             self.handle.cancel()
             self._tick()

@@ -48,7 +48,8 @@ async def recent_streams(
 ) -> RecentStreams:
     """Return up to `limit` of the most recently written streams whose names start with `prefix`.
 
-    The partitions share `scan_offsets` and `scan_bytes` equally. Events after an open transaction are not seen.
+    `scan_offsets` and `scan_bytes` limit how much is read, and are divided equally among the partitions. Events after
+    an open transaction are not seen.
     """
     streams: list[StreamSummary] = []
     scan_limited = False
@@ -76,7 +77,10 @@ class _PartitionScan:
         self._start_offset = 0
 
     async def run(self, wanted: int, offsets_max: int) -> bool:
-        """Scan backwards until `wanted` streams are found or the log starts. Return False if a limit stops it."""
+        """Scan backwards until `wanted` streams are found or the log's start is reached.
+
+        Return False if a limit ends the scan earlier.
+        """
         high = await self._log.end(self._partition)
         lowest, window = high - offsets_max, _FIRST_WINDOW
         while high > self._start_offset and len(self.found) < wanted:
@@ -89,7 +93,8 @@ class _PartitionScan:
     async def _read_window(self, offset: int, high: int) -> bool:
         """Collect the streams between two offsets. Return False if the byte limit is reached first.
 
-        An incomplete window is discarded, because its unread part may hold newer events of the same streams.
+        In that case, nothing from this range is kept, because its unread part may hold newer events of the same
+        streams.
         """
         latest: dict[str, StreamSummary] = {}
         while offset < high:

@@ -22,8 +22,8 @@ from moldau.security.tenants.settings import TOPIC_MAX
 async def create_topic(topic: AsyncTopic, partitions: int, factor: int | None, configs: Mapping[str, str]) -> None:
     """Create a topic if it does not exist. Raise KafkaError if the cluster rejects it.
 
-    Without a replication `factor`, the best one that fits the cluster is used. Settings are adjusted to the tenant's
-    limits, but unlimited retention is never shortened.
+    If the replication `factor` is None, it is chosen to fit the cluster. Settings are adjusted to the tenant's limits,
+    but unlimited retention is never shortened.
     """
     is_permanent = configs.get("retention.ms") == "-1"
     while True:

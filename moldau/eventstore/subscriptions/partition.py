@@ -1,16 +1,16 @@
 """Delivers one partition's events to a subscription's handlers, for as long as this process owns the partition.
 
-Each stream has its own queue, called a *lane*. A process manager has a lane for each of its processes (workflow
-instances) instead. A lane's events are handled in order, and lanes run concurrently. An event whose handler keeps
-failing is *parked*: set aside until a user replays or discards it.
+Each stream has its own queue, called a *lane*. For a process manager, each workflow instance has a lane instead. A
+lane's events are handled in order, and lanes run concurrently. An event whose handler keeps failing is *parked*: set
+aside in the parking topic until a user replays or discards it.
 
 The committed offset is the offset of the oldest unfinished event. An event is finished when it is handled, parked, or
 held back by a parked event. Held events are not copied: a replay reads them from the log. Replaying and catching up
 never move the offset.
 
-A `Forgotten` handler starts only after all other handlers in this OS process have returned. They could otherwise copy a
-personal value after the `Forgotten` handler has deleted it. It does not wait for timed-out threads or for other OS
-processes.
+A `Forgotten` event announces that a person's data was erased. Its handler starts only after all other running handlers
+have returned. Otherwise one of them could store a personal value just after the `Forgotten` handler has deleted it.
+Handlers that have timed out, or that run in other OS processes, are not waited for.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ class Handling:
 
     @abstractmethod
     async def handle(self, recorded: Recorded, subjects: set[str], delivery: Delivery) -> None:
-        """Handle one event, which contains personal values of `subjects`."""
+        """Handle one event. `subjects` identifies the people whose personal data it contains."""
 
     async def has_begun(self, _entry: Parked, /) -> bool:
         """Return whether a process manager began to handle a parked event, and left that step unfinished."""
@@ -74,7 +74,7 @@ class Handling:
         """Note that a parked event will not be delivered again."""
 
     async def recover(self, start: Start) -> None:
-        """Repair any state that the previous owner left behind. This is called before the first event."""
+        """Repair any state that the partition's previous owner left behind. This runs before the first event."""
 
     async def run(self) -> None:
         """Fire the timeouts when they are due."""
@@ -130,7 +130,7 @@ class PartitionWorker:
     async def run(self, handling: Handling, end: int | None) -> None:
         """Claim the partition, and deliver its events until cancelled. Reading stops at the offset `end`, if given."""
         self._handling: Handling = handling
-        # Report no progress during the claim, because the committed offset may turn out to be invalid.
+        # Report no progress until the partition is claimed, because the committed offset may turn out to be invalid.
         self.context.offsets[self.partition] = -1
         try:
             await self._claim()
@@ -161,9 +161,11 @@ class PartitionWorker:
     async def _claim(self) -> None:
         """Become the partition's owner, fence earlier owners, and restore the state from which to continue.
 
-        Without fencing, an earlier owner could unblock a stream while this worker holds back its events behind a parked
-        event. Taking ownership has three steps: read the current owner, commit the offset to prove group membership,
-        and replace the owner only if it is unchanged.
+        Without fencing, an earlier owner could release a parked event while this worker still makes later events wait
+        for it.
+
+        Taking ownership has three steps. First, read who the owner is. Then commit the offset, which proves that this
+        worker is still a member of the group. Finally, replace the owner, unless it has changed meanwhile.
         """
         run = self.context
         await self._ledger.refresh()
@@ -297,8 +299,9 @@ class PartitionWorker:
                     offsets = f"offsets {self._next} to {page.start_offset - 1}"
                     self._deliveries.report_trimmed(f"{offsets} of partition {self.partition}")
                 if reader.offset > known.offset:
-                    # This reader started at an earlier offset, and detects the loss only of records that it has read
-                    # itself. So check separately that the last record of the previous reader still exists.
+                    # A reader notices data loss only in records that it has read itself. This one started before the
+                    # previous reader's position, so check that the last record read by the previous reader still
+                    # exists.
                     if is_rereading:
                         await run.basis.require({self.partition: known})
                     run.basis.places[self.partition], is_rereading = Place(reader.offset, reader.anchor), False
@@ -355,9 +358,9 @@ class PartitionWorker:
         """Deliver an event, or hold it back if its stream or workflow instance has a parked event."""
         if delivery.stored.type == FORGOTTEN_TYPE:
             await self._outlast_readers(delivery.stored)
-        # An event that is older than a parked event was normally handled already. It is still delivered in two cases:
-        # it was skipped earlier because of its type, or the receiver is a process manager, which may have lost its
-        # result.
+        # An event that is older than a parked event has normally been handled already, and is not delivered again.
+        # There are two exceptions. The event may have been skipped because its type was unknown. Or a process manager
+        # may have lost the result of handling it.
         may_pass = delivery.is_late or self.context.process_id is not None
         holders = self._backlog.holders(delivery.lane).values()
         if delivery.is_routed and any(order <= delivery.order or not may_pass for order in holders):
@@ -377,10 +380,12 @@ class PartitionWorker:
     async def _outlast_readers(self, forgotten: StoredEvent) -> None:
         """Wait for all running handlers before a `Forgotten` event is delivered.
 
-        They may hold the subject's values, and could otherwise copy them after the `Forgotten` handler has cleaned up.
+        That event announces that a person's data was erased. A running handler may still hold the data, and could store
+        it again after the `Forgotten` handler has deleted it.
         """
         run = self.context
-        await run.parts.reveal([forgotten])  # Refresh the keys, so that later handler calls get masked values.
+        # Refresh the encryption keys, so that later handler calls do not see the erased values.
+        await run.parts.reveal([forgotten])
         if run.calls:
             await asyncio.wait(run.calls)
 

@@ -9,13 +9,14 @@ After imports, two tenants can use the same id for different schemas. An id is t
 owns the record's topic. A client names the topic with the `topic` parameter, the `subject` parameter or the path
 prefix. If it names no topic and may read several different schemas with that id, the request fails with HTTP 409.
 
-GUIDs, and ids of one million or more, are treated as unique across tenants. They are also looked up in the caller's
-other readable topics, so that records can be copied to a dead letter queue. For a copied record, the client can also
-name its origins, the topics that it was copied from.
+GUIDs, and ids of one million or more, are treated as unique across tenants. Such an id is also looked up in the other
+topics that the caller may read. A record therefore stays readable after it is copied, for example to a dead letter
+queue. For a copied record, the client can also name its origins: the topics that it was copied from.
 
-A client may still hold a record from a topic that is no longer shared with it. For that client, the topic does not
-exist, and its own tenant's schema with the same id could be the wrong one. So a lookup for a missing topic fails with
-HTTP 404 if tenants use the id for different schemas. A writer skips this check with `topic=NAME*`.
+A client may still hold a record from a topic that is no longer shared with it. To that client, the topic seems not to
+exist. Falling back to the client's own tenant could return a wrong schema with the same id. So if the topic is missing
+and tenants use the id for different schemas, the lookup fails with HTTP 404. A producer can skip this check by sending
+`topic=NAME*`.
 """
 
 from __future__ import annotations
@@ -58,7 +59,7 @@ def require_operator(asked: RegistryRequest) -> None:
 
 
 def routed(directory: TenantDirectory, asked: RegistryRequest) -> RegistryRequest:
-    """Return a copy of the request that can see only the schemas of the tenant or shared topic that it is for."""
+    """Return a copy of the request that is restricted to the schemas of one tenant or one shared topic."""
     if "tenant" in asked.request.path:
         return _for_operator(directory, asked)
     if asked.caller.tenant_id:
@@ -146,7 +147,7 @@ class _Reader:
         """Choose the schemas for a record that is not marked as a copy from another topic.
 
         The record could still be a copy. So if a shared topic uses the same id for a different schema, add a warning.
-        An error would go too far: it would also keep the tenant from reading its own records.
+        It is not an error, because then the tenant could not read its own records with that id either.
         """
         chosen = self._of_record(topic)
         is_own_topic = self.tenant is not None and topic not in self.tenant.shares
@@ -184,12 +185,12 @@ class _Reader:
     def _of_copy(self, topic: str, origins: list[str]) -> RegistryRequest:
         """Choose the schemas for a record that was copied into `topic` from other topics.
 
-        `origins` lists these topics, from the record's headers. Normally they are followed back to the record's first
-        topic, and the schema id is looked up there. But the record may have been serialized again on the way, with a
-        new schema id and the old headers. So the search stops at the first topic whose own subject has the id.
+        `origins` lists these topics, from the record's headers. Normally the schema id is looked up for the topic in
+        which the record was first written. But a program that copied the record may have serialized it again, with a
+        new schema id. So the origins are searched backwards, and the search stops at a topic whose subject has the id.
 
-        If an origin includes a topic id, the client has verified that the bytes are unchanged. The search always
-        continues to such an origin.
+        An origin that includes a topic id is never skipped, because the client has verified that the copy has the same
+        bytes.
         """
         own, source = self.own, topic
         for origin in origins:
@@ -212,10 +213,11 @@ class _Reader:
     def _callers_name(self, origin: str, topic: str) -> str:
         """Return the caller's name for `origin`, the topic from which a record was copied into `topic`.
 
-        If the caller has no name for that topic, return `topic` instead. Raise RegistryError if that could select a
-        wrong schema.
+        If the caller has no name for `origin`, fall back to `topic`. Raise RegistryError if this fallback could select
+        a wrong schema.
 
-        The origin is identified by its topic id if possible, and otherwise by its name in the tenant that owns `topic`.
+        `origin` is looked up by its topic id if possible. Otherwise its name is looked up in the tenant that owns
+        `topic`.
         """
         origin, _, topic_id = origin.partition(TOPIC_ID_SEPARATOR)
         name, local_name = self._stored(topic)
@@ -243,9 +245,9 @@ class _Reader:
     def _outlasts(self, origin: str, topic: str) -> bool:
         """Return whether it is safe to use the schemas of `topic` for a record copied from a deleted topic.
 
-        `origin` is the deleted topic. It is not enough that no tenant uses the schema id for another schema, because
-        the origin's tenant may have been deleted with all its schemas. There must also be a sign that the original
-        schema still exists.
+        `origin` is the deleted topic. Two conditions must hold. No tenant may use the schema id for a different schema.
+        And there must be evidence that the original schema still exists, because the tenant of `origin` may have been
+        deleted with all its schemas.
         """
         if self._is_disputed(self._by_id(topic)):
             return False
@@ -309,10 +311,10 @@ class _Reader:
         return readable[0][0]
 
     def _named_after_records(self) -> Iterator[tuple[str, SchemaContent]]:
-        """Yield (topic, schema) for the requested id, from other tenants' subjects that are named after a record type.
+        """Yield (topic, schema) for each use of the requested id in other tenants' record-name subjects.
 
-        Such a subject belongs to no topic, and is never shared. But its schema can still occur in the records of a
-        topic that the caller may read.
+        Such a subject is named after a record type instead of a topic, so it is never shared. But its schema can still
+        occur in the records of a topic that the caller may read.
         """
         for name, version in self._wanted_of_others():
             if topic_named_by(version.subject) is not None or subjects.context_of(version.subject) != self.own.context:
@@ -367,9 +369,10 @@ class _Reader:
         return sorted(alias for alias, stored in shares.items() if stored.partition(NAME_SEPARATOR)[0] in owners)
 
     def _having_wanted(self) -> Iterator[RegistryRequest]:
-        """Return a request for each readable topic of another tenant that may have the requested id.
+        """Find other tenants' topics that the caller may read and that may use the requested schema id.
 
-        Candidates are selected from memory first, because each one costs a request to the cluster.
+        Return a copy of the request for each topic, with a view of that topic's schemas. The topics are filtered by the
+        id first, because checking the permission for a topic needs a request to the cluster.
         """
         having = self._wanted_of_others()
         if self.tenant is not None:
@@ -380,11 +383,11 @@ class _Reader:
         return self._readable(sorted(names))
 
     def _shared_views(self) -> list[RegistryRequest]:
-        """Return a request for each shared topic that the caller may read, with a view of that topic's schemas."""
+        """Return a copy of the request for each readable shared topic, with a view of that topic's schemas."""
         return list(self._readable(sorted(self.tenant.shares) if self.tenant else []))
 
     def _readable(self, topics: list[str]) -> Iterator[RegistryRequest]:
-        """Return a request for each of these shared topics that the caller may read, with a view of its schemas."""
+        """Return a copy of the request for each readable topic in `topics`, with a view of that topic's schemas."""
         allowed = self.own.caller.with_topics(str).allowed(AclOperation.READ, topics)
         return (shared for name in allowed if (shared := self._shared(name)) is not None)
 
@@ -397,7 +400,7 @@ class _Reader:
     def _owner(self, alias: str) -> RegistryState | None:
         """Return the schemas of the tenant that owns the topic `alias`, or None if no other tenant owns it.
 
-        A deleted tenant has an empty state.
+        If the owner was deleted, the result holds no schemas.
         """
         name, topic = self._stored(alias)
         if not topic:

@@ -91,7 +91,7 @@ class _ProtobufDerivation:
     def message(self, info: mi.StructType, before: str, path: str) -> str:
         """Derive the message for a struct, and return its full name.
 
-        `before` is the name of the type at this place in the latest version.
+        `before` is the name of the message that the schema's latest version uses for the same field.
         """
         name = before
         if name and name not in self._messages and name not in self._enums:
@@ -217,7 +217,7 @@ def _are_enum_values(values: list[Any]) -> bool:
 def _unused_numbers(message: Any) -> Iterator[int]:
     """Return an iterator of the free field numbers above the highest number ever used.
 
-    Lower gaps are skipped, because they may once have been fields.
+    Unused lower numbers are skipped, because they may have belonged to deleted fields.
     """
     ranges = (*message.reserved_range, *message.extension_range)
     barred = [_INTERNAL_NUMBERS, *(range(span.start, span.end) for span in ranges)]

@@ -164,7 +164,10 @@ class RowReader:
 
 
 def _sweep(rows: CapturedRows) -> Iterator[None]:
-    """Delete the rows that a truncate or a snapshot has removed. Work in small steps, and yield after each."""
+    """Delete the rows that are gone from the source table after a TRUNCATE or a new snapshot.
+
+    Work in small steps, and yield after each.
+    """
     while rows.is_sweeping:
         rows.sweep(_SWEPT_AT_ONCE)
         yield

@@ -26,9 +26,10 @@ class PartialColumn(NamedTuple):
     kind: FieldType
     compute: pl.Expr
     merge: str  # sum, min, max, nan_max, reduce, summary or remainder
-    field: str | None = None  # the field that is aggregated unchanged, if any; COUNT for a count of records
+    field: str | None = None  # the input field, if it is read directly; COUNT for a count of records
     terms: pl.Expr | None = None  # the values to add, if the column is a float sum
-    counted: str | None = None  # If `field` is COUNT, only records with a value in this field are counted.
+    # If `field` is COUNT, this may name a field. Records in which that field is null are not counted.
+    counted: str | None = None
 
 
 def argument(aggregate: Aggregate, schema: FieldTypes) -> pl.Expr:
@@ -84,7 +85,8 @@ def partial_columns(name: str, aggregate: Aggregate, schema: FieldTypes) -> list
 def merged_column(part: PartialColumn) -> pl.Expr:
     """Return the expression that merges a column of partial aggregates within each group.
 
-    The states of a reduce or a summary are only collected into a list, which the caller must merge.
+    For `reduce` and `Summary` aggregates, the expression only collects the states in a list. The caller must merge
+    them.
     """
     column = pl.col(part.name)
     if part.merge in ("reduce", "summary"):
@@ -101,8 +103,8 @@ def merged_column(part: PartialColumn) -> pl.Expr:
 def finished_column(name: str, aggregate: Aggregate, dtype: pl.DataType | None) -> pl.Expr:
     """Return the expression that computes an aggregate's result from its state columns.
 
-    `dtype` is the type of the state column `name`. Floats are normalized, because polars returns 0.0 or -0.0 depending
-    on the order of the records.
+    `dtype` is the type of the state column `name`. The sign of a float zero is normalized, because polars returns 0.0
+    or -0.0 depending on the order of the records.
     """
     if aggregate.null_if_empty:
         return pl.when(pl.col(f"{name}\0count") > 0).then(canonical(pl.col(name), dtype)).alias(name)

@@ -103,7 +103,8 @@ class ExactLookupNode(TableLookupNode):
 class JoinedRowsNode(OperatorNode):
     """Describes a step that stores the results of a table lookup, so that they can be retracted later.
 
-    The step is needed if the lookup's left input can be updated. `left` and `becomes_final` describe that input.
+    The step is needed if the lookup's left input can be updated. `left` is the value type of that input, and
+    `becomes_final` says whether its rows eventually stop changing.
     """
 
     left: ValueType

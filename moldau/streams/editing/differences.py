@@ -1,7 +1,7 @@
 """Compares a program, at each start, with its manifest: the stored description of the version that ran before.
 
-Each affected output and stage (a step with internal topics) gets a `Difference`. Its severity says whether the edit can
-apply from now on, needs `--keep-state`, or needs a rebuild. The comparison writes nothing.
+Each affected output and stage (a step with internal topics) gets a `Difference`. Its severity is one of three: the edit
+simply applies to future records, it needs `--keep-state`, or it needs a rebuild. The comparison writes nothing.
 
 The rules for each kind of edit are in docs/reference/streams/rebuilds.md.
 """
@@ -66,7 +66,7 @@ _UNFINISHED = Difference(Severity.UNUSABLE, "its rebuild has not finished")
 
 
 class Comparison:
-    """Compares a program with its stored state, and makes its plan use the stored names of renamed steps.
+    """Compares a program with its stored state. Renamed steps are set up to keep using their stored names.
 
     Attributes:
         stages: The difference of each affected stage.
@@ -125,7 +125,7 @@ class Comparison:
         self.outputs = {topic: self._without_risk(change, [], [topic]) for topic, change in self.outputs.items()}
 
     def changed(self, severity: Severity) -> tuple[list[Step], list[str]]:
-        """Return the stages and the outputs whose differences have at least this severity."""
+        """Return the stages (steps with internal topics) and outputs whose differences have at least this severity."""
         stages = [step for step, difference in self.stages.items() if difference.severity >= severity]
         return stages, [topic for topic, difference in self.outputs.items() if difference.severity >= severity]
 
@@ -138,11 +138,11 @@ class Comparison:
     def accepted(
         self, cleared: Iterable[Step] = (), filled: Collection[str] = (), replayed: Progress | None = None
     ) -> Manifest:
-        """Return the manifest to store when the edited program starts.
+        """Return the manifest (the program's stored description) to write when the edited program starts.
 
         The steps in `cleared` and the outputs in `filled` are recorded as up to date. After a rebuild, `replayed` has
-        the offsets to commit with the manifest. If `replayed` is None, nothing was rebuilt, and the steps in `cleared`
-        are accepted with their old state.
+        the offsets to commit with the manifest. Without a rebuild, `replayed` is None, and the steps in `cleared` keep
+        their old state.
         """
         stages, cleared = dict(self.current.stages), set(cleared)
         stages |= {name: replace(stages[name], dropped_fields=paths) for name, paths in self._fields.dropped.items()}
@@ -159,8 +159,8 @@ class Comparison:
         retired = sorted({*self.stored.retired, *self.stored.topics} - self.current.topics)
         inputs = {topic: self.input(topic) for topic in self.graph.input_topics}
         inputs |= {topic: StoredInput(self._storage.topic_id(topic), was_recreated=True) for topic in self._recreated}
-        # Remember removed table outputs. If one is added again, it needs tombstones for the rows that were deleted
-        # meanwhile.
+        # Remember the table outputs that were removed from the program. If such an output is added again, it needs
+        # tombstones for the rows that were deleted meanwhile.
         outputs = {topic: StoredOutput(_REMOVED) for topic, output in self.stored.outputs.items() if output.meaning}
         ids = {topic: self.stored.output_ids[topic] for topic in self.recreated_outputs if topic not in filled}
         legacy = self._legacy_offsets({**self.progress, **(replayed or {})})
@@ -170,7 +170,8 @@ class Comparison:
             outputs | self.current.outputs,
             inputs,
             retired,
-            # Count a column edit as a rebuild, so that no process with the earlier layout can join the group.
+            # Count an edit of an aggregation's columns as a rebuild. Processes that still use the old columns then
+            # cannot join the group.
             self.stored.rebuilds + bool(self.column_edits),
             output_ids=self._output_ids | ids,
             legacy_offsets=legacy_offsets if self.graph.plan.sql_stages or self.graph.created_streams else None,
@@ -203,7 +204,7 @@ class Comparison:
 
     @property
     def moved_inputs(self) -> list[str]:
-        """The input topics whose offsets were set by a tool. Such offsets lack the program's metadata."""
+        """The input topics whose offsets were committed by an external tool, and so lack the program's metadata."""
         if self.saved is None or not self.graph.stages:
             return []
         moved = {topic for (topic, _), task in self.progress.items() if task.is_foreign}
@@ -217,12 +218,12 @@ class Comparison:
 
     @property
     def unfilled_streams(self) -> set[str]:
-        """The output topics of streams that are new or were deleted. Only topics with `create=True` count."""
+        """The new or deleted topics among those that the program writes a stream to with `create=True`."""
         return set(self.graph.created_streams) - (self.stored.outputs.keys() - self.recreated_outputs)
 
     @property
     def edited_streams(self) -> list[str]:
-        """The output topics of streams (with `create=True`) that hold results of an earlier program version.
+        """The topics that hold an earlier program version's results, among the stream outputs with `create=True`.
 
         Even a rebuild does not replace those results.
         """
@@ -235,7 +236,7 @@ class Comparison:
 
     @property
     def interrupted_streams(self) -> list[str]:
-        """The output topics of streams (with `create=True`) that missed records while an older Moldau release ran."""
+        """The topics that missed records during a downgrade of Moldau, among the stream outputs with `create=True`."""
         continued = sorted(set(self.graph.created_streams) - self.unfilled_streams)
         return [topic for topic in continued if self._was_downgraded(self.graph.sinks[topic])]
 
@@ -249,7 +250,10 @@ class Comparison:
         return is_edited and self.has_waiting_records(self.graph.stages[step])
 
     def check_output_kinds(self) -> None:
-        """Raise ConfigError if a topic that the program has created would mix appended and updated rows."""
+        """Raise ConfigError if an output topic has changed from append-only rows to updated rows, or the reverse.
+
+        Only topics that the program has created are checked.
+        """
         begun = self.stored.unfinished.outputs if self.stored.unfinished else []
         for topic in sorted(self.graph.plan.created_outputs.keys() & self.stored.outputs.keys() - set(begun)):
             old, is_table = self.stored.outputs[topic], bool(self.graph.table_sinks(topic))
@@ -264,7 +268,7 @@ class Comparison:
     def check_recreated_inputs(self) -> None:
         """Raise InputRecreated if an aggregation has state from an input topic that was recreated.
 
-        Partial aggregates store the id of their input topic, and reject any other id.
+        The state stores the id of its input topic, and cannot be merged with records from a topic with another id.
         """
         for name, table in self.graph.plan.tables.items():
             topic = self.graph.plan.stream_of(table.step).topic
@@ -275,7 +279,7 @@ class Comparison:
     def has_unread_records(self, repartition_topics: Iterable[str]) -> bool:
         """Return whether these repartition topics have unread data.
 
-        Records that only report time progress do not count.
+        Records that only announce the progress of event time do not count.
         """
         unread = {
             place: range(max(held.start, self.progress[place].offset if place in self.progress else 0), held.stop)
@@ -397,7 +401,7 @@ class Comparison:
         return step.is_table and step.label in known and self.has_read(new)
 
     def _add_column_edits(self) -> None:
-        """Record each column edit as a difference of its stage, merged with any existing difference."""
+        """Record a difference for each aggregation whose columns were edited. Merge it with any existing difference."""
         for step, edit in self.column_edits.items():
             difference = Difference(Severity.MEANING if edit.added else Severity.FORWARD, str(edit), edit.loss)
             self.stages[step] = difference.including(self.stages.get(step))
@@ -406,7 +410,7 @@ class Comparison:
                 self.stages[step] = Difference(Severity.UNUSABLE, f"it holds rows with other columns of {table.label}")
 
     def _corrected_columns(self, ends: list[Step]) -> list[str]:
-        """Return the old declarations of the edited SQL columns that may have rejected records.
+        """Find the edited SQL columns whose old declarations may have rejected records. Return these declarations.
 
         Only the input topics upstream of the steps in `ends` are checked. Comparing the steps' fingerprints is not
         enough, because they leave out the columns that no query uses.
@@ -418,14 +422,15 @@ class Comparison:
     def _may_have_moved(self, old_query: str, query: str) -> bool:
         """Return whether an edit may have assigned a SQL query's state to another query or input.
 
-        Unnamed queries and the inputs of a query are identified by their positions, which an edit may swap.
+        Unnamed queries, and the inputs of a query, are identified by their order in the program. So reordering them
+        swaps their state.
         """
         before, now = ({stage.query for stage in manifest.stages.values()} for manifest in (self.stored, self.current))
         steps = (step for step in self.graph.stages if self.current.stages[step.label].query == query)
         return query in before or old_query in now or any(len(self.graph.inputs[step]) > 1 for step in steps)
 
     def has_waiting_records(self, stage: Stage) -> bool:
-        """Return whether records may wait in a stage or in its repartition topic."""
+        """Return whether unprocessed records may be buffered in a step's state or in its repartition topic."""
         if not isinstance(stage, JoinPlan) and self._may_hold_records(stage.step.label):
             return True
         return self.has_unread_records(filter(None, [stage.repartition]))
@@ -493,7 +498,8 @@ class Comparison:
     def _without_risk(self, difference: Difference, stages: list[Step], outputs: list[str]) -> Difference:
         """Mark a difference as needing a rebuild if keeping the state could cause wrong retractions.
 
-        This applies only if the rebuild can run from stored tables alone, and the ACLs allow it.
+        The difference is changed only if the rebuild needs no input other than stored tables, and the ACLs allow the
+        rebuild.
         """
         scope = self.from_stored_tables(stages, outputs) if _WRONG_RETRACTIONS in difference.loss else None
         if scope is None or not self._storage.has_rights(scope.outputs, scope.topics):
@@ -515,22 +521,22 @@ class Comparison:
         return scope if is_known and all(map(is_updated, inputs)) else None
 
     def _may_hold_records(self, name: str) -> bool:
-        """Return whether records may wait in a stored stage, because it was not idle at its last commit."""
+        """Return whether the step `name` may have buffered records, because it was not idle at its last commit."""
         key = frontier_key(self.stored.stored_name(name))
         frontiers = filter(None, (task.frontiers.get(key) for task in self.progress.values()))
         return not all(frontier.idle or frontier.ended for frontier in frontiers)
 
     def _legacy_offsets(self, progress: Progress) -> dict[tuple[str, int], int]:
-        """Return the input offsets that were committed by an old release that ignores the manifest.
+        """Return the input offsets that were committed by a Moldau release too old to detect program edits.
 
-        Such offsets are recognized by their metadata, which lacks the task's time progress (`Frontier`).
+        Such offsets are recognized by their metadata, which lacks the task's event-time progress (`Frontier`).
         """
         legacy = {at: task for at, task in progress.items() if not (task.frontiers or task.is_foreign)}
         sources = self.graph.plan.sources
         return {at: task.offset for at, task in legacy.items() if at[0] in sources and task.offset > task.start}
 
     def _was_downgraded(self, ends: list[Step]) -> bool:
-        """Return whether an older release has meanwhile read a topic that leads to these steps."""
+        """Return whether an input topic of these steps was read while Moldau was downgraded to an older release."""
         return not self._downgraded_inputs.isdisjoint(map(topic_read_by, self.graph.before(ends)))
 
     def _has_state(self) -> bool:
@@ -566,9 +572,9 @@ def _fits(old: str, new: str | None) -> bool:
 def _may_start_empty(step: Step) -> bool:
     """Return whether a step may be added to an existing program without a rebuild.
 
-    This is true for two kinds of internal operator that earlier Moldau releases did not have. They can be filled from
-    the rows of existing tables. An operator that needs record headers is excluded, because the tables have not stored
-    them.
+    This is true for `VersionsNode` and `OutputKeysNode`, two internal operators that earlier Moldau releases did not
+    have. Their state can be built from the rows of existing tables. The exception is a `VersionsNode` that needs record
+    headers, which the tables have not stored.
     """
     is_filled = isinstance(step.what, VersionsNode) and not stored_metadata(step) - {EVERYTHING}
     return is_filled or isinstance(step.what, OutputKeysNode)

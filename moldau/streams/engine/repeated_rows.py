@@ -1,4 +1,4 @@
-"""Finds the records that a change capture connector has sent although the database row did not change.
+"""Finds the records that a CDC connector has sent although the database row did not change.
 
 See `serialization.repeated_records`.
 """
@@ -21,9 +21,9 @@ _NAME = REPEATED_HEADER.encode()
 
 
 def repeated_kinds(records: RecordColumns) -> dict[int, tuple[str, bytes | None]]:
-    """Find the records that a change capture connector has marked as sent again.
+    """Find the records that a CDC connector has sent again although their rows did not change.
 
-    Return the marking header of each such record, by the record's index.
+    The connector marks each such record with a header. Return these headers, by record index.
     """
     if records.headers is None:
         return {}

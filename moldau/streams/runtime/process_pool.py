@@ -53,7 +53,7 @@ class ChildSpec:
     http: str
     security: ListenerSecurity
     once: bool
-    pem_files: Mapping[str, str]  # by setting: the file from which its PEM text is reloaded
+    pem_files: Mapping[str, str]  # the files from which PEM texts are reloaded, by setting name
 
 
 @dataclass(frozen=True, slots=True)

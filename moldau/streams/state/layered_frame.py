@@ -19,7 +19,7 @@ from moldau.streams.state.spilled_rows import DELETED, SpilledRows
 
 _MIN_LAYER_ROWS = 4096  # Recent changes become a separate layer once they exceed this many rows.
 _GROWTH_FACTOR = 4  # how many times larger a layer is than the next newer one
-_INDEX_THRESHOLD = 8  # The index is used if a frame has this many times more rows than a lookup has keys.
+_INDEX_THRESHOLD = 8  # A lookup uses the index if the frame's rows outnumber the wanted keys by this factor.
 _INDEXED_ROWS = 1 << 18  # Layers with this many rows are indexed in advance, to keep the first query fast.
 _ROW_BYTES = 12  # the size of one index entry
 _VIEW_BYTES = 16  # the overhead per string, which `estimated_size` leaves out
@@ -112,7 +112,7 @@ class LayeredFrame:
         return recent.join(by, on=self._keys, how="semi", nulls_equal=True) if recent.height else recent
 
     def _with_older(self, rows: pl.DataFrame, by: pl.DataFrame) -> pl.DataFrame:
-        """Return `rows`, plus the rows from older layers and from disk for the keys of `by` that `rows` lacks."""
+        """Complete a lookup of the keys in `by`. Keys that `rows` lacks are searched in older layers and on disk."""
         if self._older and rows.height < by.height:
             hashes = np.unique(_hashes(by, self._keys).to_numpy())
             frames = [rows, *(layer.having(by, hashes) for layer in reversed(self._older))]
@@ -173,7 +173,7 @@ class LayeredFrame:
     def spilled_from(self, start: pl.DataFrame | None) -> Iterator[tuple[pl.DataFrame, pl.DataFrame]]:
         """Yield the rows on disk from a key on, in sorted slices.
 
-        Each slice is yielded as a pair: all its rows, and only the rows that have not changed in memory since.
+        Each slice is yielded as (all rows, current rows). A row is current if no row in memory has replaced it.
         """
         for frame in () if self.spilled is None else self.spilled.slices(start):
             yield frame, self._unchanged(frame)

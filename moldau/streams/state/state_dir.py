@@ -45,7 +45,8 @@ def new_snapshot_directory(directory: str, topic: str, partition: int) -> str:
 def remove_snapshot_directories(directory: str, *, of: str = "", keep: str = "") -> bool:
     """Remove the directories that hold the spilled state of snapshots. Return whether there were any.
 
-    `of` limits this to the snapshot with that path. The directory named `keep` is not removed.
+    If `of` is given, only the directories of the snapshot at that path are removed. The directory named `keep` is never
+    removed.
     """
     start = f"{os.path.basename(of)}." if of else ""
     names = [name for name in _names(directory) if _is_spilled(name) and name.startswith(start) and name != keep]

@@ -28,7 +28,7 @@ class PartState(StrEnum):
     STARTING = "starting"
     RUNNING = "running"
     RESTARTING = "restarting"
-    FINISHED = "finished"  # a service that exited with 0, or a stage of --once
+    FINISHED = "finished"  # a service that exited with 0, or a process that completed its work with --once
     STOPPING = "stopping"
     STOPPED = "stopped"
 
@@ -55,7 +55,7 @@ class SupervisedPart(ProcessSupervisor):
         self.spec = process.spec
         self.process = process
         self.state = PartState.WAITING
-        self.is_vital = False  # whether a failed first start ends the platform instead of causing a restart
+        self.is_vital = False  # if true, a failure of the first start stops the whole platform
         self.restarts = 0
         self.failures = 0  # the number of exits with an error code, not counting signals
         self.error = ""  # why its last process ended
@@ -153,7 +153,7 @@ class SupervisedPart(ProcessSupervisor):
         self.state = PartState.STARTING
         is_service = self.spec.kind is PartKind.SERVICES
         if is_service and self.spec.url and await asyncio.to_thread(is_listening, self.spec.url):
-            await process.kill()  # the port is taken, and its owner would be mistaken for this service
+            await process.kill()  # Another program has the port, and would be mistaken for this service.
             self.error = f"another program listens on {self.spec.url}"
             return
         await process.start(StartRequest())
@@ -191,7 +191,7 @@ class SupervisedPart(ProcessSupervisor):
             process.waiting = ""
 
     async def _replace_process(self) -> bool:
-        """Spawn a new process, and return whether it finds its settings and the user's current code valid."""
+        """Spawn a new process, which validates its settings and the user's code. Return whether they are valid."""
         self._checked = self.checked
         try:
             self.process = self._spawn(self.spec)

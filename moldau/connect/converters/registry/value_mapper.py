@@ -42,7 +42,7 @@ class ValueMapper(ABC):
     def __init__(self, *, scrubs: bool | None, replaces_nulls: bool) -> None:
         """Set the options.
 
-        `scrubs` says whether to replace invalid field names; None means that all names are valid.
+        `scrubs` says whether to replace invalid field names. It is None for a format that accepts any name.
         """
         self._scrubs = scrubs
         self._replaces_nulls = replaces_nulls

@@ -67,7 +67,10 @@ class CsvHeaders:
         yield block
 
     def later_at(self, generation: str, end: int) -> LaterHeader | None:
-        """Return the last mid-file header that begins before byte `end`, or None."""
+        """Return the last header in the middle of a file that begins before byte `end`, or None.
+
+        `generation` identifies the file, between two rotations.
+        """
         later = self._later.get(generation, [])
         index = bisect_left(later, (end, ""))
         return later[index - 1] if index else None
@@ -132,8 +135,8 @@ class CsvHeaders:
     def _chosen(self, head: bytes, encoding: str, newline: str, known: str) -> FileHeader:
         """Return the header for a CSV file that begins with `head`.
 
-        Keep the earlier header `known` if the file's first line is a data row that fits it. Otherwise use the file's
-        own header.
+        `known` is the header that was used so far. It is kept if the file begins with a data row that fits its columns.
+        Otherwise the file's own header is used.
         """
         block = LineBlock("", "", head, 0, encoding, newline)
         parser = self._parser.with_header(*block.texts())

@@ -1,4 +1,4 @@
-"""Adds headers to captured records with the types and values that their format would lose.
+"""Adds headers to change data capture records, to preserve types and values that serialization would lose.
 
 This lets a SQL sink write the same rows whichever converter is used. Keys and values stay in Debezium's format. The
 headers are added after the source's transforms, and `restored_types.py` reads them.
@@ -47,7 +47,7 @@ class _Part(NamedTuple):
 
 class _Plan(NamedTuple):
     headers: _Headers
-    parts: Sequence[_Part]  # the key, the value or both, if their fields must be checked in each record
+    parts: Sequence[_Part]  # entries for the key and the value, where fields must be checked in each record
 
 
 class TypeHeaders:

@@ -1,4 +1,4 @@
-"""Tells a source where its records go, from its transforms and the cluster."""
+"""Tells a source connector which topics its records reach after the transforms, and describes these topics."""
 
 from __future__ import annotations
 
@@ -50,7 +50,10 @@ class WorkerDestinations(TopicRoutes, Destinations):
         self._has_written = True
 
     def has_added_partitions(self) -> bool:
-        """Return whether a topic has gained partitions since the source asked. The check runs every few seconds."""
+        """Return whether a topic has more partitions than the source connector was told.
+
+        The cluster is queried at most once every few seconds.
+        """
         if not (self._has_written and self._counts) or time.monotonic() < self._check_due_s:
             return False
         counts = {}

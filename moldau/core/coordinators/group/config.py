@@ -12,8 +12,8 @@ OFFSETS_TOPIC = "__consumer_offsets"
 MS_PER_MINUTE = 60_000
 
 # How long a new member may wait for its first join response. The member cannot send heartbeats yet, so its session
-# timeout does not apply. Without this limit, clients that gave up during a long rebalance would pile up. Kafka has no
-# setting for this either.
+# timeout does not apply. Without this limit, clients that gave up during a long rebalance would pile up. As in Kafka,
+# the limit is not configurable.
 NEW_MEMBER_JOIN_TIMEOUT_MS = 5 * MS_PER_MINUTE
 
 
@@ -28,7 +28,7 @@ def _migration_policy(text: str) -> str | None:
 
 
 def _bound(key: str, default: int, *, at_least: int) -> int:
-    """Declare `group.consumer.min.NAME.ms` or `group.consumer.max.NAME.ms`, which limits a group's own setting."""
+    """Declare `group.consumer.min.NAME.ms` or `group.consumer.max.NAME.ms`, a bound for a per-group setting."""
     end, *words = key.removeprefix("group.consumer.").removesuffix(".ms").split(".")
     doc = f"The {'shortest' if end == 'min' else 'longest'} {' '.join(words)} that can be set for a KIP-848 group."
     bound: int = int32_option(key, default, at_least=at_least, doc=doc)

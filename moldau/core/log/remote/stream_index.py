@@ -1,9 +1,9 @@
 """Decides which copies of an event topic's stream index are uploaded and kept in the bucket.
 
-The copies only save time, because a replica can replay the remote records instead. A manifest lists at most two copies.
-The first is the newest copy that ends within the uploaded segments, and every replica can use it. The second copy also
-covers records that are not uploaded yet, and these records could still be lost. So each copy stores the leader epoch of
-its last record, and a replica compares that epoch with its log before using the copy.
+The copies only save time, because a replica can rebuild the index from the remote records. A manifest lists at most two
+copies. The first is the newest copy that covers only uploaded records, and every replica can use it. The second also
+covers records that are not uploaded yet, and that could still be lost. So each copy stores the leader epoch of its last
+record. A replica uses the copy only if that epoch matches its own log.
 """
 
 from __future__ import annotations
@@ -27,8 +27,8 @@ def describes(copy: IndexCopy, log: PartitionLog) -> bool:
 def pruned(manifest: Manifest, log: PartitionLog) -> Manifest:
     """Return the manifest without obsolete copies of the stream index.
 
-    At most two copies stay: the newest valid copy that ends within the uploaded segments, and the first copy that
-    extends past them.
+    At most two valid copies stay. One is the newest copy that covers only uploaded records. The other is the first copy
+    that also covers later records.
     """
     valid = [copy for copy in manifest.stream_indexes if manifest.segments and describes(copy, log)]
     within = [copy for copy in valid if copy.end_offset <= manifest.end_offset]
@@ -38,8 +38,9 @@ def pruned(manifest: Manifest, log: PartitionLog) -> Manifest:
 def after_takeover(manifest: Manifest) -> Manifest:
     """Return the manifest to use after taking over another cluster's remote storage.
 
-    Stream indexes that extend past the uploaded segments are unlisted, but their objects are kept. Such an index is
-    validated only by a leader epoch, and the other cluster may have used the same epochs for other records.
+    A stream index is removed from the manifest if it covers records that were never uploaded. Its files stay in the
+    bucket. Such an index could be checked only by its leader epoch, and the other cluster may have used the same epoch
+    for different records.
     """
     within = tuple(copy for copy in manifest.stream_indexes if copy.end_offset <= manifest.end_offset)
     names = [run.name for copy in manifest.stream_indexes[len(within) :] for run in copy.runs]

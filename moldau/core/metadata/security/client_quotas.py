@@ -104,7 +104,7 @@ def quota_filter(components: Sequence[tuple[str, int, str | None]], *, strict: b
 
 
 def decide_quotas(image: MetadataImage, alterations: Sequence[QuotaAlteration]) -> Decision[list[Refusal | None]]:
-    """Set and remove quotas, with one result per entity. A rejected one does not affect the others."""
+    """Set and remove quotas, with one result per entity. Rejecting one entity does not affect the others."""
     return combine([_decide(image, alteration) for alteration in alterations])
 
 

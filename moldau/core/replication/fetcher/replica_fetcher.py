@@ -1,8 +1,9 @@
 """Replicates all partitions that this broker follows from one leader, with one Fetch request after another.
 
-The next request is sent once the records of the last response are written, or synced for topics with
-`moldau.durability=synced`. So a fetch offset covers only records that this broker cannot lose, and at most one response
-is in memory. The two kinds of topics have separate fetchers, so that `page-cache` topics do not wait for syncs.
+The next request is sent only after the records of the last response are written. For topics with
+`moldau.durability=synced`, they must also be synced. So a fetch offset acknowledges only stored records, and at most
+one response is in memory. `synced` and `page-cache` topics have separate fetchers, so that `page-cache` topics do not
+wait for syncs.
 
 The leader may hold a request for half a second. If partitions are added meanwhile, a second request is sent at once. A
 Moldau leader then answers the first request immediately.
@@ -85,7 +86,7 @@ class ReplicaFetcher:
         self._followers: dict[Key, Follower] = {}
         self._asked = FetchSessionClient()
         self._positions: dict[Key, tuple[int, int, int]] = {}  # what `_position_of` returned for the last request
-        self._named: dict[Key, int] = {}  # the number of the request that sent each partition's position
+        self._named: dict[Key, int] = {}  # by partition: the sequence number of the request that sent its offsets
         self._sent = 0
         self._delayed: dict[Key, Follower] = {}
         self._unsettled: dict[Key, Follower] = {}
@@ -138,7 +139,7 @@ class ReplicaFetcher:
         self.maybe_fetch()
 
     def _schedule_fetch(self, key: Key, follower: Follower) -> None:
-        """Include the partition in the next request, or set it aside while it is written, truncated or throttled."""
+        """Include the partition in the next request, or postpone it during a write, a truncation or throttling."""
         if follower.log.offline:
             self._asked.forget(key)
         elif follower.truncating:
@@ -192,7 +193,7 @@ class ReplicaFetcher:
     # -- responses
 
     def _on_response(self, generation: int, number: int, outcome: FetchResponse | RequestFailure) -> None:
-        """Pass each partition's part of a Fetch response to its follower, skipping outdated parts, and fetch again."""
+        """Apply a Fetch response to each partition, skipping outdated results, and fetch again."""
         if generation != self._generation:
             return
         self._waiting -= 1

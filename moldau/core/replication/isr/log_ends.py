@@ -1,7 +1,7 @@
 """Reports the log ends of this broker's leaderless partitions, so that the controller can compare replicas.
 
-After a crash, a replica is *unconfirmed*: recovery may have truncated records that the replica had acknowledged. It
-stays unconfirmed, even across a clean restart, until it is again in the ISR of a partition that has a leader.
+After a crash, a replica is *unconfirmed*: recovery may have truncated records that the replica had acknowledged. It is
+confirmed again when its partition has a leader and the replica is in the ISR. A clean restart does not confirm it.
 """
 
 from __future__ import annotations
@@ -76,7 +76,7 @@ class LogEndReporter:
         self._unconfirmed.discard(key)
 
     def _end_of(self, key: Key, name: str, leader_epoch: int) -> ReplicaLogEnd:
-        """Build the controller's report for one replica: its end offset, latest epochs and any damage."""
+        """Build one replica's report to the controller: its end offset, latest epochs and any damage."""
         end = ReplicaLogEnd(*key, leader_epoch, confirmed=key not in self._unconfirmed)
         partition_log = self._directories.get(name, key[1])
         if partition_log is None:

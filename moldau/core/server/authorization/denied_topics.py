@@ -56,7 +56,7 @@ def topic_name_of(ctx: RequestContext, row: Any, place: TopicFields) -> str | No
 
 
 def remove_denied_topics(ctx: RequestContext, holder: Any, allowed: Callable[[str], bool]) -> list[Any]:
-    """Remove the unauthorized topics from `holder` and return them. Unknown topic ids stay."""
+    """Remove the unauthorized topics from `holder` and return them. Topics with unknown ids are not removed."""
     place = topic_fields(type(holder))
     rows = getattr(holder, place.array)
     kept: list[Any] = []

@@ -59,14 +59,14 @@ def _partition(quorum: QuorumDriver, clock: Clock, version: int) -> PartitionDat
     now_ms, wall_ms = clock.monotonic_ms(), clock.wall_ms()
 
     def state(replica: QuorumReplicaState, *, named: bool) -> ReplicaState:
-        """Describe one replica's progress. `named` includes its directory id."""
+        """Describe one replica's progress. Its directory id is included only if `named` is true."""
         directory = replica.key.directory_id if version >= DIRECTORIES_SINCE and named else ZERO_UUID
         if replica is progress.me:
             return ReplicaState(replica.key.id, directory, quorum.end_offset, wall_ms, wall_ms)
         seen = [-1 if at_ms < 0 else wall_ms - now_ms + at_ms for at_ms in (replica.fetched_ms, replica.caught_up_ms)]
         return ReplicaState(replica.key.id, directory, replica.end_offset, *seen)
 
-    logged = quorum.voters.kraft_version > STATIC_VOTERS  # static voters have no directory
+    logged = quorum.voters.kraft_version > STATIC_VOTERS  # static voters have no directory id
     # Report the directory id as the log has it, because RemoveRaftVoter must match it. That id is zero for a voter that
     # was down during the upgrade of kraft.version.
     voters = [state(progress.voter(key), named=logged and any(key.directory_id)) for key, _, _ in quorum.voters.voters]

@@ -1,7 +1,8 @@
 """Keeps one tiered replica consistent with its manifest, the list of its segments in remote storage.
 
 The work happens in rounds. A round reads the manifest and compares it with the local log. The leader then expires old
-segments and uploads new segments. Every replica deletes expired local segments that the manifest has just confirmed.
+segments and uploads new segments. Every replica deletes its expired local segments, but only if the manifest that it
+has just read lists them.
 
 A round is a generator that yields jobs. It can be cut off at any job, so a round assumes nothing about earlier rounds.
 """
@@ -45,7 +46,7 @@ logger = logging.getLogger("moldau.server")
 # The setting with which an operator accepts losing records to keep a partition available.
 UNCLEAN = "unclean.leader.election.enable"
 FIRST_RETRY_MS = 500
-HOLD_MS = 5000  # how long an unused, empty log blocks appends while it waits for the store to respond
+HOLD_MS = 5000  # how long a log that was never used blocks appends while remote storage does not respond
 _HELD = Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER, "The leader is looking for this partition in remote storage")
 
 
@@ -55,7 +56,7 @@ class PartitionTask:
     def __init__(
         self, context: TaskContext, replica: LocalReplica, path: str, *, is_new: bool, is_unclean: bool
     ) -> None:
-        """Attach remote storage to the replica's log, and block appends if the store must be checked first.
+        """Attach remote storage to the replica's log. Block appends if remote storage must be checked first.
 
         `is_new` means that tiering has just been enabled. `is_unclean` means that the leader may lack committed
         records.
@@ -78,7 +79,7 @@ class PartitionTask:
         self._due_ms = self._retry_ms = self._reread_ms = self._failures = 0
         self._job_deadline_ms = 0
         self._is_problem_of_job = False
-        self._is_unsettled = True  # forces a round even if the log shows no work to do
+        self._is_unsettled = True  # if true, remote storage is checked even if the log shows no work to do
         self._leader_start = -1  # the leader's local start offset, if this follower must skip ahead to it
         # After a lost disk or in a restored topic, new records must not reuse the offsets of remote records.
         is_new = not log.config.remote_restore_id and (is_new or not self._epoch)
@@ -94,8 +95,8 @@ class PartitionTask:
             self.holds_appends = True
             log.hold_appends(_HELD)
         elif is_new or (context.writer().is_restored and not log.config.remote_restore_id):
-            # In a restored cluster, even a follower may note that the partition is unused. This is safe because an
-            # empty follower is elected only if its leader was empty too.
+            # In a restored cluster, a follower may also mark the partition as never used. This is safe: an empty
+            # follower can become the leader only if the previous leader was empty too.
             self._note_if_unused()
 
     def _hold_clients(self) -> None:
@@ -150,7 +151,8 @@ class PartitionTask:
     def _hides_first_record(self) -> bool:
         """Return whether this leader has records, while the manifest in remote storage still says that it has none.
 
-        Until the manifest is updated, the loss of this log would go unnoticed.
+        The manifest must then be updated. Otherwise, if this log were lost, the partition would look as if it had never
+        been used.
         """
         manifest = self.remote.manifest
         is_used = self._is_leader and self._log.committed_offset > 0
@@ -209,10 +211,10 @@ class PartitionTask:
             context.on_loaded()
 
     def _patience_ms(self, job: Job) -> int:
-        """Return how long a job may take before the store is reported as unresponsive.
+        """Return how long a job may take before remote storage is reported as unresponsive.
 
-        Requests to S3 time out by themselves, but access to a store in a mounted folder can hang. Writes get more time,
-        because they can be queued.
+        Requests to S3 time out by themselves, but access to a mounted folder can hang. Writes get more time, because
+        they may have to wait in a queue.
         """
         return self._context.config.timeout_ms * (120 if job.writes else 4)
 
@@ -261,13 +263,13 @@ class PartitionTask:
             self._release_appends()
 
     def _is_noted_unused(self) -> bool:
-        """Return whether a local marker says that this partition has never had records."""
+        """Return whether a local marker file says that this partition has never had records."""
         with suppress(OSError):
             return self.remote.is_noted_unused or read_remote_start(self._log.files, self._log.directory) == (0, 0)
         return False
 
     def _note_if_unused(self) -> None:
-        """Write a local marker that this partition has never had records, if its log is empty.
+        """If the log is empty, write a local marker file that says that this partition has never had records.
 
         Call this only when remote storage has no records that this cluster wrote to the partition.
         """
@@ -281,7 +283,7 @@ class PartitionTask:
             files.make_directory(log.directory)
             files.write_file(*start)
 
-        # A failed write is harmless: without the marker, appends just stay blocked while the store is down.
+        # A failed write is harmless: without the file, appends just stay blocked while remote storage is down.
         self._context.replicas.in_background(log.topic, log.partition, write, do_nothing)
 
     def _release_appends(self) -> None:
@@ -332,8 +334,8 @@ class PartitionTask:
     def _require_accepted_loss(self, offset: int) -> None:
         """Raise RemoteError unless a leader that lost its local records may continue at `offset`.
 
-        The operator must accept the loss, because offsets are reused. A consumer that had read further would skip the
-        new records without noticing.
+        New records would reuse the lost offsets, and a consumer that had read past `offset` would skip them without
+        noticing. So the operator must first accept the loss, by enabling unclean leader election.
         """
         log, config = self._log, self._log.config
         if config.remote_restore_id and self._epoch == config.remote_restore_epoch:
@@ -359,8 +361,8 @@ class PartitionTask:
 
     def _committed(self, manifest: Manifest) -> None:
         """Adopt a manifest that the leader has just written."""
-        # The write proves that the store works again, so clear an earlier store error. Keep other problems, which may
-        # still apply.
+        # The write proves that remote storage works again, so clear the error of an earlier failed job. Keep other
+        # problems, which may still apply.
         if self._is_problem_of_job:
             self._report(None)
         self._use(manifest)
@@ -376,7 +378,7 @@ class PartitionTask:
         return (is_takeover or self._context.writer().is_restored) and self._is_noted_unused()
 
     def _use(self, manifest: Manifest) -> None:
-        """Serve reads from a manifest that the store has just confirmed, and delete expired local copies."""
+        """Serve reads from a manifest that is known to be current, and delete the expired local segments."""
         log, remote = self._log, self.remote
         continues_remote = log.earliest_offset < log.start_offset <= manifest.end_offset
         if continues_remote and not planning.epochs_agree(log, manifest, log.start_offset):

@@ -72,7 +72,8 @@ class ShareEnvironment:
     """The services and counters that all share-partitions of a broker use.
 
     `counters` has broker-wide record counts for metrics, and `totals` has the counts of each share-partition. The
-    totals are kept after a share session ends, so that the metrics also show a consumer that keeps crashing.
+    totals are kept after a share session ends. Otherwise the counts of a consumer that keeps crashing would vanish from
+    the metrics.
     """
 
     clock: Clock
@@ -175,7 +176,7 @@ class SharePartition:
         if offset < partition.log.earliest_offset:
             self._skip_deleted()
             return self.acquire(demand, max_bytes)
-        # Do not split batches on a compacted topic. Compaction may have removed all records in the acquired range, and
+        # Acquire whole batches on a compacted topic. In a part of a batch, compaction may have removed all records, and
         # librdkafka never acknowledges a range without records.
         if records.settings.share_acquire_mode == "record_limit" and not partition.log.config.compacted:
             demand = demand._replace(is_strict=True)
@@ -207,8 +208,8 @@ class SharePartition:
         result: Pending[Refusal] = Pending()
         first_offset = batches[0].first_offset
         if records.settings.dead_letter_topic and max(first_offset, self.partition.log.earliest_offset) < start_offset:
-            # Kafka reports success for a late acknowledgement. Here that would mislead, because the outcome is already
-            # decided: a record that the member accepts may already be in the dead letter topic.
+            # Kafka reports success for a late acknowledgement, but that would be misleading here. For example, the
+            # member may accept a record that is already in the dead letter topic.
             result.complete(TOO_LATE)
         elif records.counts[ARCHIVING] > archiving:
             self._archiving.append((batches[0].first_offset, batches[-1].last_offset, result))
@@ -238,7 +239,7 @@ class SharePartition:
         """End the locks and backoffs that have expired, and warn about expired locks once a minute."""
         count = self.records.expire(now_ms)
         self._env.counters["expired"] += count
-        self._schedule()  # even if no lock expired, a backoff may have ended that fetches are waiting for
+        self._schedule()  # Do this even if no lock expired: fetches may be waiting for a backoff that has ended.
         if count and self._reminders.allow("expired", now_ms):
             lock_ms = self.records.settings.share_record_lock_duration_ms
             self._warn(f"the locks of {count} records expired after {lock_ms} ms. {EXPIRED_LOCKS_HINT}")
@@ -334,8 +335,8 @@ class SharePartition:
     def _load(self, state: read.PartitionResult) -> None:
         """Apply the state that was read from the share coordinator.
 
-        The first read builds the in-flight records, and discards the state of any records that the log has lost. A
-        later read only checks that nobody else has changed the state.
+        After the first read, this restores the in-flight records, except those that the log has lost. After a later
+        read, it only checks that nobody else has changed the state.
         """
         if self._state_epoch is not None:
             if (state.state_epoch, state.start_offset) != (self._state_epoch, self._stored_start):
@@ -374,7 +375,8 @@ class SharePartition:
     def _forget_from(self, end: int, start: int, state: read.PartitionResult) -> None:
         """Discard the stored delivery state from offset `end` on, and set the start offset to `start`.
 
-        A normal write can only advance the state. So the state is reset, and the ranges below `end` are written again.
+        A normal write cannot move the state backwards. So the whole state is reset, and the state of the offsets below
+        `end` is written again.
         """
         index, epoch = self.key.partition, state.state_epoch
         kept = [
@@ -454,7 +456,7 @@ class SharePartition:
     # Records that are not delivered again
 
     def _write_dead_letters(self) -> None:
-        """Write the next dead letters. Acknowledgements whose dead letters are all written can then be stored."""
+        """Write the next dead letters. An acknowledgement can be stored only after all its dead letters are written."""
         self.dead_letters.write(self.records, self._env.clock.monotonic_ms())
         failed, waiting, self._archiving = self.records.failed(), self._archiving, []
         for first, last, result in waiting:

@@ -50,9 +50,10 @@ from moldau.streams.state.size_limit import SizeLimit
 
 WINDOW = "\0window"
 NO_WINDOW = 0
-REMAINDER = "\0remainder"  # the suffix that names the remainder column of a float sum
+REMAINDER = "\0remainder"  # A float sum's rounding error is kept in a "remainder" column, whose name has this suffix.
 UPDATED = "\0updated"  # the time of a row's last update, set by tables with a time to live
-# Until they are merged into the state, parts carry their record count and the location of their first record.
+# A partial aggregate that is not merged into the state yet has extra columns: its number of records, and the location
+# of its first record.
 RECORDS = "\0records"
 PARTITION = "\0partition"
 OFFSET = "\0offset"
@@ -114,9 +115,9 @@ class Aggregator:
         self._integer_sums = [name for name in sums if self.schema[name] == pl.Int64]
         self._fields = what.columns
         self._calls_functions = what.calls_functions
-        # Group columns get a prefix, because a group's name may equal a field that an aggregate reads.
+        # Prefix the group-by columns, because one of them may have the same name as a field that an aggregate reads.
         self._by = {f"\0by_{name}": expr for name, expr in what.group.by.items()}
-        self._plain = {  # These group fields are used directly, because they need no range check.
+        self._plain = {  # the group-by fields that are read directly, because they need no range check
             name: expr.name
             for (name, expr), kind in zip(self._by.items(), what.group.kinds.values(), strict=False)
             if isinstance(expr, FieldExpr) and (kind.is_exact or kind is FieldType.ANY)
@@ -126,7 +127,7 @@ class Aggregator:
 
     @property
     def shape(self) -> str:
-        """The state schema. It is stored, and state with another schema cannot be restored."""
+        """A text that describes the state's schema. Stored state can be restored only if this text matches."""
         what = self.what
         groups = what.group.shape
         window = f" in {what.group.window!r}" if what.group.window is not None else ""
@@ -144,7 +145,7 @@ class Aggregator:
         return ", ".join(f"{name}={expr!r}" for name, expr in self.what.group.by.items()) or "key"
 
     def check(self, parts: pl.DataFrame) -> None:
-        """Raise Broken if a stored value of a reduce does not have the type that the program declares."""
+        """Raise Broken if a stored result of `reduce` does not have the type that the program declares."""
         if self.what.reduces:
             for values in parts.select(self.parts[0].name).iter_slices():
                 self._format.decode(values.to_series().to_list())
@@ -156,7 +157,7 @@ class Aggregator:
         return f"{self.shape} as ({', '.join(kind.value for kind in kinds)})"
 
     def with_remainders(self, rows: pl.DataFrame) -> pl.DataFrame:
-        """Add the remainder columns of float sums, as nulls, to rows from an older snapshot that lacks them."""
+        """Add null columns for the rounding errors of float sums, if `rows` are from a snapshot that lacks them."""
         return rows.with_columns(pl.lit(None, pl.Binary).alias(name) for name in self.remainders if name not in rows)
 
     def cell_order(self, before: int = 0, after: int = 0) -> CellOrder:
@@ -168,7 +169,7 @@ class Aggregator:
         return CellOrder(self.layout, [part.name for part in self.parts], empty, before, after)
 
     def empty_total(self) -> pl.DataFrame:
-        """Return the partial aggregate of a `group_all` that has no records, in the repartition schema."""
+        """Return the partial aggregate of `group_all` over no records, with the columns of a repartition topic."""
         cells = [TOTAL, NO_WINDOW, *self.cell_order().empty, 0, -1, -1]
         columns = zip(self.repartition_schema.items(), cells, strict=True)
         return pl.DataFrame([pl.Series(name, [cell]).cast(dtype) for (name, dtype), cell in columns])
@@ -178,9 +179,10 @@ class Aggregator:
     ) -> PartialAggregates:
         """Aggregate a batch by group and window, and report which records were dropped.
 
-        With `separate`, each record gets its own partial aggregate, so that a failing merge can name the record.
-        `places` holds the partitions and offsets that break ties between equal timestamps. It is ignored if the batch
-        has these columns. An integer overflow raises pl.exceptions.InvalidOperationError.
+        With `separate`, each record gets its own partial aggregate. If a merge fails later, the error can then name the
+        record. `places` holds each record's partition and offset, which break ties between equal timestamps. It is
+        ignored if the batch already has partition and offset columns. An integer overflow raises
+        pl.exceptions.InvalidOperationError.
         """
         # Avoid unnecessary polars calls: each takes as long as processing a thousand rows.
         if self._calls_functions and self.what.fields is None:
@@ -193,7 +195,7 @@ class Aggregator:
             has_null = frame.select(pl.any_horizontal(column.is_null() for column in groups)).to_series()
             without_key, frame = frame[ORIGIN].filter(has_null).to_numpy(), frame.filter(~has_null)
         group = self.what.group
-        # Clock-time windows are assigned later, by the table.
+        # Windows that follow the wall clock are assigned later, by the aggregation's table.
         if group.window is not None and not group.window.by_clock:
             times = frame[STREAM_TIME].to_numpy()
             starts, in_time = assign_panes(group.fixed_window, group.grace_ms, frame[TIME].to_numpy(), times)
@@ -235,7 +237,7 @@ class Aggregator:
         return _with_sums(parts, {values.name: sum_values(values, groups, parts.height) for values in inexact})
 
     def _partial_by_kernel(self, frame: pl.DataFrame, by: Sequence[str], groups: Groups) -> pl.DataFrame | None:
-        """Compute partial aggregates with the grouping kernels. Return None if the aggregates need polars."""
+        """Compute partial aggregates on the fast path, without polars. Return None if they need polars."""
         counts = groups.counts()
         if (columns := self.reduced_parts(frame, groups, counts)) is None:
             return None
@@ -244,7 +246,7 @@ class Aggregator:
         return pl.DataFrame([*keys, *columns, pl.Series(RECORDS, counts.astype(np.uint32)), origins])
 
     def _is_reducible(self, frame: pl.DataFrame) -> bool:
-        """Return whether the aggregates are simple enough to try the grouping kernels on `frame`."""
+        """Return whether the aggregates are simple enough to try computing them without polars."""
         is_simple = all(part.field is not None or part.merge == "summary" for part in self.parts)
         return is_simple and not any(frame[part.counted].null_count() for part in self.parts if part.counted)
 
@@ -266,7 +268,7 @@ class Aggregator:
         return columns
 
     def _merged_by_kernel(self, parts: pl.DataFrame) -> pl.DataFrame | None:
-        """Merge partial aggregates with the grouping kernels. Return None if the keys or aggregates need polars."""
+        """Merge partial aggregates on the fast path, without polars. Return None if they need polars."""
         if self._summaries or any(self.schema[part.name] != pl.Int64 for part in self.parts):
             return None
         parts = parts.rechunk()
@@ -301,7 +303,7 @@ class Aggregator:
     def has_huge_sum(self, parts: pl.DataFrame) -> bool:
         """Return whether an integer sum is so large that merging it is likely to overflow.
 
-        The caller then keeps the records separate, so that only the record that overflows fails.
+        If so, the caller merges the records one by one, so that only the record that causes the overflow fails.
         """
         sums = (parts[name].to_numpy() for name in self._integer_sums)
         return any(column.max(initial=0) > _HUGE_SUM or column.min(initial=0) < -_HUGE_SUM for column in sums)
@@ -379,7 +381,7 @@ class Aggregator:
         return values
 
     def _finished(self, parts: pl.DataFrame, name: str) -> pl.Expr | pl.Series:
-        """Return the result column of the aggregate `name`. A mean uses the exact sum if there are remainders."""
+        """Return the result column of the aggregate `name`. A mean is computed from the exact sum, if that is kept."""
         if (total := f"{name}\0sum") in self._float_sums and parts[total + REMAINDER].count():
             return exact_means(_sums_of(parts, total), parts[f"{name}\0count"]).alias(name)
         return finished_column(name, self.what.aggregates[name], self.schema.get(name))
@@ -390,7 +392,7 @@ class Aggregator:
         function = self.what.aggregates[part.name].function
         assert function is not None
         folded = [self._format.encode(reduce(function, rows(group))) for group in parts[part.name].to_list()]
-        self._format.decode(folded)  # Decoding raises if a result has the wrong type, before it is stored.
+        self._format.decode(folded)  # Decode only to check the results' type before they are stored.
         return parts.with_columns(pl.Series(part.name, folded, dtype=pl.Binary))
 
 
@@ -418,7 +420,7 @@ def _sums_of(parts: pl.DataFrame, name: str) -> ExactSums:
 
 
 def _with_sums(parts: pl.DataFrame, sums: dict[str, ExactSums]) -> pl.DataFrame:
-    """Replace the float sums in `parts`, and their remainder columns, with the given exact sums."""
+    """Store exact float sums in `parts`. Each takes two columns: the rounded sum and its rounding error."""
     return parts.with_columns(
         column
         for name, (nearest, remainders) in sums.items()

@@ -8,8 +8,8 @@
     "v", "x"                                 the values of long sessions; see `long_sessions`
     "q", "Q"                                 with emit="record", a `RowQueue` of unprocessed records
 
-Most keys have one small record. Pages bound the cost of updating a key with a long history. Timers are stored in bulk,
-because a changelog record costs more than the rest of a session's handling.
+Most keys need only one small record. A long history is split into pages, so that an update does not rewrite all of it.
+Many timers share one record, because writing a changelog record costs more than all other work for a session.
 """
 
 from __future__ import annotations
@@ -54,11 +54,11 @@ class StoredValues(msgspec.Struct, array_like=True):
 class Entry(msgspec.Struct, array_like=True, gc=False):
     """The partial aggregates of one session, or of one timestamp in a sliding window.
 
-    For sessions, an entry is the session `[start, time)`. For sliding windows, it holds the records with the timestamp
-    `start`, which count in the windows that end at or after `time`.
+    For sessions, an entry is the session `[start, time)`. For sliding windows, an entry aggregates the records with the
+    timestamp `start`. These records are included only in windows that end at or after `time`.
 
-    The entry's next result must retract any early results that it replaces. `replaces` holds their start, end and
-    encoded aggregates.
+    `replaces` lists the early results that must be retracted when this entry emits its next result. Each item has a
+    start, an end and the encoded aggregates.
     """
 
     time: int
@@ -101,7 +101,7 @@ class Timelines:
     def __init__(self, store: KeyedStore) -> None:
         self._store = store
         self._loaded: dict[bytes, tuple[Timeline, bytes | None]] = {}
-        self._unfolded: dict[bytes, bytes] = {}  # pages that are now among the entries of a loaded timeline
+        self._unfolded: dict[bytes, bytes] = {}  # the stored pages that `unfold` has loaded into a timeline
 
     def load(self, keys: Sequence[bytes]) -> list[Timeline]:
         loaded = self._loaded
@@ -115,7 +115,7 @@ class Timelines:
         return len(self._loaded)
 
     def are_new(self, keys: Sequence[bytes]) -> list[bool]:
-        """Return for each key whether it lacks a timeline. Existing timelines are loaded into the cache."""
+        """Return, for each key, whether it has no window state yet. Load any existing state into the cache."""
         loaded, stored = self._loaded, self._store.get_many([_HEAD + key for key in keys])
         for key, data in compress(zip(keys, stored, strict=True), stored):
             if key not in loaded:
@@ -123,11 +123,11 @@ class Timelines:
         return [key not in loaded for key in keys]
 
     def create(self, key: bytes, line: Timeline) -> None:
-        """Add the timeline of a key that has none in the store."""
+        """Add the window state of a key that is not in the store yet."""
         self._loaded[key] = line, None
 
     def unfold(self, key: bytes, line: Timeline, since: int) -> None:
-        """Load stored pages into `line.entries` until it has all entries at or after `since`."""
+        """Load a key's older entries from the store, until `line.entries` has all entries from the time `since` on."""
         earlier = []
         while line.pages and line.pages[-1] >= since:
             place = _page_key(key, line.pages.pop())
@@ -137,7 +137,10 @@ class Timelines:
             line.entries[:0] = [entry for page in reversed(earlier) for entry in page]
 
     def trim(self, key: bytes, line: Timeline, until: int) -> None:
-        """Delete the entries up to the time `until`. A page that also has later entries is kept whole."""
+        """Delete a key's entries up to the time `until`.
+
+        Older entries are stored in pages. A page is deleted only if none of its entries is later than `until`.
+        """
         while line.pages and line.pages[0] <= until:
             self._store.delete(_page_key(key, line.pages.pop(0)))
         del line.entries[: bisect_right(line.entries, until, key=entry_time)]
@@ -229,9 +232,8 @@ class Retention(msgspec.Struct, array_like=True):
 
     The state of windows that end by `horizon` is deleted. `closed` is the latest window end that has a result.
 
-    Windows that closed only because the input was idle may still need corrections. `revisable` summarizes them in a
-    bounded list. Each item covers several windows, and has the clock time of closing, the latest end, and the size in
-    bytes.
+    Windows that closed only because the input was idle may still need corrections. `revisable` is a bounded list with
+    one item for each group of such windows: (wall-clock time of closing, latest window end, size in bytes).
     """
 
     horizon: int = UNKNOWN
@@ -261,7 +263,7 @@ class Retention(msgspec.Struct, array_like=True):
     def advance(self, final: int, now_ms: int, limit_ms: int, limit_bytes: int) -> None:
         """Let the windows that end by `final` expire.
 
-        Later windows expire too if the windows that are kept for corrections exceed their age or size limit.
+        Windows that are kept for corrections expire too, oldest first, while they exceed `limit_ms` or `limit_bytes`.
         """
         self.horizon = max(self.horizon, final)
         size = sum(step[2] for step in self.revisable)

@@ -3,8 +3,8 @@
 If a table's rows do not contain their key, the table gets the column `_key`. For a table that is read directly from a
 topic, `_key` is the record key as text. A query may compare such keys as text or as numbers.
 
-Queries also read state that has spilled to disk. A query by key uses an index. A query that sorts with `by` reads the
-whole window in slices. A range query scans all rows, except in two cases: the key is a single string, or the table is a
+Queries also read state that has spilled to disk. A query by key uses an index. A query that sorts with `by` reads all
+rows of the window. A range query scans all rows, except in two cases: the key is a single string, or the table is a
 plain aggregation with fixed windows or no windows.
 """
 
@@ -70,9 +70,10 @@ class Windowing(Enum):
 class RowQuery:
     """A query for the rows of one `key`, or of the keys with `start <= key < stop`.
 
-    The rows are ordered by the column `by`, or else by key, and `first` limits their number. `window` selects the
-    window with that start. `since` and `until` select the windows that start in that range, which excludes `until`.
-    Sessions and sliding windows are selected if they overlap the range.
+    The rows are ordered by the column `by`, or else by key. At most `first` rows are returned.
+
+    `window` is the start time of a single window to select. `since` and `until` select the windows that start in
+    `[since, until)`. Sessions and sliding windows need only overlap that range.
     """
 
     key: Sequence[Any] = ()
@@ -115,7 +116,7 @@ class QueriedTable(NamedTuple):
     columns: Mapping[str, FieldType]
     windowing: Windowing = Windowing.NONE
     has_nulls: bool = False  # whether null is a valid group key
-    hides_key: bool = False  # KEY_COLUMN is returned only if the query has a `start`
+    hides_key: bool = False  # if true, KEY_COLUMN is returned only for a query that has a `start`
     keep_ms: int | None = None  # how long windows are kept, counted back from the newest window
     has_number_keys: bool = False  # its record keys are compared as numbers by default
 
@@ -125,9 +126,9 @@ class QueriedTable(NamedTuple):
         return not self.key_columns and self.keys == [FieldType.STR]
 
     def with_comparison(self, query: RowQuery) -> RowQuery:
-        """Prepare a query for comparing record keys as numbers, if it should compare them that way.
+        """Return the query, adjusted if the table's record keys are to be compared as numbers.
 
-        The result then has `compare` set, and its bounds converted to record keys.
+        In that case, `compare` is set, and the bounds are converted to record keys.
         """
         if not self.has_record_keys:
             return replace(query, compare="")
@@ -138,7 +139,7 @@ class QueriedTable(NamedTuple):
         return replace(query, start=start, stop=stop, compare="numbers")
 
     def kept_windows(self, starts: Iterable[int]) -> list[int]:
-        """Sort window starts, and leave out the old windows that some partitions may have deleted."""
+        """Sort the start times of windows. Leave out windows so old that some partitions may have deleted them."""
         windows = sorted(set(starts))
         return windows if self.keep_ms is None else [start for start in windows if start >= windows[-1] - self.keep_ms]
 
@@ -159,7 +160,7 @@ class QueriedTable(NamedTuple):
         return group_key(values, nulls=self.has_nulls)
 
     def key_in(self, row: Row, compare: str) -> tuple[Any, ...]:
-        """Return the sort key of a row's key."""
+        """Return the value by which a row is sorted when rows are ordered by key."""
         if self.key_columns:
             return self.key_order([row[name] for name in self.key_columns])
         return self.key_order(row[KEY_COLUMN] if len(self.keys) > 1 else [row[KEY_COLUMN]], compare)
@@ -255,7 +256,7 @@ class QueriedPartition(Protocol):
         """Return the starts of the partition's fixed windows."""
 
     def closed_before(self) -> int | None:
-        """Return a time such that all windows that start earlier have closed.
+        """Return a cutoff time: every window that starts before it has closed.
 
         Return None if this partition does not keep any window open.
         """
@@ -419,7 +420,7 @@ class _ProcessorPartition(_OperatorPartition):
 
 
 class _DynamicWindowPartition(_OperatorPartition):
-    """Reads sessions or sliding windows for queries, through a copy of the operator on the committed store."""
+    """Reads sessions or sliding windows for queries, using a copy of the operator that sees only committed state."""
 
     def __init__(self, task: OperatorTask, table: QueriedTable) -> None:
         super().__init__(task, table)

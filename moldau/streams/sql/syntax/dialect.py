@@ -74,8 +74,8 @@ class VerbatimParser(DuckDBParser):
     def _parse_type(self, *args: Any, **options: Any) -> Any:
         """Parse a type as sqlglot does, but do not mistake a column for a type.
 
-        There are two such columns: `interval` without a value after it, and a type name with an index, such as
-        `text[1]`.
+        This mistake could happen in two cases: `interval` without a value after it, and a type name with an index, such
+        as `text[1]`.
         """
         if self._curr.token_type is TokenType.INTERVAL and self._next.token_type not in _INTERVAL_STARTS:
             return self._parse_id_var() if options.get("fallback_to_identifier") else self._parse_column()

@@ -43,8 +43,8 @@ READ_COMMITTED = 1
 
 WEIGHT_EACH = 400  # bytes of memory that one partition of a waiting request takes
 
-# A fetch with a maximum wait below HURRY_MS may directly follow an acks=1 produce whose records are not synced yet.
-# Such a fetch waits up to SYNC_WAIT_MS for the sync, so that it returns those records.
+# A client may produce with acks=1 and fetch at once, before the records are synced and readable. If the fetch's maximum
+# wait is below HURRY_MS, it is extended to SYNC_WAIT_MS, so that the fetch returns these records.
 HURRY_MS = 100
 SYNC_WAIT_MS = 1000
 
@@ -103,7 +103,7 @@ class FetchReader:
         self.response = FetchResponse()
         self.partitions: dict[LocalReplica, FetchPartition] = {}  # the partitions that may yield records
         self.size = 0
-        self.syncing = False  # some partition has records that can be read once they are synced or downloaded
+        self.syncing = False  # whether a partition has records that become readable after a sync or a download
         self.enough = False
         self._max_wait_ms = request.max_wait_ms
 
@@ -274,7 +274,7 @@ class FetchReader:
             offset = part.fetch_offset
             if part.partition_max_bytes < 0 or self._bytes_max < 0:
                 self._bytes_max = max(self._bytes_max, 0)
-                if log.earliest_offset <= offset < upto:  # an invalid limit matters only if there are records
+                if log.earliest_offset <= offset < upto:  # a negative size limit fails only if there are records
                     return partition_error(partition.index, ErrorCode.UNKNOWN_SERVER_ERROR)
             elif self.size and log.earliest_offset <= offset <= log.end_offset:
                 return answer
@@ -312,9 +312,9 @@ class FetchReader:
         return answer
 
     def _may_be_remote(self, partition: LocalReplica, offset: int) -> bool:
-        """Return whether this log only seems empty, because its records in remote storage have not been found yet.
+        """Return whether this empty log may have records in remote storage that have not been discovered yet.
 
-        If that is possible, a normal response would mislead the reader about where the log ends.
+        A normal response would then give the reader a wrong end offset.
         """
         if not isinstance(partition, Partition):
             return self.follower < 0 and offset > 0
@@ -352,8 +352,8 @@ class FetchReader:
     def _would_spread_damage(self, partition: LocalReplica, damage: Damage, offset: int) -> bool:
         """Return whether serving this offset would make the reader lose records that another replica has.
 
-        This replica is damaged and lacks some records. A consumer would skip them, and a follower would skip them or
-        truncate its own copies.
+        This replica is damaged and lacks some records. A consumer would skip these records. A follower would skip them
+        too, or delete them from its own log.
         """
         if damage.kind is DamageKind.CORRUPT:
             return False  # the read itself stops at the broken batch
@@ -426,7 +426,8 @@ class FetchReader:
             if epoch == part.last_fetched_epoch and offset <= end_offset:  # otherwise the follower's log has diverged
                 broker_epoch = self.request.replica_state.replica_epoch
                 partition.fetched_by(self.follower, broker_epoch, offset, part.log_start_offset)
-        # Both replicas received these records from the previous leader, but this one has not written them yet.
+        # The follower is ahead of this leader's disk. Both received these records from the previous leader, but this
+        # broker has not written them yet.
         elif log.written_offset < offset <= log.end_offset:
             self.offset_unrecorded = True
         return None
@@ -467,7 +468,8 @@ class FetchReader:
 class DelayedFetch(Pending[FetchResponse]):
     """A sessionless fetch that waits for data. It tracks the bytes available in each partition that changed.
 
-    A request may name 100,000 partitions, so only changed ones are checked. All are read once more for the response.
+    A request may name 100,000 partitions, so only the changed partitions are checked during the wait. When the wait
+    ends, all partitions are read again for the response.
     """
 
     __slots__ = ("_finish", "_look", "_loop", "_moved", "_needs_min_bytes", "_reading", "_sizes", "_timer")
@@ -508,7 +510,10 @@ class DelayedFetch(Pending[FetchResponse]):
             self._look = self._loop.call_later(LOOK_INTERVAL_S, self._recheck)
 
     def committed(self) -> None:
-        """Do nothing. Only fetch sessions must track a new high watermark; a full response always contains it."""
+        """Ignore a new high watermark.
+
+        A fetch without a session reports the high watermark in every response anyway.
+        """
 
     def _recheck(self) -> None:
         """Measure the partitions that changed, and respond if `min_bytes` is reached or a read fails."""

@@ -113,8 +113,7 @@ def _at_extreme(call: AggregateCall, *, is_highest: bool, keeps_nulls: bool = Fa
 def _in_order(call: AggregateCall, *, is_last: bool, keeps_nulls: bool = True) -> exp.Expr:
     """Translate `first`, `last` or `any_value`.
 
-    Rows are ordered by the call's ORDER BY. Without one, they are ordered by event time if they have it, and otherwise
-    by value.
+    Rows are ordered by the call's ORDER BY. The default is event time, or the value for rows without event time.
     """
 
     def picked(value: exp.Expr) -> exp.Expr:
