@@ -22,8 +22,8 @@ from moldau.sql.topics.snapshots import TopicSnapshot, take_snapshots
 class Snapshots:
     """The fixed offset ranges of the topics that one query, or one block of queries, reads.
 
-    The end offsets of all topics must be taken at the same moment, but DuckDB asks for tables one by one. So every
-    topic whose name is among the `words` of the SQL text is included from the start.
+    The end offsets of all topics must be taken at the same moment, but DuckDB asks for tables one by one. So the topics
+    are guessed in advance: a topic is included if its name occurs as a word in the SQL text.
     """
 
     has_all_topics: bool = False
@@ -44,8 +44,8 @@ class Snapshots:
 class QueryRun(ScanReport):
     """The state of one running query: its connections, limits, topic snapshots and progress.
 
-    `text` has the query and the definitions of the views and macros that it may use. A table may use `engine` while it
-    is being opened, but not during a scan.
+    `text` has the query, and the definitions of the views and macros that it may use. The DuckDB connection `engine`
+    may be used while a table is being opened, but not while a table is being scanned.
     """
 
     text: str

@@ -184,7 +184,8 @@ def _behind(topic: StoredTopic, ends: Mapping[int, int]) -> list[str]:
 def _print_offsets(connection: Connection, topic: StoredTopic, ends: Mapping[int, int], output: str) -> bool:
     """Print the restored topic's offset ranges, and return whether all start offsets could be read.
 
-    A range that differs from the bucket's is only a warning, because retention or producers may have moved it.
+    If a range differs from the range in the bucket, only a warning is printed. Records may have expired or been
+    produced since the restore.
     """
     starts = read_until(
         lambda: _offsets(connection, topic, EARLIEST), lambda offsets: len(offsets) == len(ends), connection.timeout_s

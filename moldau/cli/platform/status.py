@@ -19,7 +19,7 @@ from moldau.cli.common.platform_socket import STATUS, RunningPlatform, ask, find
 _COLUMNS = ("part", "state", "address", "records", "lag", "errors", "restarts")
 _PROBLEMS = ("blocked", "degraded")
 _QUIET_GROUPS_SHOWN = 10
-_REPLACED_STATES = {  # for each health, the less informative states that it replaces in the table
+_REPLACED_STATES = {  # maps a health to the states in whose place the table shows it
     "blocked": ("running", "empty", "starting", "rebalancing"),
     "degraded": ("running",),
     "idle": ("running", "empty"),
@@ -104,7 +104,7 @@ def _lines(report: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _shown(row: Mapping[str, Any]) -> dict[str, Any]:
-    """Prepare one row of the status table. Show the health, such as "blocked", if it says more than the state."""
+    """Prepare one row of the status table. A health such as "blocked" replaces a state such as "running"."""
     shows_health = row["state"] in _REPLACED_STATES.get(row.get("health") or "", ())
     # For a group, also show the health "unknown", because a group has no process state to show instead.
     shows_health |= row.get("health") == "unknown" and row["part"].startswith("groups.")

@@ -103,7 +103,7 @@ class PlatformSupervisor:
         self.state = state
         self.rejected_change = ""  # why --watch has not applied the last edit
         self.services: Sequence[PipelineNode] = ()  # the latest probe results for the parts in `SERVERS`
-        self.is_cluster_down = False  # whether the last sample failed to read the cluster
+        self.is_cluster_down = False  # whether the last call of `sample` failed to read the cluster
         self._output = output
         self._processes: set[PartProcess] = set()
         self._has_started = False
@@ -127,10 +127,10 @@ class PlatformSupervisor:
         return [part for part in self.parts.values() if part.spec.kind in kinds]
 
     async def check(self, specs: Iterable[PartSpec], kept: Iterable[SupervisedPart] = ()) -> dict[str, SupervisedPart]:
-        """Check each spec in a new process, and return the parts by name, ready to be started.
+        """Check the settings of each part (such as the broker or a program) in a new process.
 
-        If any check fails, kill the new processes and raise CheckFailed with all problems. `kept` are the running parts
-        that the new parts will join.
+        Return the parts by name, ready to be started. If any check fails, kill the new processes and raise CheckFailed
+        with all problems. `kept` lists the parts that are already running and will stay.
         """
         processes = [self._spawn(spec) for spec in specs]
         checks = asyncio.gather(
@@ -180,8 +180,8 @@ class PlatformSupervisor:
     async def stop(self, is_hurried: Callable[[], bool]) -> bool:
         """Stop the platform, and return whether all parts stopped cleanly.
 
-        Services and source connectors stop first. The other parts get time to catch up, until `is_hurried` returns
-        true.
+        Services and source connectors stop first. The other parts then get time to process the remaining records. That
+        wait ends early if `is_hurried` returns true.
         """
         was_live, self._is_stopping = self.is_live, True
         try:
@@ -302,7 +302,8 @@ class PlatformSupervisor:
         graph_ids = (graph_id for part in running for graph_id in self.own_nodes(part))
         own = {graph_id for graph_id in graph_ids if not graph_id.startswith(NodeKind.SOURCE)}
         before, quiet, is_announced = await self.sample(), 0, False
-        # Require two idle samples. A sample is not atomic, so a single one can miss a record that moves between nodes.
+        # Require two samples in a row without lag. A sample is not atomic, so a single sample can miss a record on its
+        # way from one part to the next.
         while own and quiet < 2:
             now = await self.sample()
             pending = pending_nodes(before, now, own)

@@ -91,7 +91,7 @@ def list_tenants(connection: Connection) -> list[TenantDescription]:
 def visible_tenants(connection: Connection, *, required: bool) -> list[Tenant]:
     """Return all tenants, or an empty list if the cluster does not support tenants.
 
-    If the user may not list tenants, `required` chooses between raising KafkaError and returning an empty list.
+    If the user may not list tenants, raise KafkaError if `required` is true. Otherwise return an empty list.
     """
     try:
         return [description.tenant for description in list_tenants(connection)]

@@ -40,8 +40,8 @@ class RequiredAcl(NamedTuple):
     permission and only logs a warning.
 
     `prefix` and `optional` affect only the ACL that an error message recommends. If `prefix` is set, the message
-    recommends a prefixed ACL. `optional` lists operations that the program needs only sometimes. They are added to the
-    recommendation if the user is allowed none of these operations.
+    recommends a prefixed ACL. `optional` lists operations that the program needs only sometimes. If the user lacks all
+    of them, the message recommends them too.
     """
 
     operations: str

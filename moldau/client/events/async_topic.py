@@ -216,7 +216,7 @@ class AsyncTopic:
         return await (await self._link(address)).ask(request, response)
 
     async def _link(self, address: Address, waiting: int = SHARED) -> AsyncBrokerConnection:
-        """Return the connection with the id `waiting` to a broker. Open it if necessary, once for all callers."""
+        """Return the broker connection whose id is `waiting`. Concurrent callers share one attempt to open it."""
         key = address, waiting
         link = self._links.get(key)
         if link is not None and not link.closed:
@@ -329,15 +329,18 @@ class AsyncTopic:
         """Fetch the committed batches from `offset` on, waiting up to `max_wait_ms` for new records.
 
         Only one call at a time may wait on a partition. `one_batch` fetches only the batch at `offset`, even if it is
-        uncommitted. If the broker must first download the records from remote storage, the call retries until the
-        connection's timeout instead of returning an empty result. Raise Unreachable or KafkaError on failure.
+        uncommitted. Raise Unreachable or KafkaError on failure.
+
+        The broker returns nothing while it downloads the records from remote storage. This method then retries until
+        the connection's timeout.
         """
         now, deadline = asyncio.get_running_loop().time, None
         while True:
             fetched, is_withheld = await self._fetch_once(partition, offset, max_wait_ms, one_batch=one_batch)
             if not is_withheld or (deadline is None and offset >= await self._offset(partition, EARLIEST_LOCAL)):
                 return fetched
-            # Retry without waiting in the broker, because a long poll would queue behind another caller's.
+            # Retry with max_wait_ms=0. Long polls of a partition share one connection, so this retry could otherwise be
+            # stuck behind another caller's poll.
             deadline, max_wait_ms = deadline or now() + self._connection.timeout_s, 0
             if now() > deadline:
                 text = f"offset {offset} of {self.name}-{partition} is still not downloaded from remote storage"

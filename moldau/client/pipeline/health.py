@@ -74,8 +74,8 @@ class HealthTracker:
     def _assess(self, node: PipelineNode, now_ms: int) -> PartHealth:
         """Update a node's history with the current sample, and return the node's health."""
         counters = node.progress.rejections
-        # Rejected records that the tracker's first sample reports may be days old, so they do not count as new. A node
-        # that first appears in a later sample has just started, so all its rejected records count as new.
+        # In the very first sample, a node's count of rejected records may be days old, so it is only a baseline. A node
+        # that appears later has just started, so all its rejected records count as new.
         history = self._histories.setdefault(node.id, _History({} if self._has_sample else dict(counters)))
         for counter, count in counters.items():
             if count > history.counters.get(counter, 0):

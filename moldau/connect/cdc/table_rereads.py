@@ -83,7 +83,7 @@ class _Entry(msgspec.Struct, omit_defaults=True):
 class TableHistory:
     """Records the renames and snapshots of a connector's tables, and keeps their record headers up to date.
 
-    Pass each batch to `complete` before taking its position.
+    Pass each batch of records to `complete` before reading `position` for that batch's offset.
     """
 
     def __init__(self, connector: Connector) -> None:
@@ -155,8 +155,8 @@ class TableHistory:
     def _of_deletes(self, table: TableId) -> Headers:
         """Return the extra headers for a table's deletes.
 
-        If the connector reads tables again after foreign key cascades, the result is a header that tells sinks about
-        this. Otherwise the result is empty.
+        A foreign key cascade can change rows without change events. If the connector makes up for this with new
+        snapshots, return the header that tells sinks so. Otherwise return no headers.
         """
         connector = self._connector
         is_reread = connector.rereads_cascades and not (connector.kept_operations or connector.reread_obstacle(table))
@@ -258,8 +258,8 @@ class TableHistory:
     def doubts(self, table: TableId) -> None:
         """Record that a table will be read again, although the snapshot cannot be queued yet.
 
-        The table's next records may have a different key, so they must not be counted as rows of a snapshot that is
-        already running. Sinks must wait for the next snapshot instead.
+        The table's key may have changed. A snapshot that is already running is therefore marked as stopped, so that
+        sinks do not count further records as its rows. Sinks are told to wait for the next snapshot.
         """
         if self._connector.reread_obstacle(table) is None:
             self._stop_counting(table)
@@ -279,9 +279,11 @@ class TableHistory:
     def truncated(self, events: Events, source: Source) -> list[SourceRecord]:
         """Return the records for a TRUNCATE.
 
-        The result depends on `skipped.operations`. With its default, the result is a record whose header tells sinks
-        that the table is empty. If the user has listed truncates there, the result is empty. If truncates are not
-        skipped, the result is a truncate event.
+        The result depends on the setting `skipped.operations`:
+
+        - By default, it is a record whose header tells sinks that the table is empty.
+        - If the user's value includes truncates, it is empty.
+        - If the user's value does not include truncates, it is a truncate event.
         """
         connector = self._connector
         if "t" in connector.skipped_operations:
@@ -476,8 +478,8 @@ class TableHistory:
             holder.deletes = (*holder.deletes, AWAITS_SNAPSHOT)
             if entry.mark is None or entry.mark.state is not SnapshotState.READING:
                 holder.rows = holder.deletes
-        # Always create a new tuple here. `complete` recognizes full rows by the identity of `holder.rows`, and must not
-        # mistake a delete for a full row.
+        # Always create a new tuple here. `complete` recognizes inserts and updates by `headers is holder.rows`, so
+        # deletes must not share that object.
         holder.deletes = (*holder.deletes, *self._of_deletes(entry.table))
         holder.reads = (*holder.rows, REPEATED_TABLE) if entry.is_repeated else holder.rows
         if entry.lacks_carrier or entry.lacks_row:

@@ -92,9 +92,13 @@ class FileGenerations:
     def was_truncated(self, generation: str, path: str, file_id: FileId, *, surely: bool = False) -> bool:
         """Return whether the log at `path` was truncated in place after `generation` was read from it.
 
-        A generation is a file's content since its creation or last truncation. If a newer generation of this log has
-        the same inode, the file was certainly truncated. If a newer generation was only written after the last read, it
-        was probably truncated. With `surely`, only the certain case counts.
+        A generation is a file's content since its creation or last truncation. The evidence comes from the log's newer
+        generations:
+
+        - If one has the same inode, the file was certainly truncated.
+        - If one was modified after `generation` was last read, the file was probably truncated.
+
+        With `surely`, only the certain case counts.
         """
         times, position = self.modified_ms, self.positions[generation]
         if path != position.key or generation not in times or file_id != inode_of(generation):
@@ -128,7 +132,10 @@ class FileGenerations:
         return [name for name in alike if name in likely and self.is_in(name, handle)]
 
     def matches(self, generation: str, position: FilePosition, handle: int) -> bool:
-        """Return whether an open file has a generation's first bytes, the line at `position`, and its checksum."""
+        """Return whether an open file still has content that was read earlier under the name `generation`.
+
+        The first bytes and the line at `position` must match. For a data file, the checksum must match too.
+        """
         if not has_head(generation, self.files.pread(handle, HEAD_BYTES, 0)):
             return False
         if not self._has_line(position, handle) or not self.files.pread(handle, 1, max(0, position.end - 1)):
@@ -141,7 +148,7 @@ class FileGenerations:
         return zlib.crc32(line) == position.check
 
     def _has_content(self, generation: str, position: FilePosition, handle: int) -> bool:
-        """Return whether a data file still has all content that was read from a generation.
+        """Return whether a data file still has all content that was read from it under the name `generation`.
 
         Always return True for logs, which have no content checksums.
         """
@@ -159,7 +166,10 @@ class FileGenerations:
         return self.checksums.matches(generation, self.files, handle, stat)
 
     def remember(self, generation: str, position: FilePosition) -> None:
-        """Record a generation's latest position, and forget the log's oldest generation if there are too many."""
+        """Record how far a generation (a file's content between truncations) has been read.
+
+        If the log now has too many generations, forget the oldest.
+        """
         self.positions[generation] = position
         self.closed.discard(generation)
         self._by_inode.setdefault(_inode_of(generation), {})[generation] = None
@@ -170,7 +180,10 @@ class FileGenerations:
             self.forget(next(iter(names)))
 
     def set_closed(self, generation: str, *, closed: bool) -> None:
-        """Set whether a generation is closed, which means that its file may be missing without a warning."""
+        """Mark a generation (one file's content) as closed or open.
+
+        If closed, its file may vanish without a warning.
+        """
         if generation in self.positions and closed != (generation in self.closed):
             self.closed ^= {generation}
             self._closed_changes.add(generation)
@@ -185,13 +198,16 @@ class FileGenerations:
         return [(name, self.positions[name], name in self.closed) for name in names]
 
     def take_forgotten(self, busy: Collection[str]) -> list[tuple[str, str]]:
-        """Return and clear the forgotten (key, generation) pairs. Generations in `busy` are kept for later."""
+        """Return and clear the (log path, generation) pairs whose stored read positions must be deleted.
+
+        A generation names one file's content. The generations in `busy` are kept for a later call.
+        """
         taken = [(key, name) for key, name in self._forgotten if name not in busy]
         self._forgotten = [(key, name) for key, name in self._forgotten if name in busy]
         return taken
 
     def forget(self, generation: str) -> None:
-        """Drop all state of a generation, and queue the deletion of its stored position."""
+        """Drop all state of a generation (one file's content), and queue the deletion of its stored position."""
         self.closed.discard(generation)
         self._closed_changes.discard(generation)
         key = self.positions.pop(generation).key

@@ -12,7 +12,7 @@ An offset may have further fields:
   rotation advances two positions at once, but a batch has only one offset.
 - `header` is the header of a CSV file.
 - `checksum` is the CRC of the first `checked` bytes of a data file.
-- `repeated_hour` is the time of the file's last line in the hour that repeats at the end of summer time.
+- `repeated_hour` is for the hour that occurs twice when summer time ends. It is the last time read in that hour.
 - `modified` is the file's modification time at its first read. An older file with the same lines is a different
   generation.
 - `searched` is a time by which all files had been found and read. The next start reads files rotated after it.
@@ -89,7 +89,8 @@ class StoredOffsets:
                 if isinstance(earlier := at.get("earlier"), str):
                     for name, numbers in msgspec.json.decode(earlier, type=_Earlier).items():
                         implied[name] = FilePosition(key, *numbers)
-        # These positions exist only in an `earlier` field, because the task crashed before it stored them separately.
+        # These positions were found only inside the offset of a newer file, in its field `earlier`. The task crashed
+        # before it stored them as offsets of their own.
         self.unstored = {
             name: at for name, at in implied.items() if name not in self.known or self.known[name].end < at.end
         }
@@ -119,12 +120,13 @@ def batches_at(records: Sequence[SourceRecord], positions: Mapping[str, FilePosi
 
     A record that spans a rotation has a position in each file.
 
-    `positions` is ordered oldest first. The first batch has the records and all positions, so that they are committed
-    together. Empty batches then store each position in its own source partition.
+    `positions` is ordered oldest first. A batch has only one offset, so the first batch packs all positions into that
+    offset, to commit them together with the records. Empty batches then store each position in its own source
+    partition.
     """
     *names, last = positions
     partition, position = source_offset(last, positions[last])
-    # After a restart, a log's files are ordered by `seen_ms`, so older files need earlier times.
+    # After a restart, a log's files are sorted by `seen_ms`, so make sure that older files have lower values.
     earlier = {
         name: positions[name]._replace(seen_ms=min(positions[name].seen_ms, positions[last].seen_ms - age))
         for age, name in enumerate(reversed(names), 1)

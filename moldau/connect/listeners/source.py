@@ -115,7 +115,7 @@ class ListenerSource(ParserSettings, SourceConnector):
 
     @property
     def split_topic(self) -> str | None:
-        """The topic whose size limit decides when a record is split. An oversized record would block the queue."""
+        """The topic whose size limit applies. Larger records are split, because they would block the queue."""
         return self.topic
 
     @property
@@ -195,15 +195,15 @@ class ListenerSource(ParserSettings, SourceConnector):
         return {"sender": sender} if self.node is None else {"sender": sender, "node": self.node}
 
     def _encoded(self, taken: Taken) -> Sequence[bytes]:
-        """Return the record value of each taken item, encoded as JSON."""
+        """Return the record value of each item that was taken from the queue, encoded as JSON."""
         return taken.items
 
     def _values(self, taken: Taken) -> list[dict[str, Any]]:
-        """Return the record value of each taken item."""
+        """Return the record value of each item that was taken from the queue."""
         return list(map(msgspec.json.decode, taken.items))
 
     def _fitting(self, taken: Taken, most: int) -> list[dict[str, Any]]:
-        """Return the record values of the taken items, with each value above `most` bytes split into pieces."""
+        """Return the record values of items from the queue. Split each value that exceeds `most` bytes."""
         values, short = self._values(taken), most // _WORST_GROWTH
         if max(map(len, taken.items)) <= short:
             return values

@@ -64,8 +64,7 @@ class ClusterLogin:
         """Return a topic's alternative name, with the tenant prefix added or removed.
 
         The tenant `red` sees `orders` where an operator sees `red.orders`. A topic outside any tenant keeps its name.
-        If the user may not list tenants, the text before the first dot is assumed to be a tenant if it is a valid
-        tenant name.
+        If the user may not list tenants, the prefix is guessed: any valid tenant name before the first dot counts.
         """
         if self.tenant:
             return self.tenant + NAME_SEPARATOR + topic

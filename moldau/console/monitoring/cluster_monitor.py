@@ -52,7 +52,7 @@ class TopicRate(NamedTuple):
 class ClusterSnapshot:
     """The result of one poll. `directories` and `quorum` are None if the user may not describe them.
 
-    `silent` gives the reason for each broker whose groups could not be read. `internal` names the internal topics.
+    `silent` maps each broker whose groups could not be read to the error. `internal` names the internal topics.
     """
 
     at_ms: int

@@ -43,7 +43,8 @@ class LayeredGraph:
 def layered(count: int, edges: Sequence[Arc], wide: Collection[int] = ()) -> LayeredGraph:
     """Arrange a connected graph without self-loops in layers.
 
-    A `wide` node goes to the first layer if it has no incoming edges, and to the last if it has no outgoing edges.
+    The nodes in `wide` are moved to the sides of the graph where possible. Such a node goes to the first layer if it
+    has no incoming edges, and to the last layer if it has no outgoing edges.
     """
     for ranks in (_topological_ranks, _breadth_first_ranks):
         rank = ranks(count, edges)

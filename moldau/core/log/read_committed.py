@@ -39,12 +39,14 @@ def collect_aborted_transactions(
 ) -> list[AbortedTransaction]:
     """Return the aborted transactions that a Fetch response must list for the file slice `piece`.
 
-    The fetch covers `offset` up to the last stable offset `upto`. The result is in marker order, and may include
-    transactions that start later in the same segment.
+    The fetch starts at `offset`, and `upto` is the last stable offset. The transactions are sorted by the offsets of
+    their abort markers. Some may start after the slice, but in the same segment.
 
-    If the transaction index is not verified yet, a check is attached to the slice. If the index is known to be wrong
-    from some position on, the slice is shortened to end there. If nothing would remain, the slice is released and
-    CorruptData is raised.
+    A transaction index from before a restart may be wrong, so this function can also change `piece`:
+
+    - If the index is not verified yet, attach a check that runs before the slice is sent.
+    - If the index is known to be wrong from some position on, end the slice there. If that leaves nothing, release the
+      slice and raise CorruptData.
     """
     segments = log.segments
     start = number = max(0, bisect_right(segments, offset, key=_base_offset) - 1)
@@ -135,8 +137,8 @@ class _OutcomeCheck:
     def _markers(self) -> Generator[ScannedMarker, None, None]:
         """Yield the markers from the start of the slice until all its transactions have ended.
 
-        If the last of these markers is N bytes after the end of the slice, scan another N bytes. This verifies the
-        following slices in advance, so that each later fetch need not scan the same bytes again.
+        Then scan ahead: if the last marker was N bytes past the slice, scan another N bytes. This verifies the
+        following slices in advance, so that later fetches need not scan the same bytes again.
         """
         transactions = AbortScan(self._offset)
         passed, start, stop = 0, self._start, None

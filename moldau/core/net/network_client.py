@@ -64,7 +64,7 @@ class _ConnectFailed(Exception):
 
 
 class _AddressState:
-    """The connection state of an address, shared by all purposes."""
+    """The state that all connections to one address share, such as their last failure."""
 
     __slots__ = ("backoff", "failure")
 

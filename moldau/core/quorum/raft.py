@@ -506,9 +506,10 @@ class Raft:
     def on_leader_exited(self, now_ms: int) -> None:
         """Schedule an early election after the leader has refused a connection, which means that it has exited.
 
-        The other voters notice this too, so no pre-vote is needed. The voters become candidates one after another, to
-        avoid a split vote. If this replica has never reached the leader, do nothing: the refusal may then be caused by
-        this replica's own configuration.
+        The other voters notice the exit too, so no pre-vote is needed. They become candidates one after another, to
+        avoid a split vote.
+
+        Do nothing if this replica has never reached the leader, because its own configuration may then be wrong.
         """
         if self.role is not RaftRole.FOLLOWER or self._heard_ms == NEVER or not self.may_be_candidate:
             return

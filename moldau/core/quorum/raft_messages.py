@@ -49,8 +49,10 @@ class QuorumLeadership(NamedTuple):
         In two cases the leader is reported as unknown, because an Apache Kafka node would crash otherwise:
 
         - The leader's endpoints are unknown.
-        - The leader is `asker` itself, which may have lost its disk or resigned since. This case does not apply if the
-          request shows that `asker` knows it led the epoch. Pass that epoch as `led`.
+        - The leader is `asker` itself, but `asker` may not know this, for example because it has lost its disk.
+
+        If the request shows that `asker` remembers leading an epoch, pass that epoch as `led`. The second case does not
+        apply to that epoch.
         """
         is_known = self.endpoints and (asker != self.leader_id or led == self.epoch)
         return self if is_known else QuorumLeadership(self.epoch, -1)

@@ -24,8 +24,8 @@ FILE = "self-formatted"
 def is_claim(request: Any, cluster_id: str, me: ReplicaKey, *, alone: bool, just_founded: bool) -> bool:
     """Return whether a request shows that another cluster counts this node as its member.
 
-    `alone` means that this node is the only voter. `just_founded` means that it is also running for the first time, and
-    that no node has joined it.
+    `alone` means that this node is the only voter. `just_founded` means that this node is the only voter, is running
+    for the first time, and has not been joined by another node.
     """
     asked = raft_messages.partition_of(request)
     if asked is None:
@@ -36,9 +36,9 @@ def is_claim(request: Any, cluster_id: str, me: ReplicaKey, *, alone: bool, just
         # recognized, because its requests name the id of the lost directory.
         replaced = alone and asked.voter_directory_id not in (ZERO_UUID, me.directory_id)
         return request.voter_id == me.id and (foreign or replaced)
-    # If a cluster's only controller has lost its disk, the brokers send it only fetches. A fetch does not name its
-    # recipient, so it may also come from a broker with a wrong address. Such a broker must not stop an established
-    # cluster, so a fetch is taken as evidence only if this cluster was just founded.
+    # If a cluster's only controller has lost its disk, the only sign is that the old brokers keep fetching from it. But
+    # a fetch may also come from an unrelated broker with a wrong address, which must not stop an established cluster.
+    # So a fetch counts as evidence only if this cluster was just founded.
     return isinstance(request, FetchRequest) and foreign and just_founded and asked.fetch_offset > 0
 
 

@@ -179,9 +179,9 @@ class VoterChangeHandler:
     def upgrade(self, level: int, *, validate_only: bool = False) -> Refusal | None:
         """Raise kraft.version to `level`, or return a Refusal. From level 1 on, the log records the voters.
 
-        A voter that is down is recorded without a directory id, so that it can be removed if it is lost. Like a static
-        voter, it matches any directory, so the majorities stay the same. If it comes back, its UpdateRaftVoter request
-        supplies the id.
+        A voter that is down does not prevent the upgrade, because removing a lost voter needs level 1. Such a voter is
+        recorded without a directory id. It then matches any directory, as a static voter does, so the majorities stay
+        the same. If it comes back, its UpdateRaftVoter request supplies the id.
         """
         quorum = self._quorum
         current = quorum.voters.kraft_version
@@ -272,7 +272,7 @@ class VoterChangeHandler:
             quorum.resign()
 
     def failed(self, end_offset: int) -> None:
-        """Fail the pending voter change if its record is among the unwritten records from `end_offset` on."""
+        """Fail the pending voter change if its record was lost in a failed write, which began at `end_offset`."""
         if self._change is not None and self._change.end > end_offset:
             self._end(Refusal(ErrorCode.KAFKA_STORAGE_ERROR, "the metadata log could not be written"))
 

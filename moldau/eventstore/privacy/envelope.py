@@ -50,7 +50,10 @@ class Key(NamedTuple):
 
 
 class Entry(msgspec.Struct):
-    """One person's encrypted values in an event, with their paths and the masks that replace them once forgotten."""
+    """One person's encrypted values in an event.
+
+    `masks` has each value's path, and the substitute to show after the person's key is destroyed.
+    """
 
     subject: str
     key: str

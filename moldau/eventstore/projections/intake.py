@@ -53,7 +53,8 @@ class Intake:
     def note(self, input: Input, source: Source, records: Sequence[Record]) -> list[Recorded]:
         """Record in `source` which event types are applied or skipped, and return the records' events.
 
-        The records must be from one partition. Raise StoreError if the view needs a `Deleted` handler and has none.
+        The records must be from one partition. Raise StoreError if a stream that the view may contain was deleted, and
+        the view has no `Deleted` handler.
         """
         taken: list[Recorded] = []
         first: dict[tuple[str, type], int] = {}
@@ -102,11 +103,12 @@ class Intake:
             )
 
     def require_live_types(self, live: Lineage, built: Lineage | None) -> None:
-        """Raise StoreError if a new version skips an event type that the live version has applied.
+        """Raise StoreError if a view's new version skips an event type that its live version has applied.
 
         Types that are listed in `skips` are allowed.
 
-        `built` is None if the new version replaces the live one in place, before it has read any event.
+        `live` and `built` record which types the live and the new version have applied. `built` is None for a rebuild
+        in place, where this check runs before any event is read.
         """
         lost = set()
         for topic_id in live.sources.keys() & self.inputs.keys():

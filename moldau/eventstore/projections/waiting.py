@@ -97,9 +97,9 @@ class ViewWaiter:
     def _check_lineage(self) -> str:
         """Return a message if the view has skipped the write, or else "". Raise EventsLost if a write was lost.
 
-        An older release of the projection may have skipped event types that this release handles. This is detected only
-        for msgspec structs with a tag, which is their stored type name. For other classes, only a `Store` knows that
-        name.
+        An older release of the projection may have skipped event types that this release handles. To detect that, this
+        method needs the stored type name of each handled class. It knows the name only for tagged msgspec structs,
+        where the name is the tag. Skipped events of other classes go unnoticed.
         """
         lineage, wanted = None, self._wanted
         with (

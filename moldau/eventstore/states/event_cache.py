@@ -21,7 +21,8 @@ def size_of(events: Sequence[StoredEvent]) -> int:
 class CachedEvents(NamedTuple):
     """The cached first events of a stream.
 
-    They are valid while `basis` equals `StreamPage.basis`, a token that changes when the log loses records.
+    `basis` is a token from the read that fetched the events. Later reads return a different token if the log may have
+    lost records, and the cached events are then invalid.
 
     `joined` holds the same events as one JSON array, or is empty. It does not count towards `size`.
     """

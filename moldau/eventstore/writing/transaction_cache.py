@@ -24,9 +24,11 @@ _WAITS_MAX = 3
 class Guess(NamedTuple):
     """A stream's state after an earlier transaction, which is probably still current.
 
-    That transaction wrote its events in one batch, which ends at the offset `end` of `partition`. The batch also had a
-    record of the transaction's id, in the stream `receipt`. A commit checks that this record still exists. Checking
-    `version` is not enough, because a stream whose events have expired can start again and reach the same version.
+    That transaction wrote its events in one batch, which ends at the offset `end` of `partition`. The batch also
+    contained a record with the transaction's id. `receipt` is the name of that record's stream.
+
+    A commit that relies on this state checks that the record still exists. Checking `version` is not enough, because a
+    stream whose events have expired can start again and reach the same version.
     """
 
     decider: Decider[Any, Any]
@@ -35,7 +37,7 @@ class Guess(NamedTuple):
     receipt: str
     partition: int
     end: int
-    history: int  # how often the log had lost records until then
+    history: int  # how often the log had lost records when this state was cached
 
 
 class TransactionCache:
@@ -43,7 +45,7 @@ class TransactionCache:
         self.running = 0
         self._credit = _CREDIT_MAX
         self._guesses: dict[str, Guess] = {}  # most recently written last
-        # The streams that are being committed. The value is an event if another transaction waits for the commit.
+        # The streams that are being committed. The value is None unless another transaction waits for the commit.
         self.committing: dict[str, asyncio.Event | None] = {}
 
     def guess(self, decider: Decider[Any, Any], stream: str, history: int) -> Guess | None:
@@ -80,7 +82,7 @@ class TransactionCache:
                 ended.set()
 
     async def settled(self, stream: str) -> None:
-        """Wait until this store is not committing to a stream, but for at most `_WAITS_MAX` commits.
+        """Wait until this store has no running commit to `stream`. Give up after `_WAITS_MAX` commits in a row.
 
         A state that is read during a commit would cause a conflict.
         """

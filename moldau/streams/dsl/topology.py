@@ -264,8 +264,8 @@ class StatelessNode:
     def fields_read(self, _given: ValueType, _result: ValueType, later: list[str] | None, /) -> list[str] | None:
         """Return the input fields that this step and later steps read, or None if whole values are needed.
 
-        `later` is the same information for this step's output. This method is used only for steps that call no user
-        function.
+        `later` lists the fields that later steps read from this step's output, and is None if they need whole values.
+        This method is used only for steps that call no user function.
         """
         return later
 
@@ -431,7 +431,7 @@ TopologyNode = (
 def add_operator(what: OperatorNode, value: ValueType, inputs: Sequence[OperatorInput], *, is_updating: bool) -> Step:
     """Add a stateful step that reads `inputs` through a repartition topic, and return it.
 
-    Only the first input links to the new step in `next`, so that a traversal visits the step once.
+    The new step is reachable through `next` only from its first input, so that a traversal visits it once.
     """
     operator = Step(what, value, is_updating=is_updating, is_keyed=False, input_count=len(inputs))
     operator.previous, operator.inputs = inputs[0].step, inputs

@@ -1,9 +1,9 @@
-"""Holds everything that a replay needs to continue, within a memory budget.
+"""Holds the data of a replay, which runs an edited program over its earlier input, within a memory budget.
 
 Each key starts with a letter for its kind, and a topic name. The topic is omitted in this list of keys and values:
 
     "s" + partition + key        a changelog's last value
-    "d" + partition + key        a stored table's row, after the number of the last run of the replay that saw it
+    "d" + partition + key        the number of the last replay run that saw a stored row, and then that row
     "m" + key                    the partition and the timestamp of a key's last record, for `moved_keys`
 
 The module `replay_results` defines further kinds of keys.
@@ -79,7 +79,7 @@ class ReplayStore(KeyedStore):
     def pages(self, prefix: bytes) -> Iterator[list[tuple[bytes, bytes]]]:
         """Yield pages of the entries whose keys start with `prefix`, with the prefix removed.
 
-        The store may change and spill between pages.
+        Between pages, the caller may change the store or spill it to disk.
         """
         start = prefix
         while True:

@@ -23,7 +23,7 @@ class Difference(NamedTuple):
     loss: str = ""
 
     def including(self, other: Difference | None) -> Difference:
-        """Return this difference combined with `other`. Ignore `other` if the program could start despite it."""
+        """Return this difference combined with `other`. Ignore `other` if it is too minor to prevent a start."""
         if other is None or other.severity < Severity.MEANING:
             return self
         return Difference(other.severity, f"{other.reason}, and {self.reason}", f"{other.loss}, and {self.loss}")

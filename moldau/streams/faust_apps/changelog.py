@@ -5,8 +5,8 @@
     {"n": 1, "__faust": {"ns": "a.Count"}}  {"n":1}          a Record loses its class name
     ["ann", [1700000000.0, 1700000059.9]]   ["ann",1700000000000]    a window is its start, in milliseconds
 
-Data that is not JSON is left unchanged. This suits the keys of Faust's `raw` serializer. A value that is not JSON fails
-later, like any other bad record.
+Data that is not JSON is left unchanged, so keys from Faust's `raw` serializer keep working. A value that is not JSON
+fails later, like any other bad record.
 """
 
 from __future__ import annotations

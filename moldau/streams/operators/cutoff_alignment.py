@@ -52,7 +52,8 @@ class CutoffAlignment:
     def take(self, most: int) -> pl.DataFrame | None:
         """Remove and return the next queued events that may be applied, or None.
 
-        The caller must first finish deleting the rows that the previous truncate or snapshot removed.
+        A truncate or the end of a snapshot removes rows from the table. The caller must finish deleting those rows
+        before it calls this method again.
         """
         cutoffs = []
         for name, queue in self._queues.items():

@@ -52,7 +52,7 @@ class ProcessOperator:
         self._ctx = CallContext(node, context.plan.step.value)
         self._is_tolerant = any(map(context.is_tolerant, context.plan.inputs))
         self._rows: OrderedRows | None = None
-        self._fence = (NEVER, b"")  # the last timer that was loaded; set only if the store may have more due timers
+        self._fence = (NEVER, b"")  # the last due timer that was loaded, if the store may have more
         self._most = self._fired = 0  # how many timers may fire, and have fired, in this call of `_work`
         # Also limit the outputs of each call of `_work`, because later steps may run slow user functions on each
         # output.

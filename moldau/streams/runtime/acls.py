@@ -9,8 +9,8 @@ from moldau.streams.dsl.plan import ExecutionPlan
 def required_acls(plan: ExecutionPlan, transactional_id: str) -> list[RequiredAcl]:
     """Return the ACLs that a program needs to run.
 
-    The rights for ordinary outputs and dead letter topics are not required at the start, because the program may never
-    write to those topics.
+    The ACLs for ordinary outputs and dead letter topics have `is_vital=False`. The program can start without them,
+    because it may never write to those topics.
     """
     prefix = f"{plan.app}-"
     created = plan.created_outputs

@@ -35,9 +35,9 @@ logger = logging.getLogger("moldau.streams")
 
 _REQUEST_TIMEOUT_S = 30.0
 _SESSION_TIMEOUT_MS = 9000  # how long until other processes take over from a killed process
-_RESTORE_SLICE_S = 0.3  # after restoring for this long, the open tasks work for one commit interval
-# How long a new member expects a second rebalance. It gets partitions only after their previous owners have revoked
-# them.
+_RESTORE_SLICE_S = 0.3  # a restore pauses after this long, so that the open tasks can work for one commit interval
+# How long a new member without partitions waits for a second rebalance. In the first rebalance, the previous owners
+# only give up the partitions.
 _SECOND_ROUND_S = 3.0
 # How long to wait for members with another assignor to leave. This is longer than a killed member usually stays in the
 # group.
@@ -107,7 +107,7 @@ class GroupMembership:
         self._is_lost = False
         self._restorer: StateRestorer | None = None
         self.open: set[Partition] = set()  # the partitions that have a task
-        self.owns_partitions = False  # the open partitions are owned; false during a rebalance
+        self.owns_partitions = False  # whether this member is sure to own `open`; false during a rebalance
         self._stored_offsets: dict[Partition, int] = {}  # the group's offsets, as last read or committed here
 
     @property
@@ -329,8 +329,8 @@ class GroupMembership:
     def _check_keyed_topics(self) -> None:
         """Raise KeysMoved if partitions were added to a topic whose keys must stay in their partitions.
 
-        The check uses the committed offset of partition 0. This process may own only the added partitions, which have
-        no committed offsets yet.
+        The check always reads the metadata of partition 0's committed offset, even if another process owns that
+        partition. This process's own partitions may all be new, and then have no committed offsets to check.
         """
         if firsts := [TopicPartition(topic, 0) for topic in self.ids.keyed]:
             for stored in self._consumer.committed(firsts, _REQUEST_TIMEOUT_S):

@@ -40,8 +40,8 @@ logger = logging.getLogger("moldau.streams")
 _READ_S = 0.02
 # The longest wait for records. It is short because rebalances and global tables are not handled during the wait.
 _QUIET_READ_S = 0.1
-# An idle worker commits less often. The interval is this fraction of the time that it has been idle, up to the limit in
-# seconds.
+# An idle worker commits less often. The interval is its idle time multiplied by `_QUIET_SHARE`, but at most
+# `_QUIET_COMMIT_S`.
 _QUIET_SHARE, _QUIET_COMMIT_S = 0.2, 0.5
 ONCE_IDLE_S = 1.0  # with --once, stop after this much idle time; enough for repartitioned records to arrive
 # Records are fed to the engine in slices, called pieces. This limit keeps a piece from delaying the commit.
@@ -94,7 +94,7 @@ class WorkerSession:
             if options.memory_bytes < _SMALL_BUDGET_BYTES
             else BulkReader(connection)
         )
-        self._parts: deque[FetchedPartition] = deque()  # read and not yet fed
+        self._parts: deque[FetchedPartition] = deque()  # records that were fetched, but not yet passed to the engine
         self._rest: RecordColumns | None = None  # the unfed records of the first entry in `_parts`
         self._piece: dict[Partition, int] = {}  # by partition: how many records to pass to the engine at once
         self._has_functions = False
@@ -119,7 +119,7 @@ class WorkerSession:
         self.slow_until: dict[Partition, int] = {}  # feed records one at a time up to these offsets
 
     def inherit(self, earlier: WorkerSession) -> None:
-        """Take over the counters, and the positions of slow records, from the previous session."""
+        """Take over the previous session's counters, and its list of offsets at which processing was slow."""
         self.fed, self.dropped, self.slow_until = earlier.fed, earlier.dropped, earlier.slow_until
         self.written = self._written_before = earlier.written
 
@@ -180,8 +180,8 @@ class WorkerSession:
 
     def _next_commit_s(self, began_s: float) -> float:
         """Return the monotonic time of the next commit, given the time at which the last commit began."""
-        # With `once`, commit often. Records advance by one repartition step per commit, and the run ends only after
-        # idle commits.
+        # With `once`, commit often so that the run ends sooner. A record needs one commit to pass each repartition
+        # topic, and the run ends only after commits that had nothing to do.
         interval_s = min(self._commit_interval_s, ONCE_IDLE_S) if self.once else self._commit_interval_s
         # While the worker is lagging, wait a full interval, because throughput then matters more than latency.
         if self._parts or self._reader.drained() < self.group.open:
@@ -237,10 +237,10 @@ class WorkerSession:
             self._check_history()  # check now, because committing would erase the signs of a restored backup
 
     def _piece_records(self, place: Partition) -> int:
-        """Return the most records of a partition to feed at once."""
+        """Return how many records of a partition may be passed to the engine at once."""
         if not self._engine.memory.is_tight:
             return _PIECE_RECORDS
-        # One batch at a time, because a record of a repartition topic may hold thousands of rows.
+        # A limit of 1 means one batch at a time. A single record of a repartition topic may hold thousands of rows.
         return 1 if place in self._engine.repartition_partitions() else _TIGHT_RECORDS
 
     def _check_history(self) -> bool:
@@ -339,9 +339,9 @@ class WorkerSession:
     def _add_offsets(self, positions: list[TopicPartition]) -> None:
         """Add the offsets to the transaction. Repeat the transaction if the consumer group's generation has changed.
 
-        A cooperative rebalance may raise the group's generation while the request is in flight. That fails the
-        transaction, although this member still owns the partitions. Repeating the transaction avoids restoring the
-        state.
+        A cooperative rebalance may raise the group's generation while the request is in flight. The transaction then
+        fails, although this member still owns the partitions. Writing the transaction again is cheaper than restoring
+        all state from the changelogs.
         """
         for tries in range(1, _GENERATION_TRIES + 1):
             try:

@@ -69,7 +69,7 @@ class ClosedWindows:
         return at > 0 and window < self.expired[at - 1][1]
 
     def finalize(self, before: int) -> list[int]:
-        """Mark the windows that start earlier than `before` as final. Return the ones that were still revisable."""
+        """Mark the windows that start earlier than `before` as final. Return those that were kept for corrections."""
         self.final_before = before
         self.expired = [bounds for bounds in self.expired if bounds[1] > before - self._group.keep_ms]
         final = [window for window in self.revisable if window < before]
@@ -78,7 +78,10 @@ class ClosedWindows:
         return final
 
     def expire(self, now_ms: int, closed_before: int) -> list[int]:
-        """Expire and return the oldest windows that exceed the time or size budget."""
+        """Give up correcting the oldest closed windows, and return their starts.
+
+        Windows are given up until the rest are within the limits on age (`revise_ms`) and total size (`revise_bytes`).
+        """
         gone = []
         for window, closing in self.revisable.items():
             if self._size <= self._group.revise_bytes and now_ms - closing.closed_ms <= self._group.revise_ms:

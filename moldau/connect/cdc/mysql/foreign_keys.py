@@ -57,8 +57,9 @@ class ForeignKeys:
     def referring_to(self, parent: TableId) -> list[ForeignKey]:
         """Return the foreign keys that refer to a table.
 
-        The connector's user may not see some tables, so their foreign keys are unknown. To be safe, such a hidden table
-        is assumed to refer to every table in its database. Only the hidden table's own descendants are excluded.
+        Some tables may be hidden from the connector's user, so their foreign keys are unknown. To be safe, a hidden
+        table in the same database is assumed to refer to `parent`. The exception is a hidden table to which `parent`
+        itself refers, directly or indirectly.
         """
         keys = list(self._by_parent.get(parent, ()))
         for table, descendants in self._hidden.items():

@@ -108,7 +108,7 @@ class TableContext:
             )
 
     def note_placeholder(self, events: TableEvents) -> None:
-        """Warn once if a table with placeholders for unchanged values has a compacted topic.
+        """Warn once if a table's topic is compacted and its records have placeholders for unchanged large values.
 
         Compaction may remove the only record that has the real value.
         """
@@ -225,9 +225,10 @@ class CapturedTable:
     def values(self, raw: RawRow, *, is_partial: bool = False) -> Row:
         """Parse a row's texts into Debezium's values.
 
-        If a required field gets a null, the field becomes optional, and `self.events` is replaced. Pass `is_partial`
-        for the old row of a change. Its NULLs leave the schema unchanged, because they may only mean that a column is
-        not in the replica identity.
+        If a required field gets a null, the field becomes optional, and the record builder `self.events` is rebuilt.
+
+        Set `is_partial` for the old row of a change. In such a row, the columns outside the replica identity are NULL,
+        so NULLs do not make a field optional.
         """
         row: list[Any] = [None] * len(raw)
         texts: dict[int, str] = {}
@@ -283,9 +284,12 @@ class CapturedTable:
     def fetch_unchanged(self, row: RawRow, xid: int, *, moves: bool) -> None:
         """Read a row's unchanged large values from the table, in cases where a placeholder would lose them.
 
-        There are two such cases. If the row `moves` to a new key, consumers have no earlier record with the values
-        under that key. And some column types have no placeholder. The query first waits for the change's transaction,
-        `xid`, to become visible.
+        There are two such cases:
+
+        - The update changes the row's key (`moves`), so consumers have no earlier values under the new key.
+        - The column's type has no placeholder.
+
+        The query first waits for the change's transaction, `xid`, to become visible.
         """
         placeholder = self._context.types.placeholder
         lacking = [at for at in self._used if row[at] is UNCHANGED and (moves or placeholder(self._types[at]) is None)]

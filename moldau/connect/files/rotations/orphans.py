@@ -97,6 +97,6 @@ class OrphanedRotations:
             return bool(generations.held_by(theirs, handle))
 
     def _is_rotation(self, path: str) -> bool:
-        """Return whether a path is the path of a known log with a date inserted."""
+        """Return whether `path` is a dated rotation of a known log, such as `app-20261124.log` for `app.log`."""
         known = self._context.generations.by_key
         return is_dated(path) and any(key in known or key in self._finder.matched for key in without_numbers(path))

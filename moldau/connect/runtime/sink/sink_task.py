@@ -378,8 +378,9 @@ class SinkTask:
     def _follow_suspects(self) -> None:
         """Advance the search for the topic that made the task fail.
 
-        If a suspected topic is being written alone, commit its records and stop suspecting it. Otherwise resume a
-        paused topic if its retry is due.
+        A suspected topic is tested by writing its records without those of other topics. If such a test is running,
+        commit the records; the topic is cleared of suspicion once that succeeds. If no test is running, resume a paused
+        topic whose retry is due.
         """
         held = self._task.held
         if self._target.is_on or self._is_joining or not held.suspects:
@@ -453,7 +454,11 @@ class SinkTask:
         self._paused = paused
 
     def _put_or_hold(self, messages: list[Message]) -> None:
-        """Write messages, or keep them while the registry is unavailable or another topic is being written alone."""
+        """Write messages, or keep them for later.
+
+        They must wait while the schema registry is unavailable, or while another topic is written alone to test whether
+        it causes a failure.
+        """
         if self._held:
             self._held += messages
             if self._task.state is TaskState.PAUSED or self._outage.retries.left_s:
@@ -559,8 +564,8 @@ class SinkTask:
         began_s = time.monotonic()
         converted = self._conversion.convert(messages, after)
         if isinstance(self._sink, FingerprintingSink):
-            # Do this only after the conversion, which fails if the registry is unavailable. The same batch is then
-            # passed in again.
+            # Advance the history only after the conversion has succeeded. If the registry is unavailable, the
+            # conversion fails, and this method is later called with the same batch.
             self._history.advance(self._last_offsets(messages[:1] if len(after) == 1 else messages[::-1]), after)
         self._put_offsets |= after
         self._delivery.put(converted, after)
@@ -634,8 +639,8 @@ class SinkTask:
         # Resume explicitly, because a paused partition stays paused when it is assigned again.
         self._consumer.resume([KafkaPartition(*place) for place in places])
         self._pause_while_waiting()
-        # Commit the offsets that the sink has stored to the group too. After a crash, the group's offsets may be lower,
-        # and would show lag until the next record arrives.
+        # Also commit the sink's own stored offsets to the consumer group. After a crash, the group's offsets may be
+        # lower, and would show lag until the next record arrives.
         self._delivery.written |= {place: stored[place] for place in places if place in stored}
 
     # Rebalance callbacks, which run inside poll and consume.

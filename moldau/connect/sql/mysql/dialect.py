@@ -176,8 +176,9 @@ class MySQL(MySQLWrites):
 
         They cannot be filtered by table, because MySQL does not show which tables a transaction writes to.
 
-        Without the PROCESS privilege, the transactions are invisible, and a warning is logged once. If `counting` names
-        an incrementing column, return placeholder ids that make the caller wait a fixed time. Otherwise return no ids.
+        Without the PROCESS privilege, the transactions are invisible, and a warning is logged once. The result then
+        depends on `counting`, the name of the incrementing column by which the table is polled. If it is set, return
+        placeholder ids that make the caller wait a fixed time. Otherwise return no ids.
         """
         del name
         with self.transaction():

@@ -331,8 +331,8 @@ class PostgreSQL(Database):
             f"SELECT ({_CLOCK}) AT TIME ZONE 'UTC', clock_timestamp() AT TIME ZONE 'UTC', {_OFFSETS}"
         ).fetchall()
         until: datetime = now - timedelta(milliseconds=delay_ms)
-        # Stay behind by one unit of the column's precision, because future rows can be rounded down to the current
-        # time.
+        # Subtract one unit of the column's precision. The time of a row that is written a moment later can still be
+        # rounded down to the current time.
         if (precision := second_digits(column)) < 6:
             until -= timedelta(microseconds=10 ** (6 - precision))
         if getattr(column, "timezone", False):

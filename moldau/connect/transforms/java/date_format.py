@@ -72,8 +72,8 @@ class _Field(NamedTuple):
 def means_week_year(letters: Collection[str]) -> bool | None:
     """Return whether a date pattern with these letters needs the week year, or None if either year could fit.
 
-    Around New Year, the two years can differ. A pattern with a month then needs the calendar year, and a pattern with a
-    week needs the week year.
+    The week year is the year to which a date's week belongs. Around New Year, it can differ from the calendar year. A
+    pattern with a month needs the calendar year, and a pattern with a week needs the week year.
     """
     has_week, has_date = "w" in letters, any(letter in letters for letter in "MLdD")
     return None if has_week and has_date else has_week

@@ -63,8 +63,8 @@ class OffsetStore:
     def overwrite(self, key: bytes, value: bytes) -> bool:
         """Replace the offset that is stored under an encoded key, and return whether the key existed.
 
-        This is the fast path of `put`. Call it first for every non-transactional commit, because it also marks the
-        key's pending offsets as superseded.
+        This is a faster alternative to `put`. Every non-transactional commit must try it before `put`, because it also
+        keeps open transactions from later overwriting the new offset.
         """
         if self._pending:
             self._supersede_all(key)

@@ -45,7 +45,7 @@ ATTEMPTS = 5  # consecutive failures before the move is cancelled
 
 
 class _CopiedFiles(NamedTuple):
-    """A move's progress once a round of copying ends: the copied bytes of each segment, index and snapshot."""
+    """The bytes of each segment, index and snapshot that a move has copied after a copy step."""
 
     segments: dict[LogSegment, int]
     small: dict[object, int]
@@ -320,8 +320,8 @@ class ReplicaMove:
     def _restore_old_directory(self) -> None:
         """Keep using the old directory after a failed move.
 
-        Background jobs get access to it again. The log is marked as unsynced, because the results of its last syncs are
-        unknown.
+        The move had revoked the background jobs' access to the log's files, so grant it again. Also mark the log as
+        unsynced, because the results of its last syncs are unknown.
         """
         log = self.log
         log.fence()

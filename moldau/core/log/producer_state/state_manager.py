@@ -95,8 +95,8 @@ class ProducerStateManager:
     `undo` has an entry for each batch that is not written yet, oldest first. The entry holds the state from before the
     batch.
 
-    `gaps` allows skipped sequences. That is safe for conditional topics, where each record has a version, and lets a
-    producer continue after a rejected batch.
+    If `gaps` is true, a producer may skip sequence numbers, so that it can continue after a rejected batch. This is
+    safe for topics with conditional appends, where each record has a version.
     """
 
     __slots__ = ("_looked_ms", "_newest", "_states", "gaps", "rolled_back", "transactions", "undo", "unstable")
@@ -125,8 +125,9 @@ class ProducerStateManager:
     def newest(self, below: int = LONG_MAX) -> Iterator[tuple[int, int, int]]:
         """Yield each producer's id, its epoch, and the last offset of its latest data batch (-1 if it has none).
 
-        Batches at or after the offset `below` are ignored. A producer is skipped if all its data batches are ignored.
-        Markers do not count as data batches, although state from another broker may list them.
+        Batches at or after the offset `below` are ignored. A producer that has only such batches is left out.
+
+        State from another broker may list transaction markers as batches. They do not count as data batches.
         """
         for producer_id, (epoch, batches) in self._states.items():
             written = [batch for batch in batches if batch[0] >= 0]
@@ -313,8 +314,10 @@ class ProducerStateManager:
     def remove_expired(self, now_ms: int, after_ms: int) -> int:
         """Forget producers that have been idle for at least `after_ms`, and return their number.
 
-        Call this periodically. It checks once per `after_ms`, so a producer may stay for up to twice that time. Record
-        timestamps are not used, because a producer of old events would expire and its retries would be duplicated.
+        Call this periodically. It checks once per `after_ms`, so a producer may stay for up to twice that time.
+
+        Idle time is not measured by record timestamps. Otherwise a producer that sends old timestamps would expire
+        while it is active, and its retries would be stored twice.
         """
         if self._looked_ms is not None and now_ms - self._looked_ms < after_ms:
             return 0

@@ -15,9 +15,11 @@ from moldau.core.log.remote.start_file import encode_remote_start
 def continue_remote(log: PartitionLog, manifest: Manifest, earliest_offset: int, producers: bytes | None) -> None:
     """Set up an empty log so that it continues the remote segments in `manifest`.
 
-    `log` must begin at the end of a remote segment, and `producers` is that segment's producer snapshot. The segment
-    file is created last, so that a crash leaves either the complete setup or a log at offset 0. This blocks and may
-    raise OSError or CorruptData.
+    `log` must begin at the end of a remote segment, and `producers` is that segment's producer snapshot. This blocks
+    and may raise OSError or CorruptData.
+
+    The log's first local segment file is created last. A crash therefore leaves either the complete setup or a log at
+    offset 0.
     """
     files, offset = log.files, log.start_offset
     epochs = LeaderEpochCache([entry for entry in manifest.epochs if entry[1] < offset])

@@ -28,9 +28,9 @@ class SyncfsAvoidance:
     def admit(self, syncs: int, *, has_metadata: bool) -> bool:
         """Return whether the dirty files may be flushed with `syncs` separate syncs instead of one syncfs.
 
-        Separate syncs cost credit, which builds up slowly. The credit is spent even if the answer is no, so that a
-        steady load on many files keeps using syncfs. A sync of the metadata log is free, so that administrative
-        requests do not change how records are synced.
+        Each call earns a little credit, as in a token bucket, and separate syncs spend it. They are charged even if
+        this method returns False, so that a steady load on many files keeps using syncfs. A sync of the metadata log
+        (`has_metadata`) is free, so that administrative requests do not change how records are synced.
         """
         extra = max(0, min(syncs, self._syncs_max) - 1 - has_metadata)
         credit = self._credit + 1 - extra * ROUNDS_PER_EXTRA_SYNC

@@ -176,8 +176,8 @@ class ClusterControlManager:
         if refused is not None:
             return completed(BrokerHeartbeatResponse(error_code=refused.code))
         fenced = writer.latest.brokers[request.broker_id].fenced
-        # This heartbeat may have been sent just before the broker exited, and must then not unfence it. A heartbeat
-        # with want_fence is always processed, because a restarted broker sends one on behalf of its old process.
+        # A delayed heartbeat must not unfence a broker that has exited since sending it. Heartbeats with want_fence
+        # skip this check, because a restarted broker uses them to report that its old process is dead.
         if (
             fenced
             and not request.want_fence

@@ -247,7 +247,8 @@ def _write(
 ) -> BackupManifest:
     """Write the files of each log directory to `target`, then write and return the manifest.
 
-    Each of `parts` holds a directory's path, its files, and the text of generated files by name.
+    `parts` has one tuple per directory: its path, the files to back up, and a map from name to text for generated
+    files.
     """
     folders = [
         BackupFolder("" if len(parts) == 1 else str(number), path, _has_metadata(path))

@@ -67,7 +67,8 @@ class BrokerLifecycleManager:
         self.predecessor: Callable[[], int] = lambda: -1
         # Returns the log ends of this broker's partitions that have no leader.
         self.log_ends: Callable[[], list[ReplicaLogEnd]] = list
-        self.loads: Callable[[], list[BrokerLoadReport]] = list  # a report that has not been sent yet
+        # Returns the load report that has not been sent yet, if any.
+        self.loads: Callable[[], list[BrokerLoadReport]] = list
         self.on_duplicate: Callable[[], None] = do_nothing  # called if another running broker has this id
         self.on_removed: Callable[[], None] = do_nothing  # called if the cluster has removed this node
         self.registered: Pending[bool] = Pending()

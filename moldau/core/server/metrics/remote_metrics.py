@@ -28,8 +28,8 @@ BY_BROKER = (
 def pieces(manager: RemoteStatus | None, hidden: Collection[str]) -> Iterator[str]:
     """Yield the tiered storage metrics as Prometheus text.
 
-    `hidden` topics count only in the totals. If a topic's size is unknown, both its size and the total size are
-    omitted.
+    The topics in `hidden` get no metrics of their own, but count in the totals. If a topic's size is unknown, both its
+    size and the total size are omitted.
     """
     if manager is None:
         yield "".join(metric.head() for metric in BY_TOPIC + BY_BROKER)

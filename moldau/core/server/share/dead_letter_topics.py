@@ -39,7 +39,8 @@ NEW_TOPIC_CONFIGS = ((ENABLE, "true"), ("cleanup.policy", "delete"))
 class Destination(NamedTuple):
     """The partition that receives a share-partition's dead letters, with its size limits.
 
-    `group_id` and `source_topic` go into the headers. For a tenant's group, they are the names that the tenant uses.
+    `group_id` and `source_topic` go into the dead letters' headers. For a tenant's group, they are the names as the
+    tenant sees them.
     """
 
     topic: TopicImage

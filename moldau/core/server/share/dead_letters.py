@@ -54,7 +54,8 @@ PATIENCE_MS = 10_000
 class _Original(NamedTuple):
     """A failed record as read from the log.
 
-    `record` is the record, or a text that says why it cannot be copied. The other fields become headers if not empty.
+    `record` is the record, or a text that says why it cannot be copied. `checksum` and `transaction` become headers of
+    the dead letter, unless they are empty.
     """
 
     record: Record | str

@@ -240,10 +240,10 @@ class TenantAccount:
         return max(wait_ms, self.throttle(produced, MAX_PRODUCE))
 
     def count_timed(self, size: int, spent_ns: int) -> None:
-        """Count the size and the measured time of a small Produce request that skipped `begin`.
+        """Count the size and the measured time of a small Produce request that skipped the limit check in `begin`.
 
-        The time of such requests is normally estimated from the next timed request. This request is left out of that
-        estimate, so that it is not counted twice.
+        Such requests are normally not timed, and are later charged an estimated time. This request is excluded from
+        that estimate, so that it is not charged twice.
         """
         self.untimed -= 1
         self._granted -= 1

@@ -1,4 +1,4 @@
-"""Defines how each kind of message field is mapped between a tenant's names and the stored names.
+"""Defines how each kind of message field is translated between a tenant's names and the full, prefixed names.
 
 Every string, bytes and UUID field needs a `FieldKind`, which says how to map it, for example as a topic name. The kind
 is either declared, or derived from the field's name or its `entityType` in Kafka's message definition.
@@ -38,7 +38,7 @@ def unchanged(_scope: TenantScope, value: Any, _holder: Any) -> Any:
 
 
 def _stored_topic(scope: TenantScope, name: str, _holder: Any) -> str:
-    """Map a tenant's topic name to the stored name."""
+    """Convert a tenant's name for a topic to the full name under which the cluster stores it."""
     if LONGEST_RESERVED < len(name) < ALWAYS_FITS and name[0] != INVALID_MARK:  # inlined for speed
         return scope.tenant.shares.get(name) or scope.tenant.prefix + name
     return scope.stored_topic(name)

@@ -42,8 +42,8 @@ class _Rejected(Exception):
 class _Receipt(Receipt, tag=RECEIPT_TYPE):
     """The record that stores a command's outcome, including a rejection. `cause` is a digest of the correlation id.
 
-    The process manager also stores the rejection in its own stream, but that record can be lost. If the rejection were
-    not repeated here, the command would then look like a success.
+    The process manager also stores a rejection in its own stream, but that copy can be lost. Without the field
+    `rejection` here, a rejected command would then look like a success.
     """
 
     rejection: tuple[str, str] | None = None
@@ -93,9 +93,9 @@ class CommandKeys:
     def _kind(self, number: int) -> tuple[str, str]:
         """Return the destination and the class name of the command at index `number`.
 
-        Commands that a rejection handler sends are kept apart by a "+" after the destination. When an event is handled
-        again, these commands appear only after the rejection handler has run. If they were not kept apart, their
-        classes would at first look as if they had been removed from the code.
+        The destination gets the suffix "+" if a rejection handler has sent the command, so that such commands are
+        tracked separately. When an event is replayed, they appear later than the other commands. Without the suffix,
+        their classes would meanwhile seem to have been removed from the code.
         """
         sent = self._process.commands[number]
         suffix = "" if number < self._first_count else "+"
@@ -205,9 +205,11 @@ async def _stored_outcome(
 ) -> Outcome | None:
     """Read a command's outcome from its receipt, which is the record stored under the command's id.
 
-    Raise Overtaken if there is no receipt. Return None if the receipt has another correlation id. That happens if the
-    log has lost an event and a new event has taken its stream and version: the commands of both events get the same
-    ids.
+    Raise Overtaken if there is no receipt.
+
+    Return None if the receipt has another correlation id, and so belongs to another event's command. This happens if
+    the log has lost an event, and a new event has the same stream and version. The commands of both events then get the
+    same ids.
     """
     name = receipt_name(log.partition_of(id), id)
     (page,) = await log.read_streams([StreamQuery(name, limit=1)])

@@ -31,7 +31,7 @@ class RowExpiry:
         return parts.with_columns(pl.lit(now_ms, pl.Int64).alias(UPDATED))
 
     def expired(self, added: pl.DataFrame | None, now_ms: int) -> pl.DataFrame | None:
-        """Return the expired rows to delete before `added` is merged.
+        """Return the expired rows, which must be deleted before the new partial aggregates in `added` are merged.
 
         The groups in `added` are always checked. Other groups are checked only when a scan is due.
         """

@@ -54,15 +54,18 @@ class TablePartition:
     ) -> None:
         """Set up an empty partition.
 
-        `inputs` maps the input topics to their ids. `advanced` is called at the end of each commit with the time
-        progress of the results and the clock time. `retracts` and `old_values` say whether a later step needs
+        `inputs` maps the input topics to their ids. `retracts` and `old_values` say whether a later step needs
         retractions and old values.
+
+        `advanced` is called at the end of each commit. It gets two arguments: how far the results have advanced in
+        event time, and the wall-clock time.
         """
         group = aggregator.what.group
         self.aggregator = aggregator
         self.changelog, self.partition = place
         self.state = AggregateStore(aggregator, memory)
-        # A lower bound for the time that closes windows. A rebuild sets it, to close windows that were already emitted.
+        # Windows close as if event time had reached at least this value. A rebuild sets it, so that windows whose
+        # results were already emitted are closed.
         self.least_closing = UNKNOWN
         self.owns_total = False  # whether this partition holds the single row of a `group_all`
         self.times = SourceTimes()  # used if the input is repartitioned

@@ -69,7 +69,7 @@ logger = logging.getLogger("moldau.streams")
 
 ENTRY_BYTES = 100  # an entry's overhead besides its key and partial aggregates
 _BUFFERED_ROWS = 1 << 18
-_BUFFERED_VALUES = 1 << 15  # the row limit if an aggregate keeps a Python object per row
+_BUFFERED_VALUES = 1 << 15  # replaces `_BUFFERED_ROWS` if an aggregate keeps a Python object per row
 _ROUNDS_AT_ONCE = 32  # the maximum number of records per key in one step with emit="record", which is slow
 _KEY_TYPES = (FieldType.STR, FieldType.INT, FieldType.BYTES)  # types whose group value can be decoded from the key
 
@@ -248,8 +248,8 @@ class DynamicWindows(ABC):
     def _close_due(self, until: int, passed: int, now_ms: int, most: int) -> int:
         """Close the windows that end at or before `until`, for about `most` keys. Return the number of keys.
 
-        `passed` is how far the records' own timestamps allow windows to close. Later windows close only because the
-        input is idle, so they are kept for corrections.
+        Event time has really passed the windows that end at or before `passed`. Later windows close only because the
+        input is idle. Their state is kept, so that records that still arrive can correct their results.
         """
         keys = self._close_timers.take(until, most)
         if closed := list(self._close(keys, until)):
@@ -272,7 +272,8 @@ class DynamicWindows(ABC):
         horizon = self._retention.horizon
         while self._close_due(horizon, horizon, 0, _BUFFERED_VALUES):  # Close all windows before deleting them.
             pass
-        # Call `in_pieces` only if there is work. When time is up, it pauses the input even if nothing is left to do.
+        # Call `in_pieces` only if there is something to delete. If the commit's time budget is used up, that call would
+        # pause the input even without any work to do.
         if self._delete(1):
             self._has_changed = True
             self._context.in_pieces(self._delete)
@@ -335,7 +336,7 @@ class DynamicWindows(ABC):
         return len(rounds)
 
     def _take_new(self) -> None:
-        """Aggregate the buffered rows. A row is a single record, or a session fragment that the sender aggregated."""
+        """Aggregate the buffered rows. A row is one record, or a partial session from an upstream task."""
         if not self._new:
             return
         frame, self._new = concat_rows(self._new), []
@@ -345,7 +346,7 @@ class DynamicWindows(ABC):
         is_record = frame[LAST].is_null()
         if is_record.any():
             self._take(frame.filter(is_record).drop(LAST, RECORDS))
-        # The sender of the fragments has already removed late records.
+        # The upstream task has already removed late records from its partial sessions.
         self._take(frame.filter(~is_record).with_columns(pl.col(TIME).alias(STREAM_TIME)))
 
     def _take(self, frame: pl.DataFrame) -> None:

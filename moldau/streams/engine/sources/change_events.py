@@ -116,7 +116,8 @@ class _EventDecoder:
     def _warn_of_missing(self, fields: Collection[str], columns: Sequence[str]) -> None:
         """Warn once about each field whose column is missing from an event.
 
-        Either the column was dropped from a table, or it is absent and the field gets its default.
+        For a table, a column that earlier events had is reported as dropped. In other cases, the warning says that the
+        field gets its default.
         """
         self._seen.update(fields if self._is_table else ())
         for field in sorted(self._seen.difference(fields, self._dropped)):
@@ -227,7 +228,8 @@ class TableChanges:
     def _snapshot_of(self, record: _Record) -> tuple[int, SnapshotMark | None]:
         """Return the id of the connector that wrote a record, and the record's snapshot header.
 
-        The header is ignored if it names another topic, which means that the record is a copy.
+        The snapshot header names the topic that the connector wrote to. If that is a different topic, the record was
+        copied from there, and None is returned for the header.
         """
         writer, mark, *_ = _capture_headers(record.cell)
         if mark is not None and mark.state is SnapshotState.KEPT:

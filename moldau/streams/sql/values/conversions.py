@@ -26,7 +26,7 @@ def quoted(name: str) -> str:
 def carried(value: str, kind: DuckDBPyType) -> str:
     """Return SQL that converts `value` to the DSL's representation of the type `kind`.
 
-    Conversions that only widen a type are left to `carried_column`.
+    The SQL does not widen types. `carried_column` does that later, when it casts the query's result.
     """
     if kind.id in (*INTEGERS, "null"):
         return f"CAST({value} AS BIGINT)"

@@ -211,8 +211,9 @@ class _MySQLAlterations(Alterations):
         if self._ignores_case(table, column):
             spellings = {member.lower(): member for member in sorted(used - {*members})}
             members = [member if member in allowed else spellings.get(member.lower(), member) for member in members]
-        # Use the source's list only if it has all needed members. Two kinds can be missing: a removed member that old
-        # rows still use, and a member with a comma in its name, because the list was split at commas.
+        # Prefer `allowed`, the source column's member list, unless it lacks a needed member. It may lack a member that
+        # the source has removed but old rows still use. It also lacks any member with a comma in its name, because the
+        # list was split at commas.
         members = [*allowed] if {*members, *used} <= {*allowed} else [*members, *sorted(used - {*members})]
         type_text = f"{kind}({','.join(map(literal, members))})"
         return [f"{self._alter(table)} MODIFY {self._db.quote(column)} {type_text}{options}"]

@@ -1,4 +1,4 @@
-"""Maps the login and cluster APIs for tenants, and rejects the APIs that manage the real cluster."""
+"""Declares how tenants may use the login and cluster APIs. The APIs that manage the cluster are rejected."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Maps Metadata and DescribeTopicPartitions for tenants. "All topics" means all of the tenant's topics."""
+"""Translates the topic names in a tenant's Metadata and DescribeTopicPartitions requests and responses.
+
+A request for all topics returns only the tenant's topics.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +37,7 @@ def _describable(scope: TenantScope) -> list[str]:
 
 
 def _cached_metadata(scope: TenantScope, request: MetadataRequest, serve: Serve) -> Any:
-    """Serve a tenant's Metadata request, and cache the mapped response.
+    """Serve a tenant's Metadata request, and cache the response with the tenant's topic names.
 
     A response with an error is not cached, because the next such request may have to be audited, or may create a topic.
     """
@@ -61,8 +64,8 @@ def _cached_metadata(scope: TenantScope, request: MetadataRequest, serve: Serve)
 def _all_topics(scope: TenantScope, request: MetadataRequest, serve: Serve) -> Any:
     """Serve a request for all topics as a request for the tenant's topics.
 
-    If the tenant has no topics, the list is empty, which in v0 means all topics again. That is safe, because the
-    response mapping removes the topics that the tenant may not see.
+    If the tenant has no topics, the new request has an empty list, which in v0 again means all topics. That is safe,
+    because topics that the tenant may not see are later removed from the response.
     """
     return serve(changed(request, topics=[MetadataRequestTopic(ZERO_UUID, name) for name in _describable(scope)]))
 
@@ -70,7 +73,8 @@ def _all_topics(scope: TenantScope, request: MetadataRequest, serve: Serve) -> A
 def _pages_in_own_order(scope: TenantScope, request: DescribeTopicPartitionsRequest, serve: Serve) -> Any:
     """Serve one page of DescribeTopicPartitions, sorted by the tenant's topic names.
 
-    The handler sorts by stored names, which gives a different order for shared topics.
+    The broker's handler sorts by full names, which include the owner's prefix. That order differs if other tenants
+    share topics with this tenant.
     """
     cursor, asked = request.cursor, {topic.name for topic in request.topics}
     if cursor is not None and (cursor.partition_index < 0 or (asked and cursor.topic_name not in asked)):

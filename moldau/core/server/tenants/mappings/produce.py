@@ -1,8 +1,14 @@
-"""Maps Produce for tenants. A request to the tenant's existing topics is mapped in place, for speed.
+"""Adds a tenant's prefix to the names in Produce requests, and removes it from the responses.
 
-The response to a single batch is encoded with the name that the client sent. Other responses already list all their
-topics when the handler returns, so the topics are renamed at once, even if the response still waits for acks. Error
-messages can be added during that wait, so they are mapped only when the response is encoded.
+For speed, a request is changed in place if all its topics exist and belong to the tenant.
+
+The response gets the tenant's names back as follows:
+
+- If the request has a single batch, the response reuses the topic name that the client sent.
+- Otherwise, the topics are renamed as soon as the handler returns. The list of topics does not change while the
+  response waits for acks.
+- Error messages can still be added during that wait, so the names in them are replaced only when the response is
+  encoded.
 """
 
 from __future__ import annotations
@@ -35,7 +41,7 @@ def _map_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> 
     unguarded, services = AFTER_FAST_PATH.get(handler, handler), view.services
 
     def learn(name: str, topic_id: bytes) -> str | None:
-        """Cache and return a topic's stored name, or return None if the tenant owns no such topic.
+        """Cache and return a topic's name with the tenant's prefix, or None if the tenant owns no such topic.
 
         For a topic that is given by id, the name is "".
         """
@@ -49,7 +55,7 @@ def _map_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> 
         return stored
 
     def produce(ctx: RequestContext, request: Any, version: int) -> Any:
-        """Handle a tenant's Produce by prefixing its names in place, or fall back to the general mapping."""
+        """Handle a tenant's Produce, adding the prefix to its names in place. Unusual requests take the slow path."""
         if type(request) is SingleBatchProduce:
             name = request.topic
             stored = known.get(name or request.key)
