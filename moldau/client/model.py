@@ -95,7 +95,7 @@ class ConfigDescription:
 
     @property
     def own(self) -> bool:
-        """Whether the config is set on the topic or group itself."""
+        """Whether the config is set on the topic or group itself, instead of being inherited."""
         return self.source in ("DYNAMIC_TOPIC_CONFIG", "DYNAMIC_GROUP_CONFIG")
 
     @property
@@ -205,8 +205,8 @@ class GroupDescription:
     def owners_of(self, known: Iterable[PartitionKey]) -> dict[PartitionKey, MemberDescription]:
         """Return the member that reads each partition.
 
-        A stream program is assigned only one of its input topics. The `known` partitions of its other inputs are
-        attributed to the member that has the same partition number.
+        The group assigns only one of a stream program's input topics. A member also reads the same partition numbers of
+        the other inputs. These other partitions are included if they are in `known`.
         """
         readers = [member for member in self.members if not member.client_id.startswith(CONNECT_WORKER)]
         assigned = {key: member for member in readers for key in member.assignment}

@@ -243,8 +243,7 @@ class Authorizer:
 
     def is_super_user(self, principal: str, groups: frozenset[str] = NO_GROUPS) -> bool:
         users = self.super_users
-        # As in Kafka, `User:*` in super.users matches no other users. In a tenant's list of administrators, it matches
-        # all.
+        # As in Kafka, `User:*` in super.users is not a wildcard. In a tenant's list of administrators, it is one.
         return (
             principal in users
             or not users.isdisjoint(groups)
@@ -301,8 +300,8 @@ class Authorizer:
 
     def _allows_any(self, principal: str, host: str, operation: int, resource: int, groups: frozenset[str]) -> bool:
         """Return whether some resource of this type is allowed to the principal and not also denied."""
-        # As Kafka does, first check a dummy resource name. That lets super users pass, and everyone with
-        # `allow.everyone.if.no.acl.found`, even if other resources are denied.
+        # As Kafka does, first check a dummy resource name. Super users always pass this check. With
+        # `allow.everyone.if.no.acl.found`, other users can pass it too, even if they are denied other resources.
         if self.allows(principal, host, operation, resource, self._probe, groups):
             return True
         allowed: list[AclBinding] = []

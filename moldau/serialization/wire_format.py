@@ -127,10 +127,10 @@ def marked_origin(mark: bytes | str | None, data: bytes | None, *, is_key: bool)
 
 
 def without_origin(headers: Iterable[tuple[str, bytes | None]], *, is_key: bool) -> list[tuple[str, bytes | None]]:
-    """Return the headers with the original topic's header disabled for a key or value that was serialized again.
+    """Return the headers for a record whose key or value was serialized again.
 
-    The checksum of that key or value is removed from the header. It could otherwise still match, if the new bytes
-    happen to equal the old bytes.
+    The origin header names the topic that the bytes were copied from, and applies only while its checksum matches them.
+    The new bytes could happen to equal the old bytes, so the checksum of that key or value is removed.
     """
 
     def revoked(mark: bytes | None) -> bytes | None:

@@ -68,8 +68,8 @@ class PlatformRun:
     async def run(self) -> int:
         """Run the platform until it ends or is signalled, and return the exit code.
 
-        The first signal stops the platform. The second skips the wait for records in flight, and the third kills all
-        parts.
+        The first signal stops the platform. The second skips the wait for records in flight, and the third kills all of
+        the platform's processes.
         """
         loop = asyncio.get_running_loop()
         work = asyncio.create_task(self._work())
@@ -97,7 +97,7 @@ class PlatformRun:
         return Exit.OK if is_orderly and self._signals < 3 else Exit.ERROR
 
     def _on_signal(self, work: asyncio.Task[None]) -> None:
-        """Begin the shutdown at the first signal, and kill all parts at the third."""
+        """Begin the shutdown at the first signal, and kill all of the platform's processes at the third."""
         if self._signals and time.monotonic() - self._signalled_s < _SAME_SIGNAL_S:
             return
         self._signals += 1
@@ -107,7 +107,7 @@ class PlatformRun:
             self._supervisor.kill()
 
     async def _work(self) -> None:
-        """Check all parts, open the control socket and the metrics listener, and run the parts."""
+        """Validate the platform, open the control socket and the metrics listener, and run the platform's processes."""
         supervisor = self._supervisor
         supervisor.parts = await supervisor.check(supervisor.platform.specs.values())
         watcher = PlatformWatcher(supervisor, *self._watched) if self._watched else None
@@ -120,7 +120,10 @@ class PlatformRun:
             await _until_first_ends(jobs if self._once else [*jobs, self._announce_ready()])
 
     async def _run_parts(self, watcher: PlatformWatcher | None) -> None:
-        """Start the parts, and monitor them until cancelled. With --once, run them to the end of their input."""
+        """Start the platform's processes, and monitor them until cancelled.
+
+        With --once, run them to the end of their input.
+        """
         supervisor = self._supervisor
         await supervisor.start(STAGES[:2] if self._once else STAGES)
         # Report readiness even if a program keeps failing, because restarting the whole platform would not help.
@@ -133,7 +136,9 @@ class PlatformRun:
         await _until_first_ends([*jobs, watchdog(supervisor, once=self._once)])
 
     async def _announce_ready(self) -> None:
-        """Wait for the parts, warn about any that cannot work yet, and print `ready` with the addresses."""
+        """Wait for the platform's processes, warn about any that cannot work yet, and print `ready` with the
+        addresses.
+        """
         announced, due_s = "", time.monotonic() + _WAITING_NOTE_S
         while (
             late := [part for part in self._supervisor.parts.values() if part.delays_ready]

@@ -73,7 +73,7 @@ class RangeScan:
     reached: int
     records: int = 0
     first: int | None = None
-    size: int = 0  # bytes of committed data; markers and aborted batches do not count towards the limit
+    size: int = 0  # the bytes of committed data that were fetched, without markers and aborted batches
     stable: int | None = None  # the last stable offset, as of the last fetch
     aborted: int = 0  # the records of aborted transactions, which `records` leaves out
     aborted_before_first: int = 0
@@ -131,15 +131,18 @@ def _offsets_in(batch: RecordBatch, start: int, end: int) -> range | list[int]:
 class RecordCounter:
     """Counts the records from given offsets to the ends of their partitions. It is not thread-safe.
 
-    Each call continues where the previous call stopped fetching. With `waits`, a long range is fetched only when the
-    same offset is requested a second time. The constructor raises ConfigError if the byte budget is invalid.
+    Each call continues where the previous call stopped fetching. With `waits`, a large lag is counted only if two
+    consecutive calls ask for the same offset, which means that the consumer is not advancing.
+
+    The constructor raises ConfigError if the configured limit on fetched bytes is invalid.
     """
 
     def __init__(self, *, waits: bool = True, now: Callable[[], float] = time.monotonic) -> None:
         self._waits = waits
         self._now = now
         self._bytes_max = count_bytes_max()
-        self._scans: dict[tuple[str, ReadOffset], tuple[float, RangeScan]] = {}  # by topic id, with their start times
+        # Each scan and its start time, by topic id and offset.
+        self._scans: dict[tuple[str, ReadOffset], tuple[float, RangeScan]] = {}
 
     def scan(
         self,

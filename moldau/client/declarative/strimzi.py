@@ -153,8 +153,8 @@ def _user(name: str, spec: DocumentTable, source: str, wanted: DeclaredState, se
 def _password(name: str, login: DocumentTable, source: str, secrets: Mapping[str, Any]) -> PasswordSource:
     """Return the password source of a KafkaUser with SCRAM.
 
-    The password comes from the Secret that the user refers to, or from the Secret with the user's name. Without either,
-    it is generated into `NAME.password` beside the declaring file.
+    The password comes from the Secret that the KafkaUser refers to, or else from the Secret with the user's name. If
+    there is no such Secret, a password is generated and saved as `NAME.password`, beside the file `source`.
     """
     reference = login.table("password").table("valueFrom").table("secretKeyRef")
     secret, key = reference.text("name"), reference.text("key")

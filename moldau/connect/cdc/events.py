@@ -225,7 +225,7 @@ class TableEvents:
         return [structs.replace(record, headers=(*others, CARRIER, mark.header))]
 
     def _texts_header(self, row: InexactRow) -> tuple[tuple[str, bytes], ...]:
-        """Return a header with the exact text of each value that its field cannot hold, or an empty tuple.
+        """Return a header with the exact text of the values that lose information in the record, or an empty tuple.
 
         Key columns and masked columns are left out.
         """

@@ -116,7 +116,7 @@ class TopicLog(Generic[S]):
                         raise
         finally:
             self._asking.release()
-            if self._stops.is_set():  # `close` could not close the reader while this method held the lock
+            if self._stops.is_set():  # finish a `close` that was called while this method held the lock
                 self.close()
 
     def _partitions_of(self, reader: BulkReader) -> list[PartitionKey]:

@@ -84,8 +84,9 @@ class ConnectorFile:
     def similar_files(self) -> list[tuple[Path, str]]:
         """Find connector files that this worker may have used before one of its settings changed.
 
-        The default file name is a hash of the values that identify the worker. For each file that differs in only one
-        of them, return its path and the difference. Skip files that have no connectors or are in use.
+        The default file name is a hash of the values that identify the worker. A file is similar if only one of these
+        values differs. Return the path of each such file, and a description of the difference. Skip files that have no
+        connectors or are in use.
         """
         files = []
         for path in sorted(self.path.parent.glob("connectors-*.json")) if os.path.isdir(self.path.parent) else []:

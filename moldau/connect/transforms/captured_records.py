@@ -1,8 +1,9 @@
 """Keeps the `moldau.` headers of captured records correct as the records pass through transforms.
 
-A sink may delete the rows that a snapshot did not find, but only if ordinary deletes reach that sink. A record's
-snapshot header therefore lists the forms in which deletes arrive: as events, as tombstones, or both. Each transform
-step removes the forms that it may drop. If no form is left, the header says `kept`, and the sink keeps the rows.
+A sink may delete the rows that are missing from a snapshot, but only if ordinary deletes reach that sink. A record's
+snapshot header therefore lists the forms in which deletes arrive: as events, as tombstones, or both. If a transform may
+drop one of these forms, that form is removed from the list. If no form is left, the header says `kept`, and the sink
+keeps the rows.
 
 Each step declares what it does to deletes. It is not tested with an artificial delete, because user code may have side
 effects, and a filter may pass one delete and drop the next.
@@ -85,8 +86,8 @@ class MarkedStep:
     def apply(self, apply: Apply, record: Record) -> Outcome:
         """Transform a change data capture record with `apply`, and keep its `moldau.` headers correct.
 
-        `apply` includes the step's predicate. The connector sometimes sends a row a second time. Such a row is dropped
-        if the transform would make it look like a new event.
+        `apply` checks the transform's predicate itself. A capture connector sometimes sends a row a second time. Such a
+        row is dropped if the transform would make it look like a new event.
         """
         step, mark = self._step, find_mark(record.headers)
         repeated = next((header for header in record.headers if header[0] == REPEATED_HEADER), None)
@@ -103,8 +104,9 @@ class MarkedStep:
         if not self._keeps_values and (texts := find_texts(record.headers)) and step.applies_to(record):
             self._filter_texts(record, texts)
         if READS_CASCADES in record.headers and not self._deletes_after(record.topic, Deletes.BOTH):
-            # The header READS_CASCADES promises that snapshots remove the child rows of cascading deletes. That fails
-            # if the step may drop deletes. Remove the header, so that the target cascades deletes itself.
+            # The header READS_CASCADES tells the sink not to cascade a delete, because a snapshot will remove the child
+            # rows. But snapshots remove no rows if a transform may drop deletes. Remove the header, so that the target
+            # database cascades the delete.
             record.headers = [header for header in record.headers if header != READS_CASCADES]
         if mark is not None and mark.state is not SnapshotState.KEPT:
             forms = self._deletes_after(record.topic, mark.deletes)
@@ -147,8 +149,8 @@ class MarkedStep:
     def _carried(self, apply: Apply, carrier: Record) -> Outcome:
         """Transform the artificial delete that tells sinks that a table is empty. Warn if the step drops it.
 
-        If this delete is a tombstone, it bypasses a step that drops tombstones. Such a step still passes ordinary
-        delete events, so the sinks are meant to delete rows.
+        If the step drops only tombstones, and this delete is a tombstone, the step is bypassed. Such a step passes
+        ordinary delete events, so the user does want the sinks to delete rows.
         """
         if carrier.value is None and self._deletes_after(carrier.topic, Deletes.TOMBSTONE) == Deletes.NONE:
             return carrier

@@ -107,7 +107,7 @@ class PostgresReader(TableReader):
         super().__init__(query, relation, columns, [key[place] for place in sorted(key)], int(rows or 0))
 
     def literal(self, column: Column, text: str) -> str:
-        """Return a SQL literal of the column's type for the value with this text."""
+        """Convert a value from its text form to a SQL literal of the column's type."""
         # Leave integers unquoted, because a quoted number that is too large for the column would be an error.
         if column.form is Form.INTEGER:
             return str(int(text))

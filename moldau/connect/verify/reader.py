@@ -68,7 +68,7 @@ class TableReader(ABC):
 
     @abstractmethod
     def literal(self, column: Column, text: str) -> str:
-        """Return a SQL literal of the column's type for the value with this text."""
+        """Convert a value from its text form to a SQL literal of the column's type."""
 
     @abstractmethod
     def string(self, text: str | None) -> str:
@@ -156,9 +156,9 @@ class TableReader(ABC):
     ) -> Iterator[tuple[str, Collection[Texts]]]:
         """Yield SQL conditions that find the rows with these identities.
 
-        An identity is a tuple of values that identifies a row. `names` has the column of each value, or None if the
-        column is unknown. Each condition is yielded with the identities that it searches for. It may also select other
-        rows.
+        An identity is a tuple of values that identifies a row. `names` has the column name for each position in these
+        tuples, or None if the column is unknown. Each condition is yielded with the identities that it searches for. A
+        condition may also select other rows.
         """
         searchable = {
             name: index

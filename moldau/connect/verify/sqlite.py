@@ -12,8 +12,8 @@ from moldau.connect.verify.reader import CODE_POINTS, Checksum, Column, KeyRange
 from moldau.connect.verify.sides import TargetDatabase
 from moldau.connect.verify.texts import Form, digest, text, unstorable
 
-# The column kinds that a query can search by text. Times and decimals are left out, because SQLite may store the same
-# value in several formats.
+# The column kinds whose values can be turned from text into literals for a WHERE clause. Times and decimals are left
+# out, because SQLite may store the same value in several formats.
 _FORMS = {ColumnKind.INTEGER: Form.INTEGER, ColumnKind.TEXT: Form.TEXT, ColumnKind.BYTES: Form.BYTES}
 _AS_INTEGER = "WHEN typeof({0}) = 'integer' THEN CAST({0} AS TEXT)"
 _SECONDS = "'____-__-__ __:__:__"
@@ -48,7 +48,7 @@ class SqliteReader(TableReader):
             [(self.estimated_rows,)] = target.query(f"SELECT count(*) FROM {name}")
 
     def literal(self, column: Column, text: str) -> str:
-        """Return a SQL literal of the column's type for the value with this text."""
+        """Convert a value from its text form to a SQL literal of the column's type."""
         if column.form is Form.BYTES:
             return f"x'{bytes.fromhex(text).hex()}'"
         return str(int(text)) if column.form is Form.INTEGER else self.string(text)
@@ -80,7 +80,7 @@ class SqliteReader(TableReader):
     def within(self, names: Sequence[str], key_range: KeyRange) -> str:
         """Return the condition for a key range.
 
-        SQLite allows NULL in a key, and such rows belong to the first range.
+        SQLite allows NULL in a key. Rows with such a key are assigned to the range that has no lower bound.
         """
         condition = super().within(names, key_range)
         nulls = " OR ".join(f"{self.columns[name].quoted} IS NULL" for name in names)
@@ -108,10 +108,10 @@ def _column(quoted: str, kind: ColumnKind) -> Column:
 
 
 def _stored_text(kind: ColumnKind, value: Any) -> str | None:
-    """Return the comparison text of a stored value.
+    """Return the text by which a stored value is compared with the source's value.
 
-    A SQLite column can hold values of any type. A value that does not fit the declared kind gets a text that matches no
-    valid value.
+    A SQLite column can hold values of any type. If a value does not fit the declared kind, its text differs from the
+    text of every valid value.
     """
     if value is None:
         return None

@@ -196,7 +196,7 @@ def masked_row(row: dict[str, Any], table: TableReport, masks: Sequence[TopicMas
             origin = table.origins.get(column) or table.origins.get("*")
             if origin and (texts := _replacements(mask, origin)):
                 row = {**row, column: texts[0]}
-        for rule in mask.key:  # mask all key columns, because they cannot be matched to the key's fields
+        for rule in mask.key:  # mask all key columns, because it is unknown which holds the masked field
             row = {name: rule.text if name in table.keys else value for name, value in row.items()}
         for rule in mask.value:
             row = dict.fromkeys(row, rule.text) if rule.whole else mask_fields(row, rule.fields, rule.text)

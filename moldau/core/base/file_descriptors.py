@@ -77,8 +77,8 @@ def admits_connection(limit: int, descriptor: int, connections: int, reserve: in
         return True
     reserved = reserved_for_connections(limit, reserve)
     if descriptor < segment_fd_limit(limit, reserve):
-        # These numbers are meant for new segments, and the connections' reserve lies above them. But the kernel always
-        # hands out the lowest free number, so a connection cannot skip ahead. Accept it here, as long as there are
-        # fewer connections than reserved descriptors.
+        # This range of descriptor numbers is meant for new segments, and the range reserved for connections lies above
+        # it. But the kernel always hands out the lowest free number, so a connection cannot get a reserved number yet.
+        # Accept the connection, as long as there are fewer connections than reserved descriptors.
         return connections < reserved
     return descriptor < segment_fd_limit(limit, reserve) + reserved

@@ -78,7 +78,7 @@ class Option:
         return value
 
     def has_no_effect(self, text: str) -> bool:
-        """Return whether Moldau ignores this option although `text` differs from its default."""
+        """Return whether `text` is a non-default value for an option that Moldau ignores."""
         return not self.acted_on and self.text(self._convert(text)) != self.text(self.default)
 
     def warning_for(self, text: str) -> str | None:

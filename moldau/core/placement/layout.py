@@ -30,7 +30,8 @@ class Layout:
         self.racks = {id: broker.rack for id, broker in self.brokers.items()}
         self.replicas = [list(partition.replicas) for partition in partitions]
         self.reasons: dict[int, tuple[Goal, str]] = {}  # the goal and reason of each partition's first change
-        self._first_changes: dict[int, tuple[int | None, int | None]] = {}  # the giver and the taker
+        # The (giver, taker) of each partition's first change.
+        self._first_changes: dict[int, tuple[int | None, int | None]] = {}
         self.changes = 0
         self.held: dict[int, set[int]] = {id: set() for id in self.brokers}
         self.bytes = dict.fromkeys(self.brokers, 0)
@@ -111,7 +112,7 @@ class Layout:
         return taker not in self.replicas[number] and (hosts is None or taker in hosts)
 
     def is_welcome(self, number: int, taker: int) -> bool:
-        """Return whether broker `taker` may host partition `number`, and is not among the brokers that it avoids."""
+        """Return whether broker `taker` may host partition `number`, and the partition has not recently left it."""
         return taker not in self.partitions[number].avoided and self.may_host(number, taker)
 
     def keeps_racks(self, number: int, giver: int, rack: str) -> bool:

@@ -18,12 +18,13 @@ from moldau.core.base.quantities import size_text
 from moldau.core.placement.layout import Layout
 from moldau.core.placement.model import Goal, Mobility
 
-TRAFFIC_SECONDS = 10  # traffic differences of less than `min_bytes` per this many seconds are ignored
-# The search gives up after examining too many replicas that cannot move. These are the limits for one measure and for
-# one sweep over all pairs of brokers, and the minimum number of attempts for each pair.
+TRAFFIC_SECONDS = 10  # a traffic difference is ignored if it amounts to less than `min_bytes` in this time
+# The search gives up after examining too many replicas that cannot move. FAILURES_MAX is the limit for one measure,
+# such as bytes. FAILURES_PER_SWEEP is the limit for one pass over all pairs of brokers. Each pair gets at least
+# FAILURES_PER_PAIR attempts.
 FAILURES_MAX, FAILURES_PER_SWEEP, FAILURES_PER_PAIR = 150_000, 200_000, 16
 SWAP_PARTNERS = 4  # how many replicas are tried in a swap with one replica
-MIN_WEIGHT = 0.05  # replicas below this fraction of their broker's mean replica weight are not worth moving
+MIN_WEIGHT = 0.05  # replicas with less than this fraction of the mean load of their broker's replicas are not moved
 MIN_GAIN = 0.1  # a move must improve the balance by at least this fraction of the moved weight
 
 Candidate = tuple[int, int, int]  # a partition's weight, negated size, and number

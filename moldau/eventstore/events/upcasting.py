@@ -64,10 +64,10 @@ class Upcasters:
         self._models_with_factories = {kind for kind in names if is_pydantic(kind) and has_factories(kind)}
 
     def convert(self, name: str, data: bytes, *, discreet: bool, earlier: tuple[str, ...] = ()) -> Any:
-        """Upcast a retired event's JSON, and return the current event or a `Split` of events.
+        """Convert the JSON of a retired event type to a current event, or to a `Split` (a list of events).
 
-        Raise UpcastFailed for an invalid result. With `discreet`, UpcastFailed also replaces the upcaster's own
-        exceptions, which may quote personal values.
+        Raise UpcastFailed for an invalid result. The upcaster's own exceptions may quote personal values. With
+        `discreet`, they are replaced by UpcastFailed too.
         """
         result, chain = self._call(name, data, discreet), (*earlier, name)
         if isinstance(result, list):

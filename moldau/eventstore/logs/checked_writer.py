@@ -128,8 +128,8 @@ class CheckedWriter:
             partition = plan.writes[0].partition
             if len(writes) > 1 or plan.receipt == receipt_name(partition, id):
                 raise
-        # The command produced no events, so the only write is the record of its id. Old brokers do not support that
-        # write, so skip it.
+        # The command produced no events, so the only record to write holds the command's id. Old brokers do not support
+        # that record, so skip it.
         self._warnings.warn("Until the brokers are upgraded, the ids of commands without events are not remembered")
         return {partition: await self.log.end(partition)}
 

@@ -3,8 +3,8 @@
 The fingerprints cover the columns of the view's tables, and the handler and upcaster of each event type that it has
 applied. A function's fingerprint includes the user's helpers and constants, but not library objects.
 
-If an earlier release of Moldau last updated the view, no fingerprints are stored. The current code is then assumed to
-have built the view.
+Earlier releases of Moldau stored no fingerprints. If such a release last updated the view, the current code is assumed
+to have built the view.
 """
 
 from __future__ import annotations
@@ -26,9 +26,10 @@ _DIGITS = 12  # Fingerprints are kept short, because each transaction writes all
 class ViewCode:
     """Holds the fingerprints of a view's code for one store.
 
-    They are computed at startup, because running handlers could change the global values that they cover.
+    The fingerprints are computed at startup, because they include global values that a handler could change later.
 
-    Their keys are stored, and appear in messages: `table NAME`, `handler of TYPE` and `upcaster of TYPE`.
+    Each fingerprint has a key, which is stored and appears in messages: `table NAME`, `handler of TYPE` or `upcaster of
+    TYPE`.
     """
 
     def __init__(
@@ -62,7 +63,10 @@ class ViewCode:
         return {key for key in source.code | self.tables if source.code.get(key) != self._current.get(key, "")}
 
     def _applying(self, name: str, decoded: str) -> dict[str, str]:
-        """Return the fingerprints of the handler and any upcaster for events stored as `name` and read as `decoded`."""
+        """Return the fingerprints of the handler and any upcaster that process an event.
+
+        `name` is the event's stored type, and `decoded` is its type after upcasting.
+        """
         keys = [f"handler of {decoded}", *([f"upcaster of {name}"] if name != decoded else [])]
         return {key: self._current.get(key, "") for key in keys}
 

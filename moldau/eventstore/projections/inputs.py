@@ -54,7 +54,7 @@ class Input:
         return self.store.batches(after=after, needed=self._needed(), skip_deleted=self._skip_deleted)
 
     async def chunks(self, position: Position, least: Position) -> list[Chunk]:
-        """Read from `position` until `least` is reached, or the topic's end if that comes first."""
+        """Read the events from `position` at least up to the position `least`. Stop earlier at the topic's end."""
         chunks: list[Chunk] = []
         if position.has_reached(least):
             return chunks
@@ -101,8 +101,8 @@ class Input:
 async def merged(inputs: Mapping[str, Input], idle_s: float) -> AsyncGenerator[Chunk | None]:
     """Yield chunks from all stores as they arrive, and None after each `idle_s` without any.
 
-    A store's next batch is requested only after its previous batch was processed. A failed read has therefore always
-    started at the stored checkpoint.
+    A store's next batch is requested only after its previous batch was processed. So if a read fails, the position at
+    which it began is the store's saved checkpoint.
     """
     feeds = [input.batches(input.start) for input in inputs.values()]
     reads = {asyncio.ensure_future(anext(feed)): feed for feed in feeds}

@@ -17,14 +17,16 @@ from moldau.core.protocol.event_records import id_in_receipt
 from moldau.eventstore.logs.log import StoredEvent
 from moldau.eventstore.positions import CHECKSUM_LENGTH, Position, id_checksum
 
-EXTENDED = "see-lineage"  # stored instead of the topic id if a view has several stores or parked events
+# Stored instead of the topic id if a view reads several stores, or has parked events (failed events that were set
+# aside).
+EXTENDED = "see-lineage"
 
 # These placeholders are stored instead of a type name if a record was not decoded to any event.
 UNKNOWN = "moldau.unknown"
 DROPPED = "moldau.dropped"  # an upcaster returned no event
 
-# The number of recent offsets whose write id is remembered as a checksum. All partitions of a store share this number.
-# It is small, because each transaction rewrites the whole lineage.
+# The view remembers a checksum of the write id for this many recent offsets, divided among a store's partitions. The
+# number is small, because each transaction rewrites the whole lineage.
 RECENT_OFFSETS = 400
 _RECENT_OFFSETS_MIN = 25  # for each partition
 # The checksum for an unread offset, such as a transaction marker or an event of a deleted stream.
@@ -98,9 +100,10 @@ class Source(msgspec.Struct, omit_defaults=True):
         self.recent[partition] = max(noted_end, end), text[-kept * CHECKSUM_LENGTH :]
 
     def has_other_write(self, write: Position) -> bool:
-        """Return whether the record that the view read at the last offset of `write` came from another write.
+        """Return whether the view has read a different record at the offset where a write ended.
 
-        Two writes can have the same offset only if the log has lost one of them.
+        `write` is the position that the write returned. Two writes can have the same offset only if the log has lost
+        one of them.
         """
         for partition, (end, text) in self.recent.items() if write.write_checksum else ():
             index = len(text) - (end - write.offsets[partition] + 1) * CHECKSUM_LENGTH
@@ -109,7 +112,7 @@ class Source(msgspec.Struct, omit_defaults=True):
         return False
 
     def settle(self, partition: int, next_offset: int) -> None:
-        """Record that events before `next_offset` may have been applied or parked, so they must not be read again."""
+        """Record that the events before `next_offset` may have been handled, so they must not be read again."""
         self.settled[partition] = max(next_offset, self.settled.get(partition, 0))
 
     def rewind(self, partition: int, position: Position) -> None:
@@ -133,8 +136,9 @@ class Lineage(msgspec.Struct, omit_defaults=True):
     def checkpoint(self) -> tuple[str, Position]:
         """Return the topic id and the position to store in the checkpoint's row.
 
-        If the view has several stores or parked events, return `EXTENDED` instead of the topic id. Earlier releases of
-        Moldau support neither feature, and the unknown id stops them from running the view.
+        If the view has several stores, or has failed events that were set aside (parked), return `EXTENDED` instead of
+        the topic id. Earlier releases of Moldau support neither feature. They do not know this id, and so refuse to run
+        the view.
         """
         topic = EXTENDED if self.parked or len(self.sources) > 1 else next(iter(self.sources))
         return topic, joined([source.position for source in self.sources.values()])

@@ -1,8 +1,11 @@
 """Stores snapshots of the states of event streams in the topic `TOPIC-snapshots`.
 
-The snapshots of one kind of state for one event stream form a stream of their own. Each snapshot is a single record.
-Its key starts with a digest of the snapshots' name and version, the state's type, the events' personal fields and the
-topic's id. If any of these changes, the old snapshots are no longer read, and retention deletes them.
+Each snapshot is a single record. The snapshot topic is itself an event log, with one stream for each combination of
+event stream and kind of state.
+
+A snapshot's key starts with a digest. The digest covers the snapshots' name and version, the state's type, the events'
+personal fields and the topic's id. If any of these changes, the old snapshots are no longer read, and retention deletes
+them.
 """
 
 from __future__ import annotations
@@ -81,7 +84,7 @@ class SnapshotLog:
         return {name: fields_checksum(kind) for kind, name in self._parts.codec.names.items()}
 
     async def latest(self, settings: Snapshots, stream: str) -> tuple[Snapshot | None, int]:
-        """Return a stream's newest snapshot, and the version to expect when adding the next."""
+        """Return a stream's newest snapshot, and the `expected` version to pass to the next `add`."""
         page = await self._read(StreamQuery(self._key(settings, stream), limit=1, backwards=True))
         return _parse(page), page.version
 

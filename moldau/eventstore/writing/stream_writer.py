@@ -93,7 +93,8 @@ class StreamWriter:
     ) -> Appended | Conflict:
         """Make one attempt at a command: load the state, decide, and append the events.
 
-        A write conflict is returned instead of raised, so that a Conflict from `decide` itself is not retried.
+        If the append conflicts with another write, return the Conflict, so that the caller retries. A Conflict that the
+        user's `decide` function raises is propagated, and is not retried.
         """
         parts = self.parts
         receipt = [StreamQuery(receipt_name(parts.log.partition_of(stream), id, stream), limit=1)] if id else []

@@ -47,8 +47,8 @@ class Tenant:
     principals without the tenant's prefix. `shares` has the topics that other tenants share with this tenant. It maps
     the name that this tenant uses to the stored name.
 
-    `external_logins` allows PLAIN, OAuth and certificate logins. This is a separate choice because such credentials are
-    managed outside the cluster, and may be left over from an earlier tenant with the same name.
+    `external_logins` allows PLAIN, OAuth and certificate logins. They have their own setting, because such credentials
+    are managed outside the cluster, and may be left over from an earlier tenant with the same name.
     """
 
     name: str

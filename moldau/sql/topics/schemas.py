@@ -82,7 +82,7 @@ class TopicSchemas:
     def get(self, name: int | str, topics: str) -> TopicSchema | Unreadable:
         """Return the schema with this id or GUID, or an Unreadable with the reason why it is unavailable.
 
-        `topics` is the result of `schema_topics` for the record.
+        `topics` names the record's topic, and any topics that the record was copied from; see `schema_topics`.
         """
         if (name, topics) not in self._schemas:
             if len(self._schemas) >= _LOOKUPS_MAX:

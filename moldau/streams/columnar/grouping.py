@@ -20,7 +20,8 @@ ROWS_MIN = 2048  # Smaller batches skip the kernels, so that tests need not wait
 _INLINE_BYTES = 12  # Arrow stores strings up to this size inside their 16-byte view, padded with zeros.
 _MULTIPLIER = np.uint64(secrets.randbits(64) | 1)  # random, so that nobody can craft colliding keys
 _INDEX = "\0index"
-# If equal keys are adjacent, in runs of at least _RUN_ROWS rows on average, runs are grouped instead of rows.
+# A run is a series of adjacent rows with equal keys. If the average run has at least _RUN_ROWS rows, whole runs are
+# grouped instead of single rows.
 _RUN_ROWS, _SAMPLE_ROWS = 256, 16
 _SLOTS_PER_ROW = 8  # Keys are hashed if direct indexing would need more slots per row than this.
 
@@ -98,7 +99,11 @@ def groups_of(keys: Sequence[pl.Series]) -> Groups | None:
 
 
 def _groups_of_words(words: list[Numbers]) -> Groups:
-    """Group rows by integer columns. Use direct indexing if the first has a narrow range, and hashing otherwise."""
+    """Group rows by integer columns.
+
+    If the values of the first column lie in a narrow range, they are used as array indexes. Otherwise the keys are
+    hashed.
+    """
     count, hashing, kernels = len(words[0]), load_kernels(), load_kernels("grouping_kernels")
     assert hashing is not None
     assert kernels is not None

@@ -1,7 +1,8 @@
 """Numba kernels that extract top-level fields of JSON objects as columns (the `streams-fast` extra).
 
-They accept one-line objects in the usual notations. For anything else the caller decodes whole values. Whatever they
-accept, msgspec must accept too, with the same result. Every scan stops at a line feed, which follows each value.
+The kernels accept only objects that are on one line and use common notations. For any other input, the caller falls
+back to decoding whole values. A kernel may accept an object only if msgspec accepts it too, with the same result. A
+line feed follows each object, and ends every scan.
 
 The objects of a batch usually have the same member names and spacing. `project` therefore remembers the text before
 each value (the "layout"), and matches it in later objects with one comparison. Every value is still validated.
@@ -393,7 +394,7 @@ def _repeated_members(
     """Read consecutive object members on the fast path, and stop at the first that needs the general parser.
 
     A member qualifies if its value is plain ASCII or a small non-negative integer. The text before the value, such as
-    `, "price": `, must also match the layout, which holds these texts from an earlier object.
+    `, "price": `, must also be the same as in an earlier object. The "layout" is the list of those earlier texts.
 
     Return the next position, the next layout entry, the mask of fields seen, and whether the text before the next value
     matches.

@@ -72,8 +72,9 @@ def due_since(topic: str, comparison: Comparison, storage: ProgramStorage, *, se
 def written_times(topics: Collection[str], comparison: Comparison, storage: ProgramStorage) -> dict[Step, int]:
     """Return, for each step that leads to these outputs, the time before which its results were emitted.
 
-    After a replay, a step may still hold some of those results. For example, its grace period may now be longer, or its
-    inputs may never have become idle. These times keep the step from writing the results again.
+    After a rebuild has replayed the input, a step may still be holding back some of those results. For example, its
+    grace period may now be longer, or its inputs may never have become idle. The returned times keep the step from
+    writing such results a second time.
     """
     graph, stored, times = comparison.graph, comparison.stored, dict[Step, int]()
     for topic in (topic for topic in topics if any(stored.outputs[topic].writers)):
@@ -121,7 +122,8 @@ def _frontiers(names: Collection[str], comparison: Comparison) -> list[Frontier]
 def _around_final_results(comparison: Comparison) -> set[Step]:
     """Return the steps before and after each step that emits only final results.
 
-    These steps must not close windows early, because a correction of a final result stops the program.
+    These steps must not close windows early. A later record could then change a result that was emitted as final, which
+    stops the program.
     """
     finals = [step for step in comparison.graph.stages if isinstance(step.what, FinalResultsNode)]
     return comparison.graph.before(finals) | comparison.graph.after(finals)

@@ -48,7 +48,11 @@ _HARMLESS_OPTIONS = {"tag", "tag_field", "omit_defaults", "populate_by_name"}
 
 
 class DeclaredField(NamedTuple):
-    """A field at any depth. `outer` is the top-level field that contains it. `path` is its name in the manifest."""
+    """A field of a record class, or of a class that is nested in it.
+
+    `outer` is the top-level field that contains the field. `path` is its dotted name, as stored in the program's
+    manifest.
+    """
 
     outer: str
     path: str
@@ -57,7 +61,10 @@ class DeclaredField(NamedTuple):
 
 
 def declared_fields(annotation: Any, seen: list[Any], *, is_nested: bool = False) -> Iterator[DeclaredField]:
-    """Yield the fields of the classes in an annotation. A nested class is listed once for each top-level field."""
+    """Yield the fields of the classes in an annotation, including nested fields.
+
+    If several top-level fields use the same class, its fields are yielded for each of them.
+    """
     if (cls := resolved(annotation)) in seen:
         return
     seen.append(cls)
@@ -114,21 +121,22 @@ class FieldUse:
         names |= {name.partition(".")[0] for name in names}
         for join in (step for step in steps if isinstance(step.what, JoinNode) or step.input_count > 1):
             added = join.value.schema.keys() - self._graph.inputs[join][0].value.schema.keys()
-            # A join may add a prefix to a field name, so treat every suffix of the name as used.
+            # A join may have added a prefix to a field name. The original name could be any suffix of the new name, so
+            # treat all suffixes as used.
             names |= {name[start:] for name in names & added for start in range(len(name))}
         return names
 
     def stored_by(self, stage: Step) -> list[list[DeclaredField]]:
-        """Return, for each input of a stage, the declared fields of the values that the stage receives.
+        """Return, for each input of a stateful step, the declared fields of the values that the step receives.
 
-        If the stage takes only some columns from an input, the list for that input is empty.
+        If the step takes only some columns from an input, the list for that input is empty.
         """
         if isinstance(stage.what, CapturedRowsNode):
             return [self._fields(stage.value)]
         return [self._fields(sent.value) if _columns(stage, sent) is None else [] for sent in self._graph.inputs[stage]]
 
     def needed_by(self, stage: Step) -> set[str]:
-        """Return the paths of the stored fields that a stage cannot do without.
+        """Return the paths of the stored fields that a stage (a stateful step) needs.
 
         A field is needed if it has no default, or if the stage or a later step uses it.
         """
@@ -138,7 +146,7 @@ class FieldUse:
         return {field.path for field in fields if field.is_required or field.outer in names or is_only_queried}
 
     def required_by(self, stage: Step) -> set[str]:
-        """Return the top-level fields that a stored value must have to be readable by the stage."""
+        """Return the top-level fields that a stored value must have, so that the step `stage` can read it."""
         fields = (field for fields in self.stored_by(stage) for field in fields)
         return {field.path for field in fields if field.is_required and "." not in field.path} - {ANY_FIELD}
 

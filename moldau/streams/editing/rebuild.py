@@ -104,8 +104,9 @@ class Rebuild:
         """Compute the new state and replace the old state with it.
 
         Return False if the plan is out of date, for example because another process has rebuilt first. `logic` is the
-        result of `ProgramFingerprints.output_logic`. HistoryMissing, ProgramIsRunning and TaskFailed are raised before
-        anything has changed.
+        result of `ProgramFingerprints.output_logic`.
+
+        If this raises HistoryMissing, ProgramIsRunning or TaskFailed, the old state is unchanged.
         """
         storage, scope, manifest = self._storage, self.scope, self._comparison.saved
         storage.require_rights(scope.outputs, scope.topics)
@@ -169,8 +170,10 @@ class Rebuild:
     def _since(self, *, with_waiting: bool = False) -> dict[str, int | None]:
         """Return, for each stream output, the stream time from which the rebuild must write results.
 
-        A new output gets no results that depend on expired records. With `with_waiting`, the time also covers results
-        that a step has not emitted yet, although it has processed all its input.
+        For a new output, the time is late enough to exclude the results that depend on expired records.
+
+        A step may have processed all its input, and still hold back some results. With `with_waiting`, the time is
+        early enough to include these results.
         """
         comparison, topics, settled = self._comparison, self.scope.stream_outputs, self._is_settled and not with_waiting
         since = {topic: due_since(topic, comparison, self._storage, settled=settled) for topic in topics}

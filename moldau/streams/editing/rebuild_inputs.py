@@ -98,8 +98,9 @@ def reads_table(step: Step) -> bool:
 def _may_read_ahead(topic: str, comparison: Comparison, scope: RebuildScope) -> bool:
     """Return whether a rebuild may read a table's topic past the committed offsets, to its end.
 
-    Stream records may be waiting to be joined with the table's newer rows, and reading ahead supplies these rows. It is
-    allowed only if every step that uses the table runs in the rebuild, because any other step would miss them.
+    Stream records may be waiting to be joined with the table's newer rows, and reading ahead supplies these rows. A
+    step that is not part of the rebuild would never see them. So reading ahead is allowed only if all steps that use
+    the table are part of the rebuild.
     """
     graph = comparison.graph
     for step in graph.inputs:

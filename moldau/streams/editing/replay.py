@@ -143,8 +143,10 @@ class Replay:
     ) -> dict[Partition, TaskProgress]:
         """End the rebuild's last replay, and return the offsets and metadata that belong to the new state.
 
-        `written` has the time up to which each step had emitted results in the old program. The steps first emit their
-        results up to that time. `since` has a start time for each output, and earlier results are discarded.
+        `written` has, for each step, the time up to which the old program had emitted results. Before the replay ends,
+        each step emits its results up to that time.
+
+        `since` has a start time for each output. Results before that time are discarded.
         """
         engine, sources = self.engine, self._history.tables | self._history.streams
         # Save no more checkpoints. They would be wrong if the old version of the program ran again.
@@ -289,10 +291,10 @@ class Replay:
         self._on_settled()
 
     def _has_tables(self, place: Partition) -> bool:
-        """Return whether a partition's queued records can be processed, because their lookup tables have caught up.
+        """Return whether the tables that a partition is joined with have caught up, so that it can be processed.
 
-        Only the input partitions of stateful operators have to wait. Other joins either have their tables from the
-        start, or do not run in this replay.
+        The result can be False only for the input of a stateful operator. For any other join, either the tables were
+        loaded first, or the join does not run in this replay.
         """
         tables, history = self.engine.join_tables, self._history
         ranges = history.global_tables | history.streams | history.tables

@@ -1,6 +1,7 @@
 """Adds an origin header to records whose bytes may be copied undecoded from another tenant's topic.
 
-Imported schema ids are not unique across tenants, so readers need the header to find the right schema.
+The header names that topic. Readers need it to find the right schema, because two tenants may have imported different
+schemas under the same id.
 """
 
 from __future__ import annotations
@@ -21,10 +22,10 @@ _SMALL_ID = b"\0\0"  # the first bytes of data that has an imported schema id
 
 
 def output_headers(records: RecordColumns, policy: ErrorPolicy, value_type: ValueType) -> pl.Series | None:
-    """Return the headers that the results of these records inherit.
+    """Return the headers for the output records that are computed from these input records.
 
-    An origin header is added if a key or value may be copied undecoded from another tenant's topic. That header has no
-    effect if a step changes the bytes.
+    A key or value may be copied undecoded from another tenant's topic. A header that names this topic is then added, so
+    that readers can find the schema. Readers ignore the header if a step has changed the bytes.
     """
     origins, topic = policy.origins, policy.source.topic
     is_raw = value_type.type is bytes and policy.source.format not in REGISTRY_FORMATS

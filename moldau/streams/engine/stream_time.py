@@ -7,9 +7,9 @@ A partition is idle when it has been read to its end and has received nothing fo
 only empty partitions are idle. A step's watermark is the lowest stream time of its active partitions. While all
 partitions are idle, the watermark advances with the clock.
 
-A record counts as late only if newer records have passed its window. Idleness may close a window sooner, but a record
-that arrives afterwards still corrects the result. `TimeProgress` therefore has two times: one from the data alone, and
-one that includes idle time.
+A record is late only if the timestamps of other records have moved past the end of its window. A window may close
+sooner because its partitions are idle. A record that arrives then is not late, and corrects the window's result.
+`TimeProgress` therefore has two times: one from the data alone, and one that includes idle time.
 """
 
 from __future__ import annotations
@@ -61,9 +61,9 @@ class EngineClock:
     def repeat_round(self, now_ms: int) -> int:
         """Return a number that changes whenever all tasks must resend their stream times.
 
-        Tasks resend their times at intervals, because a downstream task may have restarted and need them again. With
-        `once`, they resend only after a rebalance. Otherwise these messages could keep a slow program busy, and it
-        would never stop.
+        Tasks resend their times at intervals, because a downstream task may have restarted and need them again. A run
+        with `--once` resends them only after a rebalance, because periodic messages could keep a slow program from ever
+        finishing.
         """
         return self.rebalances if self.once else now_ms // REPEAT_MS
 

@@ -119,8 +119,10 @@ class TransactionalWriter:
     ) -> None:
         """Write a record in the open transaction, beginning one if needed.
 
-        Raise Unwritable if the broker will never accept the record, and WriteFailed for other errors. If the record was
-        in a batch that the broker rejected, it is now sent alone. This shows whether the record caused the rejection.
+        Raise Unwritable if the broker will never accept the record, and WriteFailed for other errors.
+
+        An earlier attempt may have sent this record in a batch that the broker rejected. The record is then sent in a
+        batch of its own, to find out whether it caused the rejection.
         """
         self.counts[topic] += 1
         if topic not in self._timestamps:
@@ -205,8 +207,8 @@ class TransactionalWriter:
     def _flush(self, alone: int | None = None, timestamp: int | None = None) -> None:
         """Wait for all delivery reports, and raise WriteFailed if a record was rejected or is still in flight.
 
-        If a record was sent alone, pass its fingerprint as `alone`. If the broker rejects the record, the error is
-        saved under that fingerprint.
+        If only one record is in flight, pass its fingerprint as `alone`. If the broker rejects that record, the error
+        is remembered, so that the record is not sent again.
         """
         self._refusals.take_error()
         try:

@@ -109,8 +109,8 @@ class Filter(Node):
 class Lookup(Node):
     """Provides a subquery's rows for a join, with at most one row for each value of the fields `key`.
 
-    `names` renames the input's fields. `unproven` is None if the keys are known to be unique. Otherwise it holds the
-    subquery. Uniqueness is then checked when the steps are built, and an error message points to that subquery.
+    `names` maps the input's fields to their new names. If the keys are known to be unique, `unproven` is None.
+    Otherwise uniqueness is checked later, and `unproven` holds the parsed subquery for the error message.
     """
 
     input: Node
@@ -197,8 +197,8 @@ class Join(Node):
 class Over(Node):
     """Computes window functions that share one partitioning and order.
 
-    `limit` holds the field of a `row_number`, `rank` or `dense_rank`, and a maximum. Rows above the maximum are
-    dropped.
+    `limit` is a pair: the field of a `row_number`, `rank` or `dense_rank`, and its highest allowed value. Rows with a
+    higher value are dropped.
     """
 
     input: Node

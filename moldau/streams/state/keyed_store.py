@@ -4,11 +4,12 @@ The store holds exactly the records of its changelog:
 
     key    "k" + key                    value    the value, or the first `PIECE_BYTES` of a larger value
     key    "p" + number (u32) + key     value    a further piece; the last one is shorter than `PIECE_BYTES`
-    key    "e" + key                    value    the expiry time + the time of the "x" record, which may be earlier
+    key    "e" + key                    value    the expiry time + the time in this key's "x" record
     key    "x" + time + key             value    empty
     key    "m"                          value    empty; exists once there has been a "p" or "e" record
 
-Times are as `time_key` writes them.
+The "x" records are an index of the keys by expiry time. When an expiry is extended, its "x" record keeps the earlier
+time. `time_key` encodes all times.
 """
 
 from __future__ import annotations

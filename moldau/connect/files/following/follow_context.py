@@ -31,7 +31,7 @@ class FollowOptions:
 
     once: bool = False  # read only what exists at the first poll
     encoding: str = "utf-8"  # the encoding of files that have no byte order mark
-    reads_headers: bool = False  # whether blocks carry their file's first lines
+    reads_headers: bool = False  # whether each block of lines also has its file's first lines
     line_max_bytes: int = MAX_LINE_BYTES  # a longer line is returned in pieces
     open_files_max: int = MAX_OPEN_FILES
     # How long to wait for the newline of a file's last line. The default is IDLE_MS, or 0 with `once`.

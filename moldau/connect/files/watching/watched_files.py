@@ -48,7 +48,7 @@ class WatchedFiles(OsLogFiles):
         self._links: dict[str, set[str]] = {}  # the symbolic links that point to each target
         self._visited: set[str] = set()  # the folders that the current scan has visited
         self._changes: Changes | None = None
-        self._toward: dict[str, set[str]] = {}  # by folder: the names that lead to a change
+        self._toward: dict[str, set[str]] = {}  # by folder: the entries that have changed or contain a changed path
 
     def begin(self) -> None:
         """Create the inotify instance, so that the next full scan adds watches. On failure, set `gap`."""
@@ -99,7 +99,10 @@ class WatchedFiles(OsLogFiles):
         return any(folder in self._changes.paths for folder, _ in _ancestors(path))
 
     def list(self, path: str) -> list[str]:
-        """Return the names in a folder. In a partial scan, return only the names that lead to a change."""
+        """Return the names in a folder.
+
+        If the scan is limited to changed paths, return only the entries that have changed or contain a changed path.
+        """
         if not self.is_in_scan(path):
             return sorted(self._toward.get(path, ()))
         if self._is_scanning:

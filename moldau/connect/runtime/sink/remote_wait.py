@@ -32,7 +32,10 @@ _WAITING = "waiting for remote storage"
 
 
 class RemoteWait:
-    """Checks whether silent partitions are waiting for remote storage, and names them in the task's `trace`."""
+    """Checks whether partitions that deliver no records are waiting for remote storage.
+
+    If they are, it names them in the `trace` field of the task's status.
+    """
 
     def __init__(self, connection: Connection, task: WorkerTask) -> None:
         self._connection = connection.with_timeout_at_most(_TIMEOUT_S)
@@ -43,7 +46,10 @@ class RemoteWait:
         self._due_s = time.monotonic() + SILENCE_S
 
     def assign(self, own_offsets: Offsets) -> None:
-        """Start from the offsets that the sink has stored itself. Other partitions use the group's offsets."""
+        """Note the offsets at which reading starts, for a sink that stores its own offsets.
+
+        Partitions that are not in `own_offsets` start at the group's offsets.
+        """
         self._starts = dict(own_offsets)
         self._due_s = time.monotonic() + SILENCE_S
 

@@ -50,8 +50,8 @@ class ReplicaMode:
     """
 
     def __init__(self, database: Database, options: SinkOptions) -> None:
-        self.is_captured = False  # whether the present records are captured changes
-        self.logs_cascades = False  # whether their source is known to send the rows that a cascade changes
+        self.is_captured = False  # whether the records being written come from change data capture
+        self.logs_cascades = False  # whether the capture connector is known to send the changes made by cascades
         # Advice on how to get the privilege to turn off foreign keys, if it is missing.
         self.missing_grant: str | None = None
         self._db = database
@@ -105,7 +105,7 @@ class ReplicaMode:
         return is_read_again and (children := self._children.of(table)).lose_gone_rows and not children.has_own
 
     def enter_for_removal(self, table: SqlTable) -> None:
-        """Turn foreign keys off or on for a truncate, or for deleting the rows that a snapshot did not find."""
+        """Turn foreign keys off or on, as needed to truncate a table or to delete the rows missing from a snapshot."""
         may_cascade = self._setting == "auto" and self._applies(table) and "delete" in table.traits.cascades
         self.enter(table, is_on=not (may_cascade and self._children.of(table).has_own))
 

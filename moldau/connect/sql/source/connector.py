@@ -109,7 +109,7 @@ class SqlSource(SqlSourceSettings, SourceConnector):
                 return None
 
     def _next_batch(self) -> SourceBatch | None:
-        """Return the next batch, or None after a round over all tables.
+        """Return the next batch, or None if all tables were polled and the source should pause.
 
         After a database error, reconnect and resume after the last batch, up to the configured number of retries.
         """

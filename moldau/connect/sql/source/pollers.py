@@ -49,7 +49,7 @@ class PollerSettings(NamedTuple):
     gaps: int
     once: bool = False  # whether to stop after reading the rows that existed at the start
     granularity: str = MILLISECONDS  # the value of `timestamp.granularity`
-    fixed_schemas: bool = False  # whether a column has one schema, even if a value does not fit it
+    fixed_schemas: bool = False  # whether a column keeps its schema even for values that do not fit it
     numeric_mapping: str = NONE
     zone: tzinfo = UTC  # the time zone for timestamps that have none
     initial_ms: int | None = None  # only rows after this time are read; -1 means the current time
@@ -58,7 +58,7 @@ class PollerSettings(NamedTuple):
 
 
 class TablePoller(ABC):
-    """Polls one table or query. If `stays` is true, it must be read to its end before any other table."""
+    """Polls one table or query. If `stays` is true, the source must read it to its end before polling other tables."""
 
     stays = False
     is_waiting = False  # whether rows are held back until other transactions end
@@ -201,9 +201,10 @@ class BulkPoller(TablePoller):
 class IncrementingPoller(TablePoller):
     """Reads rows by an incrementing column, and tracks gaps for rows that commit late.
 
-    A row's number is its value in that column. Rows with the same number are delivered in one batch. If the column is
-    not unique, the position also stores how many rows have the last number, so that further rows with that number are
-    noticed.
+    A row's *number* is its value in that column. Rows with the same number are delivered in one batch.
+
+    If the column is not unique, more rows with the last number can appear later. To notice them, the poller's position
+    also stores how many such rows were read.
     """
 
     def __init__(
@@ -228,7 +229,7 @@ class IncrementingPoller(TablePoller):
         self._ahead = ReadAheadBuffer(asked.rows, together=not self._is_unique)
         count = (stored or {}).get("count")
         self._count = None if count is None else int(count)
-        self._seen: Counter[int] = Counter()  # hashes of the rows with the last number that this poller has read
+        self._seen: Counter[int] = Counter()  # hashes of the rows already read that have the number `_last`
         self._end: int | None = None  # with `once`: the highest number at the start
 
     def read(self) -> SourceBatch | None:
@@ -500,7 +501,7 @@ class TimestampPoller(TablePoller):
     def _advance_time_limit(self) -> None:
         """Move forward the time up to which rows may be read.
 
-        A new limit does not take effect at once. It waits for the transactions that are writing at that moment.
+        A new limit takes effect only after the transactions that are currently writing have ended.
         """
         if self._asked.once and self._until is not None:
             return

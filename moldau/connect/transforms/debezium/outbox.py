@@ -178,7 +178,11 @@ class EventRouter(Transform):
         return record
 
     def _value(self, row: _Row, route: str, placements: list[_Placement]) -> tuple[Any, Schema | None]:
-        """Return an event's value and schema: the payload, optionally expanded and wrapped with more columns."""
+        """Return an event's value and schema.
+
+        The value is the row's payload. Depending on the settings, JSON text is parsed, and further columns are added
+        around it.
+        """
         payload, schema = row.get(self.payload_column)
         more = {entry.name: row.get(entry.column) for entry in placements if entry.place == "envelope"}
         if self.tombstones and (payload is None or (isinstance(payload, str) and not payload.strip())):

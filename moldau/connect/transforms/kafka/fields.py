@@ -113,9 +113,9 @@ class InsertField(ReadsStructs):
         return SameKeyRecords(records.topic, records.key, [value | added for value in values])
 
     def _reshape(self, fields: dict[str, Any], topic: str) -> dict[str, Any]:
-        """Add the configured fields to a whole JSON batch.
+        """Add the configured fields to all records of a JSON batch at once.
 
-        Each value in `fields` stands for one column of the batch.
+        `fields` maps each field name to a column of the batch, not to one record's value.
         """
         self._insert(fields, Record(topic, None), False)
         return fields
@@ -141,9 +141,9 @@ class InsertField(ReadsStructs):
 class _RemovesFields(MasksCopies, ReadsStructs, DataTransform):
     """The base of MaskField and ReplaceField.
 
-    A log record needs two extra steps before the behaviour of Java's class applies. Removing `user` also removes
-    flattened subfields such as `user.id`. And the removed value is masked wherever else it occurs, for example in the
-    message. Such an occurrence is called a *copy*.
+    For a record that was parsed from a log line, these transforms do two things that Kafka's do not. First, removing
+    `user` also removes flattened subfields such as `user.id`. Second, the removed value is masked wherever else it
+    occurs, for example in the message. Such an occurrence is called a *copy*.
     """
 
     def _prepare_removal(self, names: Collection[str], mask: str | None = None) -> None:
@@ -183,7 +183,10 @@ class _RemovesFields(MasksCopies, ReadsStructs, DataTransform):
         return super().apply(record)
 
     def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords | None:
-        """Transform a whole batch. A log record is handled separately if a removed value may occur in another field."""
+        """Transform a whole batch at once.
+
+        A parsed log line is transformed on its own if a removed value may also occur in another of its fields.
+        """
         values = records.values
         if self.on_key or not _are_dicts(values):
             return self._removal.apply_to_each(records) if self._removal.is_on else super().apply_same_key(records)
@@ -201,8 +204,8 @@ class _RemovesFields(MasksCopies, ReadsStructs, DataTransform):
     def _note_columns(self, fields: dict[str, Any], names: Collection[str]) -> None:
         """Mark these columns of a JSON batch as removed.
 
-        Rows in which a removed value also occurs in another field are then transformed one by one. Raise ValueError if
-        all rows must be transformed one by one.
+        If a row repeats a removed value in another field, that row is later transformed on its own. Raise ValueError if
+        the batch cannot be transformed by columns at all.
         """
         columns = [value for value in map(fields.get, names) if isinstance(value, Column)]
         if any(not isinstance(fields[name], Column) and fields[name] for name in names if name in fields):
@@ -252,7 +255,7 @@ class MaskField(_RemovesFields):
         return [fields | masks for fields in values]
 
     def _simply_removed(self, names: Collection[str]) -> Collection[str] | None:
-        """Return the fields to mask, or None if subfields or keys require masking record by record."""
+        """Return the fields to mask in a whole batch, or None if each record must be masked separately."""
         return None if self._parts(names) or not self._named.isdisjoint(ORIGIN_FIELDS) else self._named
 
     def with_schema(self, data: Any, schema: Schema) -> tuple[Any, Schema]:
@@ -277,7 +280,7 @@ class MaskField(_RemovesFields):
     def _reshape(self, fields: dict[str, Any], topic: str) -> dict[str, Any]:
         """Mask fields in a whole JSON batch. Raise ValueError if each record needs separate handling.
 
-        Each value in `fields` stands for one column of the batch.
+        `fields` maps each field name to a column of the batch, not to one record's value.
         """
         del topic
         if self._removal.applies_to(fields):

@@ -118,9 +118,11 @@ class LogManager:
     def place(self, size: int | None = None) -> LogDirectory:
         """Choose the directory for a partition.
 
-        A new partition (`size` is None) gets the first directory with the fewest partitions. A reassigned partition
-        gets the directory that will be the least full, because the planner treats a broker's disks as one pool. If
-        `size` is 0, which means unknown, partitions are spread in proportion to free space.
+        A new partition (`size` is None) gets the first directory with the fewest partitions.
+
+        A partition that is moved here gets the directory that will be the least full, because the move was planned with
+        only the broker's total disk space in mind. If its `size` is 0, which means unknown, partitions are spread in
+        proportion to free space.
         """
         candidates = sorted(self.available or self.all, key=lambda home: len(home.logs) - (METADATA in home.logs))
         return candidates[0] if size is None else min(candidates, key=lambda home: self._load_with(home, size))

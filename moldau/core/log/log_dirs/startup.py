@@ -92,7 +92,7 @@ class LogDirListing(NamedTuple):
     left: list[str]
     unfinished: list[Key]
     undecided: list[Key]
-    damaged: dict[tuple[bytes, int], str]  # paths of damaged copies, by topic id and partition
+    damaged: dict[tuple[bytes, int], str]  # paths of damaged replicas, by topic id and partition
 
 
 def partition_directories(files: Files, root: str, siblings: Sequence[str] = ()) -> LogDirListing:

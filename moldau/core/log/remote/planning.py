@@ -1,4 +1,7 @@
-"""Decides what a tiered partition uploads and deletes, by comparing its local log with its manifest."""
+"""Decides what a tiered partition uploads and deletes.
+
+It compares the local log with the manifest, which is the list of the partition's remote segments.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,10 @@ def anchor_before(log: PartitionLog, end: int) -> int:
 
 
 def epochs_agree(log: PartitionLog, manifest: Manifest, end: int) -> bool:
-    """Return whether log and manifest have the same leader epoch just before `end`. An unknown epoch matches."""
+    """Return whether the local log and the remote segments have the same leader epoch just before `end`.
+
+    Return True if the epoch is unknown.
+    """
     local, remote = log.leader_epochs.epoch_at(end - 1), manifest.epoch_at(end - 1)
     return local == remote or min(local, remote) < 0
 
@@ -33,8 +39,8 @@ def epochs_agree(log: PartitionLog, manifest: Manifest, end: int) -> bool:
 def shared_offset(log: PartitionLog, manifest: Manifest) -> int | None:
     """Return the offset up to which the remote segments match the local log, or None if they have diverged.
 
-    A segment matches only if the log also has the markers that end its transactions, because a transaction may end
-    differently after a backup is restored. May raise OSError or CorruptData.
+    Equal records are not enough: after a backup is restored, a transaction may end differently. The log must therefore
+    also have the markers that ended a segment's transactions. May raise OSError or CorruptData.
     """
     reached = manifest.position_of(log.written_offset)
     local = range(manifest.position_of(log.start_offset), reached)
@@ -105,10 +111,10 @@ def with_segment(manifest: Manifest, segment: RemoteSegment, log: PartitionLog) 
 
 
 def forked(manifest: Manifest, log: PartitionLog) -> Manifest:
-    """Return the manifest cut back to the local start offset, for a log that has diverged from the bucket.
+    """Remove the remote segments after the local start offset from a manifest, and return the result.
 
-    If the leader epochs differ even at the local start offset, all segments are dropped. The objects of dropped
-    segments are not deleted, but listed in `kept`.
+    This is for a log that has diverged from its remote segments. If the leader epochs differ even at the local start
+    offset, all segments are removed. Their objects stay in the bucket, and their names are added to `Manifest.kept`.
     """
     end, is_shared = log.start_offset, epochs_agree(log, manifest, log.start_offset)
     count = manifest.position_of(end) if is_shared else 0

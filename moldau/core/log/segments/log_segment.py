@@ -160,7 +160,8 @@ class LogSegment:
     def opened(self, files: Files | None = None) -> OpenFile:
         """Return the log file, opening or creating it if necessary.
 
-        A background job passes its own `files`, whose access to the directory can be revoked.
+        If `files` is given, the file is opened through it. The write thread passes a `FencedFiles`, so that the event
+        loop can stop the thread from opening or creating files.
         """
         file = self.file
         if file is None:

@@ -38,7 +38,7 @@ class SegmentWrite:
 class WriteTarget(NamedTuple):
     """What a write needs to know about its log."""
 
-    files: FencedFiles  # for the write thread
+    files: FencedFiles  # the file access that the write thread uses
     topic_id: bytes
     empty: bool  # the log was never written, so its directory may not exist yet
 
@@ -66,7 +66,7 @@ class PendingWrite:
 
 
 class PausedWrite(PendingWrite):
-    """A placeholder for a write in flight, which pauses the log's writes."""
+    """An empty write that pauses a log's real writes, by making it look as if a write were in progress."""
 
     __slots__ = ()
 

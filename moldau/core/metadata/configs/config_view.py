@@ -259,7 +259,8 @@ class ConfigView:
     def _synonyms(self, image: MetadataImage, key: str) -> list[ConfigSynonym]:
         """Return the values of a broker key and its synonyms from all sources, highest precedence first.
 
-        As in Kafka, the list starts at the first source that has this exact key; synonyms before it are omitted.
+        As in Kafka, the list starts with the first value that is set under `key` itself. Any earlier values, which are
+        set under synonyms, are omitted.
         """
         names = SYNONYM_KEYS.get(key, (key,))
         synonyms = list(self._sources(image, names))

@@ -50,7 +50,7 @@ class LoginServices:
         if own_logins:
             controller.own_logins = set(own_logins.values())
             controller.on_image.append(self._report_lockout)
-        # Logins use the metadata on disk until the committed image has caught up with it.
+        # The metadata that was on disk at startup. Logins use it until the metadata known to be committed is as recent.
         self.stored: MetadataImage | None = None
         self.initial: MetadataImage | None = None  # the bootstrap records, if the disk had no metadata at the start
         self.tokens: DelegationTokenManager | None = None

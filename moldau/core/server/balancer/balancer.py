@@ -1,7 +1,7 @@
 """Runs the balancer on the active controller: plans partition moves periodically and starts them.
 
-A plan is carried out to its end, because its moves build on each other. While it runs, the balancer plans only for the
-goals that keep data safe. If these goals need moves, the new plan replaces the running plan.
+A plan is normally carried out to its end, because its moves build on each other. Meanwhile, the balancer looks only for
+moves that are needed to keep data safe. If it finds any, they replace the running plan.
 
 A plan is dropped when a setting or a broker's state changes. A disabled balancer plans only when its status is
 requested.

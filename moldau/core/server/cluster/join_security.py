@@ -74,7 +74,8 @@ def security_to_join(
 def for_node(security: JoinSecurity, own: Mapping[str, str]) -> JoinSecurity:
     """Adapt the cluster's security settings to a joining node whose own settings are `own`.
 
-    A node with its own TLS key does not take over the key store. It also needs no secrets for listeners that it lacks.
+    If the node has its own TLS key, the cluster's key store settings are left out. The secrets of listeners that the
+    node does not have are left out too.
     """
     has_key = any(_KEY_STORE.search(name) and not name.endswith(".type") for name in own)
     settings = {name: value for name, value in security.settings.items() if not (has_key and _KEY_STORE.search(name))}

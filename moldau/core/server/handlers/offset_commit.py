@@ -76,8 +76,8 @@ def take_topic(
 ) -> None:
     """Collect one topic's offsets from an OffsetCommit or TxnOffsetCommit request.
 
-    For each existing partition, append its offset to `offsets` and its entry of `answers` to `parts`. For an unknown
-    partition, set an error in its entry.
+    `answers` has a response entry for each partition. If a partition exists, its offset is appended to `offsets`, and
+    its response entry to `parts`. Otherwise its response entry gets an error code.
     """
     for part, answer in zip(topic.partitions, answers, strict=True):
         index = part.partition_index

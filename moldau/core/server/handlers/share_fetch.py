@@ -188,8 +188,9 @@ class ShareFetch(Pending[ShareFetchResponse]):
                     for offsets in acquired[1]:
                         records_left -= offsets.last_offset - offsets.first_offset + 1
                     bytes_left -= len(acquired[0])
-                    self._session.partitions[place] = self._session.partitions.pop(place)  # read it last next time
-                    if self._timer is None:  # Once the response is waiting, its accounted memory must not change.
+                    # The next fetch reads this partition last.
+                    self._session.partitions[place] = self._session.partitions.pop(place)
+                    if self._timer is None:  # once the request waits, its recorded memory use must not change
                         self.weight += len(acquired[0])
         return records_left < request.max_records
 

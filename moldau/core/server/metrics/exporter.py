@@ -316,7 +316,10 @@ class MetricsExporter:
 def _topic_lines(
     metric: Metric, values: Iterable[tuple[str, int]], hidden: Collection[str], total: int
 ) -> Iterator[str]:
-    """Yield a metric's line for each visible topic, then a line with the sum of `total` and all topics' values."""
+    """Yield a metric's line for each visible topic, and then a line with the total.
+
+    The total is the argument `total` plus the values of all topics, including the hidden topics.
+    """
     yield metric.head()
     for batch in batched(values, LINES_PER_PIECE):
         total += sum(value for _, value in batch)

@@ -46,7 +46,8 @@ def _usage(sample: _Sample) -> list[tuple[float, tuple[str, ...]]]:
 def _by_limit(sample: _Sample, counts: dict[str, int], unit: int = 1) -> list[tuple[float, tuple[str, ...]]]:
     """Return a counter's series for each of a tenant's limits.
 
-    The counter is reported as zero before the first rejection, so that Prometheus sees that rejection as an increase.
+    The counter is reported as zero while a limit has never been hit, so that Prometheus sees the first hit as an
+    increase.
     """
     return [(count / unit, (key,)) for key, count in (dict.fromkeys(_limits(sample), 0) | counts).items()]
 

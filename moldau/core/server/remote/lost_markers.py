@@ -62,7 +62,10 @@ def find_lost_markers(log: PartitionLog, remote: RemoteLog, claim: Claim) -> Gen
 
 
 def write_marker(partition: Partition, lost: LostMarker, now_ms: int) -> None:
-    """Append a lost transaction marker, unless the producer has moved on. Raise KafkaError on failure."""
+    """Append a lost transaction marker. Raise KafkaError on failure.
+
+    Do nothing if the transaction's state has changed meanwhile, or the producer has written to this leader.
+    """
     log, (producer_id, state, commit) = partition.log, lost
     if log.producers.transactions.get(producer_id) != state or _has_written(partition, producer_id):
         return  # the producer's next marker will also end the transaction whose marker was lost

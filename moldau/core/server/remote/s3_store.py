@@ -166,9 +166,11 @@ class BucketStore:
             keys = self._request("list", path, partial(page_after, keys[-1])) if len(keys) == DELETE_KEYS_MAX else []
 
     def _confirm_empty_listing(self) -> None:
-        """Raise RemoteError if the store returns an empty listing although the object `CLAIM` exists.
+        """Check that the store's listings work, by listing the existing object `CLAIM`.
 
-        obstore mistakes any web page, such as a proxy's, for an empty listing.
+        Raise RemoteError if they do not.
+
+        The check is needed because obstore mistakes any web page, such as a proxy's, for an empty listing.
         """
         has_claim = self._read(CLAIM, _etag) is not None
         if has_claim and not self._request("list", "", self._store.list_with_delimiter)["objects"]:

@@ -17,8 +17,8 @@ Ends = dict[int, int]  # for each partition that was written, the offset after t
 class WriteRequest:
     """One waiting call of `append` or `commit`.
 
-    `sent` holds the request's end offsets in the latest transaction that tried to commit. If the commit's outcome is
-    unknown, the log is read at these offsets. If the events are there, the commit succeeded.
+    If a transaction has tried to commit this request, `sent` holds the offsets at which its events would end. If the
+    commit's outcome is unknown, the log is read at these offsets. If the events are there, the commit succeeded.
     """
 
     writes: Sequence[StreamWrite]
@@ -27,7 +27,7 @@ class WriteRequest:
     trace: str
     is_append: bool
     sent: Ends | None = None
-    history: int = 0  # how often the index had detected data loss when the request was made
+    history: int = 0  # the number of data losses that had been detected before this request
 
     def expectations(self) -> list[tuple[str, int]]:
         return list(expectations(self.writes, self.checks).items())
@@ -64,7 +64,9 @@ def plan_group(requests: Iterable[WriteRequest], index: StreamIndex, partition_o
                 continue
             streams = [stream for stream, _ in request.expectations()]
             if not written.isdisjoint(streams):
-                continue  # Postpone the request instead of failing it, because the earlier write may be aborted.
+                # An earlier request in this plan writes to one of these streams. That write may still be aborted, so
+                # postpone this request instead of failing it.
+                continue
             for partition in set(map(partition_of, streams)) - plan.positions.keys():
                 ends[partition] = plan.positions[partition] = index.position(partition)
             offsets = plan.accepted[request] = {}

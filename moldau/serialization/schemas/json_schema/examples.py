@@ -74,7 +74,7 @@ class _JsonExample:
     def values(self, nodes: Sequence[SchemaNode], name: str, outer: frozenset[int]) -> Iterator[Any]:
         """Yield distinct values that all `nodes` allow, with null last.
 
-        `outer` holds the `id()` of each enclosing value's schemas. It is used to stop recursion.
+        `outer` holds the `id()` of the schemas of all enclosing objects and arrays. It is used to stop recursion.
         """
         seen = {"null"}
         for leaves in self._alternatives(list(nodes), [], frozenset()):

@@ -95,7 +95,10 @@ class WindowView:
         return [start]
 
     def pages(self, start: int, after: bytes = b"") -> Iterator[tuple[pl.DataFrame, bytes]]:
-        """Yield the rows of a window in pages, each with its last group. Pass that group as `after` to resume."""
+        """Yield the rows of a window in pages, each with the key of its last group.
+
+        To resume after a page, pass its key as `after`.
+        """
         for rows, last_group in self._store.group_pages(self.panes(start), after):
             yield rows.with_columns(pl.lit(start, pl.Int64).alias(WINDOW)), last_group
 
@@ -126,7 +129,7 @@ class HoppingView(WindowView):
         return [start for start in starts if self._closings.is_kept(start)]
 
     def _reaching(self, since: int, before: int) -> Timestamps:
-        """Return the panes that may belong to a window starting in `[since, before)`."""
+        """Return the ids of the panes (time slices) that may belong to a window starting in `[since, before)`."""
         bounds = (first_pane(self._window, time) for time in (since, before + self._window.size_ms))
         return np.asarray(self._stored(*bounds), np.int64)
 
@@ -174,9 +177,10 @@ class HoppingView(WindowView):
         return rows.replace_column(rows.get_column_index(WINDOW), constant_column(WINDOW, start, pl.Int64, rows.height))
 
     def touched(self, keys: pl.DataFrame, starts: Sequence[int]) -> pl.DataFrame:
-        """For each window in `starts`, return the rows of the groups that `keys` affects.
+        """For each window in `starts`, return the rows of the groups that have an entry in `keys` for that window.
 
-        A group has one row for each pane (stored slice) of the window.
+        `keys` has groups and panes (the time slices that windows consist of). The result has a row for each of a
+        group's panes in the window.
         """
         group, frames = self._aggregator.group, [self._empty]
         first, last = pane_bounds(self._window, keys[WINDOW].to_numpy())

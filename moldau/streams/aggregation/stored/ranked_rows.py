@@ -39,8 +39,8 @@ class RankFilter:
     def candidates(self, frame: pl.DataFrame, sent: TimeProgress | None, progress: TimeProgress) -> pl.DataFrame:
         """Filter a batch for a top-N aggregation: drop the rows that cannot be among the best N of their group.
 
-        This reduces the data to repartition. `sent` is the time progress that was sent downstream before these rows,
-        and `progress` will be sent after them.
+        This reduces the data to repartition. `sent` is the stream time that was last reported downstream. `progress` is
+        the stream time that will be reported after these rows.
         """
         # Do not filter after the input was idle. The rows' windows may have expired meanwhile, and the operator needs
         # all rows to count them as dropped.

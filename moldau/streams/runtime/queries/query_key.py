@@ -35,8 +35,8 @@ _CONFIGS = {"cleanup.policy": "compact"}
 class QueryKey:
     """Signs and verifies the queries between a program's processes. It is thread-safe.
 
-    The key is read on first use, and is created by the first forwarded query. The methods raise RestError (503) if its
-    topic is not accessible.
+    The signing key is read from its topic on first use. It is created when a process first forwards a query. The
+    methods raise RestError (503) if the topic is not accessible.
     """
 
     def __init__(self, connection: Connection, app: str) -> None:

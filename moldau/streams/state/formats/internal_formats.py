@@ -62,7 +62,9 @@ class TableCheckpoint(msgspec.Struct):
     expired: list[tuple[int, int]] = []
     grouping: str | None = None
     inputs: dict[str, str] = {}  # topic ids by name
-    revisable: dict[int, ClosedWindow] = {}  # Only snapshots use this. A changelog has one record per window.
+    # The closed windows that can still be corrected. Only snapshots use this field; a changelog has a separate record
+    # for each window.
+    revisable: dict[int, ClosedWindow] = {}
     cursor: ClosingCursor | None = None
 
 

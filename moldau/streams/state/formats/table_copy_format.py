@@ -3,7 +3,7 @@ r"""The records of a joined table's internal copy. Each version of a row has its
     key  "\0moldau.row:" + time + key   value  1 + the value as in the source topic; 0 for a deletion; null once pruned
     key  "\0moldau.offset:N"            value  as text, the offset up to which source partition N is copied
 
-The time is as `time_key` writes it. These earlier records are still read:
+`time_key` encodes the time. Records in these older formats are still read:
 
     key  the table's key                value  as in the source topic; it is older than every other version
     key  "\0moldau.read:N"              ignored

@@ -3,8 +3,8 @@
 A column keeps its number (`attnum`) when it is renamed. However, the stream's RELATION messages have only names, and
 the catalog shows only the current numbers.
 
-A message describes a moment between the last recorded state and the current state. Columns keep their order, and a
-number is never reused, so usually only one numbering is possible.
+A RELATION message describes the table as it was at some moment between the last stored catalog state and now. Columns
+keep their order, and a number is never reused. So there is usually only one way to number the message's columns.
 """
 
 from __future__ import annotations

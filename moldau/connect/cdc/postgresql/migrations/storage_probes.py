@@ -33,11 +33,12 @@ def is_empty(connection: Connection, oid: int) -> bool:
 def has_streamed_rows(connection: Connection, oid: int, leaf: Leaf, horizon: int, truncates: Collection[int]) -> bool:
     """Return whether a table's new data file holds only rows that logical replication has already delivered.
 
-    This is true in two cases. First, VACUUM FULL or CLUSTER has rewritten the file. These keep each row's transaction
-    id, while ALTER TABLE gives all rows a new id. So a row older than the transaction id `horizon` proves this case.
+    This is true in two cases:
 
-    Second, the file comes from a replicated TRUNCATE, whose transaction id is in `truncates`. If that transaction also
-    wrote rows, it must have done so after the file was replaced.
+    - VACUUM FULL or CLUSTER has rewritten the file. These commands keep each row's transaction id, while ALTER TABLE
+      gives all rows a new id. The case is therefore recognized by a row whose transaction id is older than `horizon`.
+    - A replicated TRUNCATE has created the file. `truncates` has the transaction ids of such TRUNCATEs. Any rows that
+      the same transaction wrote must be newer than the file.
     """
     try:
         sample = _query(connection, sql.SQL(_SAMPLE).format(sql.Identifier(*leaf.table)))

@@ -8,7 +8,8 @@ A check takes three steps:
 2. Stream up to that LSN.
 3. Compare the look with the stored states, queue snapshots of the tables that differ, and store the new states.
 
-A stored state is therefore never ahead of the stream, and the comparison knows of every earlier TRUNCATE.
+A stored state is therefore never newer than the changes that were streamed. In particular, the connector has seen every
+earlier TRUNCATE before it compares the states.
 
 Some reasons for a snapshot are visible only in the stream, for example that a table temporarily had another name. Such
 a reason is called a *doubt*, and is stored until the next comparison.
@@ -93,7 +94,7 @@ class _Entry(msgspec.Struct, omit_defaults=True):
     doubt: str | None = None
     partitions: list[int] = []  # partitions that have produced records, but are not in `state` yet
     truncates: list[int] = []  # the transaction ids of streamed TRUNCATEs
-    generated: list[str] = []  # the generated columns that a snapshot has sent, but the stream does not send
+    generated: list[str] = []  # the generated columns that were in a snapshot, but are missing from the stream
     # If true, the existing rows need no further snapshot. The next catalog state is stored without a comparison.
     is_covered: bool = False
     is_gone: bool = False  # the table is no longer captured, but sinks may still have its rows
@@ -202,8 +203,8 @@ class TableWatch:
     def _outdating(self, table: TableId) -> _Entry:
         """Return a table's entry for modification, and request a new reading of the catalog.
 
-        If an earlier reading still waits for `compare`, the table is removed from it. That reading is older than the
-        modified entry.
+        An earlier reading of the catalog may still be waiting for `compare`. The table is removed from that reading,
+        because the modified entry is newer.
         """
         if self._look is not None:
             self._look.tables.pop(table, None)
@@ -212,13 +213,13 @@ class TableWatch:
         return self._changing(table)
 
     def doubt(self, table: TableId, reason: str) -> None:
-        """Mark a table to be read again at the next catalog comparison."""
+        """Mark a table, so that the next check of the catalog requests a snapshot of it."""
         if table not in self._entries or self._entries[table].doubt is None:
             self._outdating(table).doubt = reason
             self._announce_doubt(table)
 
     def _announce_doubt(self, table: TableId) -> None:
-        """If a table is marked to be read again, report that to the connector's table history."""
+        """If a table is marked for a new snapshot, record that in the connector's history of table changes."""
         if self.is_active and self._entries[table].doubt is not None:
             self._settings.history.doubts(table)
 
@@ -276,8 +277,8 @@ class TableWatch:
             if entry is not None and entry.checksum is not None:
                 self._restore(table, observation.state)
             if entry is not None and entry.state is not None and entry.state != observation.state:
-                # Record newly excluded columns immediately. New records lack these columns, so including them again
-                # requires a snapshot, even before the next comparison.
+                # Record newly excluded columns now, without waiting for the next comparison. Records already lack these
+                # columns, so a snapshot is needed if they are included again.
                 names = {column.number: column.name for column in entry.state.shape.columns}
                 columns = observation.state.shape.columns
                 excluded = [c.number for c in columns if not c.is_selected and names.get(c.number) == c.name]
@@ -450,9 +451,8 @@ class TableWatch:
     def streamed(self, relation: Relation, xid: int, lsn: int, *, is_repeated: bool) -> TableFacts | None:
         """Record the columns in a RELATION message, and report renamed, dropped and retyped columns.
 
-        Returns:
-            The table's catalog facts, with the column names that `relation` uses. If the following changes lack their
-            key, the result is None, and the table is read again instead.
+        Return the table's description from the catalog, with the column names that `relation` uses. If the message
+        lacks the key's columns, request a snapshot of the table and return None.
         """
         table, oid, names = relation.table, relation.oid, [column.name for column in relation.columns]
         if self._had_namesake(table):
@@ -523,7 +523,7 @@ class TableWatch:
         return bool(added)
 
     def read(self, stored: StoredTable, lsn: int) -> bool:
-        """Note the columns and partitions of a snapshot's records. Return whether the layout has changed."""
+        """Note the columns and partitions of a snapshot's records. Return whether the columns have changed."""
         relation, facts = stored.relation, stored.facts
         names = [column.name for column in relation.columns if column.name not in stored.unsent]
         key = self._settings.message_key(relation.table, names, facts.key)
@@ -545,7 +545,7 @@ class TableWatch:
                     require_hidden(self._settings, f"{former}.{name}", f"{table}.{name}")
 
     def _use(self, table: TableId, layout: Layout, lsn: int) -> bool:
-        """Store the layout of a table's next records, and return whether it has changed.
+        """Store the column layout of a table's next records, and return whether it has changed.
 
         Report the changed columns. If the table was replaced or has a new key, request a snapshot.
         """

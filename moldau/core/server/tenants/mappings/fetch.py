@@ -1,10 +1,10 @@
-"""Maps Fetch for tenants. Requests are mapped in place, and responses only when they are encoded.
+"""Adds a tenant's prefix to the topic names in Fetch requests, and removes it from the responses.
 
-Fetch sessions, quotas and counters therefore see the real topic names, with the tenant's prefix. Access to a shared
-topic can be revoked while a fetch waits, so it is checked again when the response is encoded.
+The prefix is removed only when a response is encoded. Fetch sessions, quotas and counters therefore see the names with
+the prefix. Access to a shared topic can be revoked while a fetch waits, so access is checked again during encoding.
 
-Topic ids are not mapped, because fetch sessions remember them. If a tenant asks for a topic id that it may not see, the
-authorizer denies it, and the response reports the id as unknown.
+Topic ids are left unchanged, because fetch sessions remember them. If a tenant asks for a topic id that it may not see,
+the authorizer denies the fetch, and the response reports the id as unknown.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED
 
 
 def _map_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> None:
-    """Make a tenant's Fetch endpoint map topic names in place and reject fetches as a follower."""
+    """Make a tenant's Fetch endpoint add and remove the tenant's topic prefix, and reject follower fetches."""
     api, by_id = endpoint.api, endpoint.version >= TOPIC_IDS_SINCE
 
     def fetch(ctx: RequestContext, request: FetchRequest, version: int) -> Any:
@@ -81,7 +81,8 @@ def _encode_by_name(endpoint: ApiEndpoint, view: TenantView) -> None:
             if name == topic.topic or INVALID_MARK in topic.topic:
                 name = own_topic(tenant, topic.topic)
             if name is None or (tenant.shares and stored_topic(tenant, name) != topic.topic):
-                # The topics that are shared with the tenant have changed since the client asked for this one.
+                # This topic's name is no longer valid for the tenant, because topics were shared or unshared after the
+                # client sent its request.
                 if name is None:
                     name = view.former_aliases.get(topic.topic)
                 if name is None or answer.session_id != NO_SESSION:

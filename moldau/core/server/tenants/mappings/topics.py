@@ -1,7 +1,9 @@
-"""Maps the topic and partition APIs for tenants, other than Produce, Fetch and Metadata.
+"""Adds a tenant's prefix to the topic names in requests such as CreateTopics, and removes it from the responses.
 
-The authorizer denies changes to a topic that another tenant has shared. Creation and deletion are rejected here first,
-so that the error can give the reason.
+Produce, Fetch and Metadata have their own modules.
+
+A tenant may not change a topic that another tenant has shared with it. The authorizer enforces that. This module
+rejects creating or deleting such a topic even earlier, so that the error can give the reason.
 """
 
 from __future__ import annotations
@@ -27,7 +29,7 @@ from moldau.core.server.tenants.fields import changed
 from moldau.core.server.tenants.in_place import topics_in_place
 from moldau.core.server.tenants.scope import TenantScope
 
-CONSUMER = -1  # as a replica id
+CONSUMER = -1  # the replica id that consumers send
 READ_ONLY = "Topic '{}' is shared by another tenant and can only be read."
 
 
@@ -68,7 +70,10 @@ def _delete_unless_shared(scope: TenantScope, request: DeleteTopicsRequest, serv
 
 
 def _as_consumer(_scope: TenantScope, request: Any, serve: Serve) -> Any:
-    """Serve a request with a consumer's replica id, because a broker's id reveals uncommitted offsets."""
+    """Serve a request as if a consumer had sent it.
+
+    With a broker's replica id in the request, the response would reveal uncommitted offsets.
+    """
     return serve(changed(request, replica_id=CONSUMER) if request.replica_id >= 0 else request)
 
 
