@@ -35,7 +35,7 @@ class RetryPolicy:
     def failed(self, error: TargetUnavailable, *, obeys: bool = False) -> bool:
         """Record a failure and schedule a retry. Return False if no retries are left.
 
-        Normally, `error.retry_after_s` is the minimum wait. With `obeys`, it is the exact wait, if the error has one.
+        If the error has a `retry_after_s`, the wait is at least that long. With `obeys`, it is exactly that long.
         """
         if self._backoff.tries == self._max_retries:
             return False

@@ -140,8 +140,8 @@ class _Wiring:
     def _broker_listeners(self, values: dict[str, str]) -> str:
         """Reserve the broker's ports, and return its setting `listeners`.
 
-        The first listener that is not a controller listener also becomes the bootstrap address of the platform's other
-        processes, and sets their security protocol.
+        The platform's other processes connect to the first listener that is not a controller listener. This method
+        therefore also sets their bootstrap address and security protocol.
         """
         settings = {**self._broker_config_file(values), **values}
         key = "listener" if "listener" in values else "listeners"

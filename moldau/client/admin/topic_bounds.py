@@ -1,8 +1,8 @@
 """Adjusts the configs of Moldau's own topics to the minimums and maximums that a tenant allows.
 
-The allowed minimum or maximum is parsed from the controller's error message. Reading the tenant's limits directly would
-need a right on the cluster. Topics whose records must never expire, such as an event store's events, must not be
-adjusted.
+The allowed minimum or maximum is parsed from the controller's error message, because reading the tenant's limits
+directly would require a cluster-level permission. Do not use this module for topics whose records must never expire,
+such as the topic of an event store.
 """
 
 from __future__ import annotations

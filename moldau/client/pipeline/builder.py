@@ -276,8 +276,8 @@ class _GraphBuilder:
     def _service(self, node: PipelineNode) -> None:
         """Add the node of a supervised service.
 
-        If the service's consumer group has neither members nor offsets, a placeholder for unread input is added. The
-        health check then reports the service as blocked after a while.
+        If the service's consumer group has neither members nor offsets, the node is marked as having unread input. If
+        that lasts, the health check reports the service as blocked.
         """
         if group := self._sample.groups.get(node.group or ""):
             node = self._group_reads(node, group)
@@ -437,7 +437,7 @@ class _GraphBuilder:
     def _passed(self, owner: str, offsets: Mapping[PartitionKey, int]) -> int:
         """Return a running total of the records written or consumed up to `offsets`, for computing a rate.
 
-        Also add the offsets to `metered`, so that the sampler counts the records up to them.
+        Also add the offsets to `self.metered`, which tells the sampler up to which offsets it must count records.
         """
         self.metered.update(((owner, key), offset) for key, offset in offsets.items())
         return sum(self._sample.passed.get((owner, key), offset) for key, offset in offsets.items())
@@ -447,7 +447,8 @@ class _GraphBuilder:
     ) -> dict[PartitionKey, RecordCount | None]:
         """Return a consumer's lag in each partition of a topic.
 
-        A partition without an offset is included only with `from_start`.
+        If the consumer has no offset for a partition, that partition is left out. With `from_start`, its lag is counted
+        from the beginning instead.
         """
         keys = self._topics[topic].keys if topic in self._topics else ()
         wanted = [(key, offsets.get(key, 0)) for key in keys if from_start or key in offsets]
@@ -496,8 +497,8 @@ def _without_markers(offset_rate: float | None, reported: float | None, partitio
     """Estimate the record rate of a topic whose records cannot be counted.
 
     `offset_rate` is how fast the end offsets grow. It includes transaction markers, which can double a low rate.
-    `reported` is the rate that the known writers report, and is returned if markers can explain the difference.
-    Otherwise the topic must have unknown writers too, and `offset_rate` is returned.
+    `reported` is the total rate of the known writers. If markers can explain the difference between the two rates,
+    return `reported`. Otherwise the topic must have unknown writers too, so return `offset_rate`.
     """
     if offset_rate is None or not reported:
         return offset_rate

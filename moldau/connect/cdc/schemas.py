@@ -121,7 +121,10 @@ _ZEROS: dict[str | None, Any] = {
 
 
 def stand_in(schema: Schema) -> Any:
-    """Return the value to use if the database sent none: None for an optional field, and else its default or zero."""
+    """Return a substitute for a value that the database did not send.
+
+    This is None for an optional field. For a required field, it is the field's default or a zero.
+    """
     if schema.optional:
         return None
     if schema.default is not None:

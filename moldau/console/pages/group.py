@@ -38,8 +38,8 @@ from moldau.security.acl import AclOperation
 
 PAGE = ConsolePage("/groups")
 COLUMNS = ("topic", "partition", "committed", "end", "records", "seconds", "member", "members", "in_flight")
-# A request stops retrying dead letters after RETRY_S seconds, or after RETRY_PROBLEMS_MAX unrecoverable jobs. A later
-# retry does not report these jobs again, so all their warnings must fit on one page.
+# A request stops retrying dead letters after RETRY_S seconds, or after RETRY_PROBLEMS_MAX unrecoverable jobs. The
+# second limit keeps all warnings on one page. That matters because each such job is reported only once.
 RETRY_S, RETRY_PROBLEMS_MAX = 10, 20
 
 _retrying: set[tuple[str, str]] = set()  # (cluster, group) of each running retry

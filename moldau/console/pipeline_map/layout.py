@@ -31,7 +31,8 @@ RETURN_OFFSET = 20  # a backward edge is drawn this much lower, so that it does 
 BUNDLE_MIN = 7
 BUNDLE_WIDTH = 760
 BUNDLE_PADDING = 14
-WAYPOINT_WEIGHT = 3.0  # waypoints weigh more than nodes during placement, which keeps long edges straight
+# A waypoint is where a long edge crosses a layer. It outweighs a node, which keeps long edges straight.
+WAYPOINT_WEIGHT = 3.0
 PASSES = 4
 
 

@@ -31,7 +31,7 @@ TAIL_READ_MAX = 2000  # the most records that a live tail examines per update
 TAIL_TURN_S = 0.25
 TAIL_BYTES = 256 << 10
 WINDOW_MAX = 20_000
-HELD_BYTES = 8 << 20  # a scan hands over its matches once they exceed this size
+HELD_BYTES = 8 << 20  # a scan yields the matches that it has collected once they exceed this size
 STEP_S = 0.5
 WAIT_S = 0.25
 
@@ -221,8 +221,8 @@ class RecordSearch:
     def _below(self, tops: Mapping[Key, int], left: Mapping[int, int]) -> dict[int, int]:
         """Return the offsets below which a backward search continues.
 
-        `tops` has the offsets below which nothing was read yet. For partitions with matches that were not shown, `left`
-        has a higher offset, so that the next search finds those matches again.
+        `tops` has, for each partition, the offset below which nothing has been read yet. Some matches may have been
+        found but not shown. For their partitions, `left` has a higher offset, so that the next search finds them again.
         """
         return {partition: top for (_, partition), top in tops.items()} | dict(left)
 
@@ -231,7 +231,7 @@ class RecordSearch:
     ) -> Iterator[tuple[list[DisplayRecord], str]]:
         """Read each partition from `starts` to `ends`, and yield (matches, reason) at intervals.
 
-        The reason is empty until the last batch, where it says why the scan ended. `each_max` limits the matches per
+        `reason` is empty except in the last pair, where it says why the scan ended. `each_max` limits the matches per
         partition.
         """
         left = {key for key, start in starts.items() if start < ends[key]}
@@ -328,8 +328,8 @@ class RecordSearch:
         """Return up to `room` of the newest matching records for a live tail, and count the rest as skipped."""
         rows: list[DisplayRecord] = []
         looked = 0
-        # Start with the partitions that have the fewest records. Busier partitions then get the room that these leave
-        # unused.
+        # Start with the partitions that have the fewest records. If they do not use their whole share of `room`, the
+        # rest goes to the busier partitions.
         for index, part in enumerate(sorted(parts, key=lambda fetched: sum(batch.count for batch in fetched.batches))):
             key, shares = (part.topic, part.partition), len(parts) - index
             most = len(rows) + -(-(room - len(rows)) // shares)

@@ -3,11 +3,11 @@
     decide -> append -> replay at append -> respond at commit
 
 If an append fails or appended records are lost, the shard's state may be ahead of its log. The shard is then reloaded,
-and its waiting clients are told to find their coordinator again. The exception is a failed append of a result that sets
-`only_records`: such a result has not changed the shard yet, so no reload is needed.
+and its waiting clients are told to find their coordinator again. There is one exception. An operation whose result has
+`only_records` set does not change the shard before the append. If that append fails, no reload is needed.
 
-Loading runs in slices, one per iteration of the event loop. Timers run in `tick`. If a tick is overdue, the caller
-reads its sockets first, so that no member expires whose heartbeat has already arrived.
+A shard is loaded in small slices, one per iteration of the event loop. Timers run in `tick`. Before an overdue tick,
+the broker reads its sockets. Otherwise a group member could expire although its heartbeat has already arrived.
 
 A log is stalled when it cannot commit because too few replicas are in sync. Reads then run on a second copy of the
 shard that has replayed only the committed records, so they do not have to wait long.
@@ -76,7 +76,7 @@ class _ShardSlot(Generic[S]):
     batches: Iterator[bytes] | None = None  # what is left to replay; None before loading has begun
     retry_at_ms: int | None = None  # when to try loading again; 0 means at the next tick
     postponed: list[Decide[S]] = field(default_factory=list)  # operations to run once the shard is loaded
-    failed_ms: int | None = None  # when the log failed last
+    failed_ms: int | None = None  # the time of the log's most recent failure
     records: int = 0
     began_ms: int = 0
     committed: _CommittedShard[S] | None = None  # the copy that serves reads while the log is stalled
@@ -167,7 +167,7 @@ class CoordinatorRuntime(Generic[S]):
     ) -> CoordinatorReply[T]:
         """Run a request on a shard, and return its reply, an error code or a `Pending` of either.
 
-        `decide` must reply to the `Pending` that it is given.
+        `decide` is called with a `Pending`, and must address its reply to that object.
         """
         waiter: Pending[T | ErrorCode] = Pending()
         error = self.run(index, lambda shard, now: decide(shard, waiter, now))
@@ -353,7 +353,8 @@ class CoordinatorRuntime(Generic[S]):
             decision = decide(committed.shard, self._now())
             writes = decision.batch is not None or bool(decision.records)
             if (writes and not decision.only_records) or not decision.replies:
-                # The shard now depends on records that cannot be written, or holds a waiting request: discard it.
+                # Discard this copy of the shard. The operation has either changed it in a way that cannot be written to
+                # the log, or left a request waiting in it.
                 slot.committed = None
                 for waiter in committed.shard.unload():
                     waiter.complete(ErrorCode.COORDINATOR_NOT_AVAILABLE)
@@ -415,9 +416,10 @@ class CoordinatorRuntime(Generic[S]):
             self._waits.popleft()
 
     def _fail(self, slot: _ShardSlot[S], error: ErrorCode) -> None:
-        """Unload a shard whose state is ahead of its failed log, and reload it at the next tick.
+        """Unload a shard after its log has failed to store a change, and reload the shard at the next tick.
 
-        Repeated failures back off: on a full disk a due timer would otherwise reload the whole log at every tick.
+        After repeated failures, the reload is delayed. Otherwise, on a full disk, a timer's write would fail at every
+        tick, and the whole log would be reloaded each time.
         """
         if slot.shard is None:
             return  # an earlier failure has already unloaded the shard

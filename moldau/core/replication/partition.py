@@ -129,7 +129,8 @@ class Partition(LocalReplica):
         self.in_sync = in_sync
         self._isr_support = overseer
         if self.log.damage is not None and self.log.damage.kind is DamageKind.TAIL:
-            self.log.reject_appends(_LOST_TAIL)  # other replicas have records at these offsets
+            # New records would reuse offsets at which other replicas still have the lost records.
+            self.log.reject_appends(_LOST_TAIL)
         self.high_watermark = min(committed, self.high_watermark)
         self.log.replica.mark_replicated(self.high_watermark)
         self.advance()
@@ -189,7 +190,7 @@ class Partition(LocalReplica):
             return
         progress = in_sync.followers[follower]
         if broker_epoch != UNKNOWN and broker_epoch < progress.broker_epoch:
-            return  # a late request from an earlier process of the follower
+            return  # ignore a delayed request that the follower sent before it restarted
         before = progress.end_offset
         progress.broker_epoch, progress.start_offset = broker_epoch, start_offset
         progress.fetched(offset, self.log.written_offset, overseer.now_ms)
@@ -293,7 +294,7 @@ class Partition(LocalReplica):
     def delete_records(self, offset: int) -> int | ErrorCode:
         """Delete the records below `offset` (-1: the high watermark), and return the new log start offset.
 
-        The new offset is not durable yet; the caller waits for the directory's checkpoint.
+        The new offset is not durable yet. The caller must wait for the log directory's next checkpoint.
         """
         log = self.log
         if log.offline:
@@ -304,7 +305,7 @@ class Partition(LocalReplica):
             return ErrorCode.NOT_LEADER_OR_FOLLOWER
         if self.internal:
             return ErrorCode.INVALID_TOPIC_EXCEPTION
-        if log.config.cleanup_policy == ("compact",):  # an empty policy does allow DeleteRecords
+        if log.config.cleanup_policy == ("compact",):  # any other policy, even an empty one, allows DeleteRecords
             return ErrorCode.POLICY_VIOLATION
         if offset == HIGH_WATERMARK:
             offset = self.high_watermark

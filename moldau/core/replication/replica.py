@@ -40,8 +40,8 @@ class LocalReplica:
         self.synced_only = partition_log.durable
         self.high_watermark = partition_log.start_offset
         self.fetch_waiters: dict[FetchWaiter, None] = {}
-        self.in_sync: IsrState | None = None  # set on a leader that has followers
-        self.closed = False  # removed, or replaced after a role change
+        self.in_sync: IsrState | None = None  # set only if this replica is the leader and has followers
+        self.closed = False  # true once the replica is removed, or is replaced because it has become leader or follower
 
     @property
     def last_stable_offset(self) -> int:
@@ -60,7 +60,10 @@ class LocalReplica:
         return self.log.synced_offset if self.synced_only else self.log.written_offset
 
     def waiters_of(self, follower: int) -> dict[FetchWaiter, None]:  # noqa: ARG002 - a `Partition` tells them apart
-        """Return the waiting fetches of followers if `follower` is a broker id, or of consumers if it is -1."""
+        """Return the fetches that are waiting for records.
+
+        If `follower` is a broker id, return the fetches of followers. If it is -1, return the fetches of consumers.
+        """
         return self.fetch_waiters
 
     def notify_fetchers(self) -> None:

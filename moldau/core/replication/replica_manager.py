@@ -122,7 +122,7 @@ class ReplicaManager:
         self.turns: LoopTimeBudget | None = None  # optional, set at startup; limits the loading of stream indexes
         self.lease: LeaderLease | None = None  # optional, set at startup; needed for stream queries
         self.index_memory = IndexMemory()
-        self.failures: dict[int, int] = {}  # batches for partitions that are not here, by error code
+        self.failures: dict[int, int] = {}  # counts the batches sent to partitions that are not here, by error code
         self.refused = RejectedBatches()
         self.repairs = ReplicaRepairs(node_id, directories, self.get, self.followed.get, self._replace_damaged)
         self.log_ends = LogEndReporter(node_id, directories)
@@ -298,9 +298,9 @@ class ReplicaManager:
                         self._first_copies.resumed.add((topic.id, index))
 
     def _is_same_move(self, old: PartitionImage, state: PartitionImage) -> bool:
-        """Return whether both partition states belong to the same move of a replica to this broker.
+        """Return whether both partition states belong to the same reassignment of a replica to this broker.
 
-        They do not if the move was cancelled and started again.
+        A reassignment that was cancelled and started again counts as a different one.
         """
         starts = {move and move.started_ms for move in (old.last_move, state.last_move)}
         return self.node_id in old.adding and len(starts) == 1
@@ -363,7 +363,7 @@ class ReplicaManager:
                     self._follow(image, topic, index, self.peers)
 
     def _note_state(self, topic: TopicImage, index: int, state: PartitionImage) -> None:
-        """Pass on what compaction, repairs and throttles need to know of a partition."""
+        """Pass a partition's new metadata to the code that handles compaction, repairs and throttling."""
         if self.peers is not None:
             self.peers.move_throttle.note((topic.id, index), state)
         if self.node_id in state.isr:
@@ -413,7 +413,10 @@ class ReplicaManager:
             partition.stop_replication()
 
     def _stop_leading(self, partition: LedPartition) -> LedPartition:
-        """Close a leader replica. Return None, or the closed replica if it stays listed because its log is offline."""
+        """Close a leader replica, and return what should take its place in the list of led partitions.
+
+        That is normally None. If the log is offline, it is the closed replica.
+        """
         if partition is None or partition.closed:
             return partition
         if partition.log.offline:
@@ -423,7 +426,8 @@ class ReplicaManager:
                 self.on_lost_leadership(partition)
             return partition
         if self.on_lost_leadership is not None:
-            self.on_lost_leadership(partition)  # before `close`, whose errors would make a coordinator reload
+            # Notify first. `close` fails the waiting writes, which would make a coordinator reload its state.
+            self.on_lost_leadership(partition)
         partition.close(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         return None
 
@@ -603,7 +607,8 @@ class ReplicaManager:
     def _log_of(self, image: MetadataImage, topic: TopicImage, index: int, state: PartitionImage) -> PartitionLog:
         """Open the partition's log, and mark it as damaged if records were found to be missing at startup.
 
-        A lost end of the log is only logged if there is no other replica to restore it from.
+        If records are missing at the end of the log and no other replica exists, they cannot be restored. In that case,
+        log an error instead of marking the log.
         """
         partition_log = self._open_log(image, topic, index, state)
         partition_log.replica.set_under_replicated(len(state.isr) < len(state.replicas))

@@ -61,8 +61,10 @@ def personal_values(
 ) -> list[PersonalValue]:
     """Return an event's personal values and their paths in its parsed JSON, `tree`.
 
-    Raise JsonMismatch if a value cannot be located. Set `stored` for an event that is already in the log. Such an event
-    may be older than its subject field, which says whose data it is. The stream's name is then the subject.
+    Raise JsonMismatch if a value cannot be located.
+
+    Set `stored` for an event that is already in the log. Such an event may have been written before its class got a
+    subject field (the field that says whose data it is). The stream's name is then used as the subject.
     """
     search = _Search(stream, stored)
     search.visit(None, event, tree, path, ())
@@ -205,7 +207,8 @@ class _Search:
                 self.visit(rule, inner, tree, path, owners)
             elif key in (tree if isinstance(tree, dict) else range(len(tree)) if isinstance(tree, list) else ()):
                 self.visit(rule, inner, tree[key], (*path, key), owners)
-            elif not isinstance(value, msgspec.Struct):  # A struct omits only default values, which is safe.
+            # A struct needs no check, because it omits only fields that have their default value.
+            elif not isinstance(value, msgspec.Struct):
                 self._require_none(rule, inner, owners)
         for name, extra in (getattr(value, "__pydantic_extra__", None) or {}).items():
             if isinstance(tree, dict) and name in tree:

@@ -22,8 +22,8 @@ from moldau.eventstore.errors import StoreError
 from moldau.eventstore.projections.database import quoted, run_sql
 from moldau.eventstore.projections.staging import by_metadata
 
-# How long the switch waits for a lock. The wait is short, because it blocks new readers. It is also below
-# `deadlock_timeout`, so that a deadlock aborts the switch and not a reader.
+# How long the switch to the new tables waits for a lock. The timeout is short, because new readers are blocked during
+# the wait. It is also below `deadlock_timeout`, so that a deadlock aborts the switch and not a reader.
 _LOCK_TIMEOUT = "300ms"
 
 _IN_SCHEMA = "(SELECT oid FROM pg_namespace WHERE nspname = :schema)"

@@ -14,9 +14,9 @@ from moldau.eventstore.logs.log import StoredEvent
 class Delivery(NamedTuple):
     """One event to pass to a handler. Events with the same `lane` (a stream or a workflow instance) stay in order.
 
-    An upcaster can split a record into several events. `parts` is then their number, and `part` is this event's index.
-    `part` is None if the record was not split. `is_late` means that later events may already have been handled. If
-    `is_routed` is false, the workflow instance is unknown, and the lane is the stream.
+    An upcaster can split a record into several events. `parts` is then the number of those events, and `part` is this
+    event's index. `part` is None if the record was not split. `is_late` means that later events may already have been
+    handled. If `is_routed` is false, the workflow instance is unknown, so the event's stream is used as its lane.
     """
 
     stored: StoredEvent

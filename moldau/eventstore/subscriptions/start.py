@@ -1,7 +1,7 @@
 """Decides where a subscription resumes a partition, from the group's offset and the stored checkpoints.
 
-The checkpoints are in `TOPIC-parked`. The last one is used if the group's offset is missing, or is ahead of it. An
-offset that an operator has set takes precedence.
+The checkpoints are in the topic `TOPIC-parked`. The last checkpoint is used if the group has no committed offset, or if
+the committed offset is ahead of that checkpoint. An offset that an operator has set takes precedence.
 
 If the checkpoint depends on lost records, the run raises `EventsLost`. With `skip_deleted`, it continues from the last
 checkpoint before the loss.

@@ -1,4 +1,4 @@
-"""Writes the audit log's files, as `journal.py` lays them out. Its calls block."""
+"""Writes the audit log's files, in the layout that `journal.py` defines. All file operations here are blocking."""
 
 from __future__ import annotations
 

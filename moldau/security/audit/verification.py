@@ -75,9 +75,9 @@ def verify(files: Iterable[tuple[str, Iterable[bytes]]], known: KnownAuditLine |
 
 
 def _problems(link: AuditLine, previous: AuditLine | None, torn: int, first: bool) -> Iterator[str]:
-    """Yield a message for each way in which a line breaks the chain after `previous`.
+    """Yield a message for each way in which the line `link` fails to continue the hash chain after `previous`.
 
-    `torn` is the size of a half-written line before it, and `first` says whether it is the first line of its file.
+    `torn` is the size of any half-written line just before `link`. `first` is true for the first line of a file.
     """
     opening = _opening(link) if first else None
     if first and opening is None:

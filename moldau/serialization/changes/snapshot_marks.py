@@ -36,7 +36,7 @@ from moldau.core.base.decoding import prepared
 SNAPSHOT_HEADER = "moldau.snapshot"
 RENAMES_HEADER = "moldau.renames"
 # This header marks a change to a table whose full snapshot is still pending. It also marks deletes during that
-# snapshot. A sink may skip such a record if its table does not have the key yet.
+# snapshot. A sink may skip such a record if the target table has no row with the record's key yet.
 AWAITS_SNAPSHOT = ("moldau.reread", b"pending")
 # This header marks a delete whose cascaded changes are not in the database's log. It tells sinks that the source will
 # read the affected tables again.

@@ -33,7 +33,8 @@ Adapter = Callable[[Any], Any]
 def struct_reader(writer: ParsedSchema, kind: Any, *, validate: bool = False) -> TypedReader:
     """Return a function that decodes data of the schema `writer` into the Python type `kind`.
 
-    `validate` checks JSON against its schema. The function raises ValueError, and any error from `__post_init__`.
+    `validate` checks JSON against its schema. The returned function raises ValueError for invalid data, and passes on
+    any error from the type's `__post_init__`.
     """
     if writer.kind == "JSON":
         return _json_reader(writer, kind, validate=validate)

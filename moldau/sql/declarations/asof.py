@@ -106,7 +106,7 @@ class VersionJoin:
             )
         for column in join.parent.find_all(exp.Column) if join.side and self._using and join.parent else ():
             is_shared = column.is_star or column.name.lower() in self._using
-            # The version that marks a deleted row keeps its value in a USING column, because the join compares that
-            # column. The query would see that value instead of NULL.
+            # A deleted row should appear as NULL. But a USING column must keep its real value, because the join
+            # compares it. A query that reads this column would therefore see a value of the deleted row.
             if is_shared and column.table.lower() == self._alias.lower():
                 raise SqlError("to read this column of the keyed table, write the ASOF join with ON", column)

@@ -23,8 +23,9 @@ class TransactionTail:
     `end` and `position` start at the last stable offset. The high watermarks of all partitions are read twice:
     `high_watermark` is the first reading, and `later_watermark` the second.
 
-    `skipped` has the first offset of each transaction that is open at `end`, by producer id. `may_be_torn` means that a
-    transaction ended just after the high watermark, so other partitions may already include it.
+    `skipped` has the first offset of each transaction that is open at `end`, by producer id. `may_be_torn` is true if a
+    transaction ended just after the high watermark. The query might then read that transaction in other partitions, but
+    not in this one.
     """
 
     end: int

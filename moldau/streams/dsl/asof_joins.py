@@ -2,8 +2,8 @@
 
 The join pairs each left record with the nearest right record that has the same join key.
 
-Without `grace`, both sides are stored until they are retracted. A result is emitted at once, and is replaced whenever
-its nearest record changes. Such results have no event time.
+Without `grace`, the records of both sides are stored until they are retracted. A result is emitted at once, and is
+replaced whenever the nearest right record changes. Such results have no event time.
 
 With `grace`, the state is bounded. A left record waits until the event time of both sides has passed the record's time
 plus `grace`. This requires that the compared values are the records' timestamps. Where possible, the join verifies this
@@ -93,8 +93,8 @@ def add_asof_join(
 ) -> Step:
     """Check the arguments of an as-of join, add the join to the topology and return its step.
 
-    `has_proven_times` skips the check that `by` is the event time. Set it only if `by` is known to differ from the
-    timestamp by the same amount on both sides.
+    `has_proven_times` skips the check that `by` is the event time. Set it only if `by` is known to be the record's
+    timestamp plus a constant, and the constant is the same on both sides.
     """
     left, right = steps
     if how not in ("inner", "left"):
@@ -143,8 +143,8 @@ def _order(by: str | Expr | None, step: Step) -> Expr:
 def _is_event_time(field: str, step: Step) -> bool:
     """Return whether `field` is known to hold the event time of the step's records.
 
-    Return False if the field or the timestamp is computed. Raise ValueError if the field comes unchanged from a topic
-    that takes its event time from elsewhere.
+    Return False if that cannot be known, because the field or the timestamp is computed. Raise ValueError if the field
+    is known not to be the event time: it comes unchanged from a topic whose event time has another source.
     """
     what = step.what
     if isinstance(what, SourceNode) and not callable(what.timestamp):

@@ -62,7 +62,7 @@ class ProgramStorage(Protocol):
     def progress(self, *, stable: bool = False) -> dict[Partition, TaskProgress]:
         """Return the program's committed offsets with their metadata.
 
-        The call waits for open transactions if `stable` is true, or while `exclusive` is held.
+        The call waits for open transactions if `stable` is true, or if the caller holds the lock from `exclusive()`.
         """
 
     def topic_id(self, topic: str) -> str:
@@ -118,7 +118,7 @@ class ProgramStorage(Protocol):
     def open_writer(self, topics: Collection[str]) -> None:
         """Prepare `write` for these topics, and abort any open transaction of a killed rebuild.
 
-        The caller must hold `exclusive`.
+        The caller must hold the lock from `exclusive()`.
         """
 
     def replace_topics(self, topics: Collection[str]) -> None:

@@ -155,7 +155,8 @@ def keyed_by_fields(fields: Sequence[str], batch: ColumnBatch) -> ColumnBatch:
     frame = drop_columns(frame, *(name for name in frame.columns if name.startswith(RECORD_MARK)))
     if fields:
         return batch.having(with_keys(frame, group_keys(select_columns(frame, fields), nulls=True)))
-    if CHANGE in frame.columns:  # retract explicitly, because without a key no new value replaces the old one
+    # Turn old values into plain retractions, because without a key a new value cannot replace them.
+    if CHANGE in frame.columns:
         frame = frame.with_columns(frame[CHANGE].set(frame[CHANGE] < 0, int(ChangeKind.RETRACT)))
     return batch.having(frame.with_columns(pl.lit(None, pl.Binary).alias(KEY)))
 
@@ -217,8 +218,8 @@ def mapped_records(
 ) -> ColumnBatch:
     """Apply a `map_record` function, which may change each record's key, value, timestamp and headers.
 
-    A result without a value is a tombstone, and becomes a DELETE. `is_timed` forbids changing the timestamp, because a
-    later step relies on the watermark.
+    A result without a value is a tombstone, and becomes a DELETE. If `is_timed` is true, a later step relies on the
+    watermark, so the function must not change the timestamp.
     """
     frame = batch.frame
     deletes = {} if is_timed else _deletes_with_other_headers(batch)
@@ -233,8 +234,9 @@ def mapped_records(
 
     results = _results(apply, _stream_records(batch), batch, rejections)
     for at, delete in deletes.items():
-        # For a delete, the function is called twice. The call above got the old row, and gave the tombstones' keys.
-        # This call gets the delete's headers, and gives the tombstones' headers. If it fails, the first results stay.
+        # For a delete, the function is called twice. The first call, above, received the old row and determined the
+        # tombstones' keys. This second call receives the delete's headers and determines the tombstones' headers. If it
+        # fails, the results of the first call are used unchanged.
         with suppress(*RECORD_ERRORS):
             results[at] = [(*row[:-1], other[-1]) for row, other in zip(results[at], apply(delete), strict=True)]
     if SAME_VALUE in frame.columns:
@@ -325,7 +327,8 @@ def _results(
 def _succeeded(batch: ColumnBatch, outcomes: list[Any]) -> tuple[pl.DataFrame, list[Any]]:
     """Return the internal columns and the results of the records whose result is not FAILED.
 
-    The columns of fields are left out, because the user's function may have changed the values.
+    The columns that hold the values' fields are left out. They may be outdated, because the user's function may have
+    changed the values.
     """
     frame = batch.frame.select(internal_columns(batch.frame))
     results = [result for result in outcomes if result is not FAILED]

@@ -118,8 +118,8 @@ def _remove_expired(directory: str) -> None:
 def _candidates(directory: str) -> Iterator[str]:
     """Yield the paths of the identity files to try, first the existing files and then new ones.
 
-    The files of killed processes come first. The newest is tried first, because the group has probably dropped older
-    members already.
+    The files of killed processes come first, newest first. A process that was killed long ago matters less, because the
+    consumer group has probably dropped it already.
     """
     # File names include the host name, so that a copied directory does not give two machines one identity.
     host = socket.gethostname()

@@ -35,8 +35,8 @@ def fingerprint(topic: str | None, key: object, value: object) -> int:
 def with_headers(record: int, headers: Headers | None) -> int:
     """Combine a record's hash with the total size of its headers.
 
-    The hash `record` does not cover headers, because delivery reports lack them. The headers' contents are not used,
-    because a value such as a trace id changes when the record is produced again.
+    `record` is a hash that does not cover the headers, because delivery reports lack them. Only the headers' size is
+    added here. Their contents, such as a trace id, may change when the record is produced again.
     """
     return hash((record, sum(len(name) + len(value or b"") for name, value in headers or ())))
 
@@ -45,7 +45,7 @@ class RejectedRecords:
     """Remembers the records that the broker has rejected, even when the process restarts its clients.
 
     `suspects` has the records of rejected batches. `rejected` has the records that also failed when sent alone.
-    `findings` counts the new entries.
+    `findings` grows with each new entry, so that a caller can tell whether an attempt has revealed anything.
     """
 
     def __init__(self) -> None:
@@ -69,8 +69,8 @@ class RejectedRecords:
     def use_batch_settings(self, settings: dict[str, int]) -> None:
         """Set the batch settings for the next producers. If the settings are new, clear `suspects`.
 
-        The suspected records may be accepted in smaller batches. As suspects they would be sent one by one, which takes
-        too long for a transaction.
+        `suspects` holds the records of rejected batches, which are normally resent one by one. That takes too long for
+        a transaction, and may be unnecessary: the broker may accept the records in smaller batches.
         """
         if settings != self.batch_settings:
             self.suspects.clear()  # any invalid records will be rejected and found again

@@ -134,7 +134,7 @@ class StreamWorker(WorkerContext):
     def _close_stores(self) -> None:
         """Close the state stores, and remove abandoned spill files.
 
-        This is not done when a session ends, so that queries still work while the cluster is unreachable.
+        The stores stay open between reconnections, so that queries still work while the cluster is unreachable.
         """
         if self.engine is not None:
             self.engine.memory.close()
@@ -153,7 +153,8 @@ class StreamWorker(WorkerContext):
                 prepare_outputs(cluster, self.plan, warns=self.session is None)
                 problem = ""
             except MissingSourceTopic as error:
-                if self.once or self.session is not None:  # do not wait for a topic that was deleted while running
+                # Fail instead of waiting with `once`, or if the topic was deleted after the program started.
+                if self.once or self.session is not None:
                     raise
                 problem = f"waiting for an input: {error}"
             # Commit the start offsets even while an input is missing, so that records written during the wait are not
@@ -231,7 +232,7 @@ class StreamWorker(WorkerContext):
 
         def committed(session: WorkerSession) -> None:
             backoff.succeeded()
-            if session.has_run:  # an empty commit before any work does not show that the error is gone
+            if session.has_run:  # a commit proves that the error is gone only if some work preceded it
                 self.retried_error = None
             self._retention.check(session.writer.take_timestamps(), time.time_ns() // 1_000_000)
             self._warn_of_late(session.dropped.get(LATE, 0))
@@ -249,7 +250,8 @@ class StreamWorker(WorkerContext):
                 self.snapshots.take(engine.states, last=True)
             except (KafkaException, KafkaError, TlsFailed, Unreachable, WriteFailed) as error:
                 if isinstance(error, TlsFailed) and not self._has_connected():
-                    raise  # the settings are wrong; later TLS errors are retried, because they may be temporary
+                    # TLS has never worked, so the settings are wrong. After a first success, TLS errors are retried.
+                    raise
                 self.timeout.failed()
                 self.refusals.transaction_failed()
                 if isinstance(error, KafkaException) and error.args[0].code() == ErrorCode.INVALID_TRANSACTION_TIMEOUT:

@@ -106,8 +106,8 @@ def _name_pattern(node: ast.AST) -> str:
 def argument(function: object, parameter: str | int, value: object) -> UsedValue:
     """Return an argument's value together with the function's parameter that receives it.
 
-    The value is a default, or an argument of `functools.partial`. The parameter's uses in the source show whether the
-    function changes the value, for example by using it as a cache.
+    The value is a default, or an argument of `functools.partial`. The parameter is needed to find out from the source
+    code whether the function changes the value, for example by using it as a cache.
     """
     if not isinstance(function, FunctionType) or (definition := _definition(function)) is None:
         return UsedValue(value)

@@ -58,7 +58,7 @@ class PartSpec(msgspec.Struct, frozen=True):
     state: str = ""
     once: bool = False
     watch: bool = False
-    pem_files: dict[str, str] = {}  # the source files of the certificates in `client`, by setting
+    pem_files: dict[str, str] = {}  # for each certificate setting in `client`, the file that its value was read from
 
     @property
     def own_name(self) -> str:

@@ -75,7 +75,7 @@ class Migrations:
         return {**self.known.position, **self.cascades.position}
 
     def begin(self, tables: Sequence[TableId], place: str) -> None:
-        """Load all table definitions from the catalog, for a stream that begins at `place`.
+        """Load all table definitions from the catalog, before the binlog is streamed from the position `place`.
 
         The caller must call `is_ahead_until` afterwards.
         """
@@ -110,7 +110,7 @@ class Migrations:
         return not known.is_exact or known.key is None
 
     def reached(self, place: Order) -> None:
-        """Note that all events before this place are handled."""
+        """Record that all events before the binlog position `place` have been handled."""
         if self.known.ahead_until is not None and place >= self.known.ahead_until:
             self.known.ahead_until = None
 
@@ -142,7 +142,7 @@ class Migrations:
         return set(self._settings.message_key(table, list(known.columns), known.key or ()))
 
     def _differs(self, known: KnownTable, table: Table) -> bool:
-        """Return whether a captured column has another name, or another kind of type, in the two definitions.
+        """Return whether a captured column differs in its name or kind of type between the two definitions.
 
         Other columns are ignored, because the catalog may hide them from the user.
         """
@@ -344,7 +344,8 @@ class Migrations:
         known, table = self.known.get(name) or _UNKNOWN, self._catalog.describe(name)
         is_later = table is not None and known.is_exact and self._differs(known, table)
         if is_later and (not is_truncated or "t" in settings.skipped_operations):
-            table, causes[name] = None, cause  # a record must not show columns that are added later in the binlog
+            # The catalog already shows a later version of the table. Do not put those columns into a record.
+            table, causes[name] = None, cause
         events = CapturedTable(settings, table or Table(name, (), ())).events
         if is_truncated:
             return settings.history.truncated(events, context.source(name))
@@ -372,7 +373,8 @@ class Migrations:
                 cause = self._settings.history.added_column(table, edit.new)
         if cause:
             causes[table] = cause
-            # The key may have changed; forget it, so that it causes no second snapshot.
+            # Forget the key, which may have changed. Otherwise the next row event would reveal the new key, and trigger
+            # a second snapshot.
             after = replace(after, key=None)
         elif any(edit.new and self._is_captured(table, after, edit.new) for edit in effect.columns):
             self._settings.history.altered(table)

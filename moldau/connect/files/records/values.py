@@ -163,9 +163,8 @@ class FileValues:
     ) -> list[dict[str, Any]]:
         """Return the values, with each value above `most` bytes replaced by pieces of its line.
 
-        To leave room for the text, a piece has only the standard log fields and the fields in `own`. `own` has the
-        fields that the connector adds to each record. To save time, the values of short lines are assumed to fit.
-        `measure_all` turns this shortcut off.
+        To leave room for the text, a piece has only the standard log fields and the connector's own fields (`own`). To
+        save time, the values of short lines are assumed to fit, unless `measure_all` is true.
         """
         fitting, is_split = [], False
         short = -1 if measure_all else most // _GROWTH
@@ -210,7 +209,7 @@ def _repeated_name(cells: Sequence[str]) -> str | None:
 def _split_values(
     fitting: list[Any], texts: Sequence[str], values: list[dict[str, Any]], own: Mapping[str, Any], most: int
 ) -> list[Any]:
-    """Return the values after splitting (`fitting`), together with the original `values` for the transforms."""
+    """Bundle the split values (`fitting`) with the unsplit `values`, which the connector's transforms need."""
     pairs = zip(texts, values, strict=True)
     are_lines = all(value["message"] == text or oversized.size_of(value) <= most for text, value in pairs)
     return oversized.SplitValues(fitting, values, most, own=own, are_lines=are_lines)

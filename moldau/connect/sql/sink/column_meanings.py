@@ -41,8 +41,8 @@ class ColumnMeanings:
     def check(self, table: SqlTable, schemas: Mapping[str, Schema], keys: Sequence[str], binary_mode: str) -> None:
         """Warn once about each field whose column has a misleading type.
 
-        Raise UnusableTable if an earlier release stored a numeric key as Base64 text. Updates and deletes would no
-        longer find those rows.
+        Raise UnusableTable if an earlier release of Moldau stored a numeric key as Base64 text. Keys now arrive as
+        numbers, so updates and deletes would no longer find those rows.
         """
         for field, schema in schemas.items():
             form = table.name, field, schema.type, schema.name

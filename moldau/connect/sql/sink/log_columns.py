@@ -196,8 +196,9 @@ class LogColumns:
     def _misfitting(self, table: SqlTable | None, fields: Collection[str], values_of: _ValuesOf) -> set[str]:
         """Return the fields that the table cannot store.
 
-        Such a field has an invalid name or a generated column, or is a field like `level` whose values do not fit its
-        column.
+        There are three causes: the field's name is invalid, its column is a generated column, or its values do not fit
+        the column. The last cause applies only to fields like `level`, which the log parser has copied to a standard
+        field.
         """
         misfits = set(filter(self._tables.column_name_problem, _without_column(table, fields)))
         if table is not None:

@@ -107,7 +107,10 @@ class ShareShard:
         return snapshot(key, state, wall_ms)
 
     def read(self, key: SharePartitionKey, request: read_share_group_state.PartitionData, wall_ms: int) -> Outcome:
-        """Validate a read of the state, and store a newer leader epoch to fence earlier leaders."""
+        """Validate a request to read the state.
+
+        If its leader epoch is newer, store the epoch to fence earlier leaders.
+        """
         state = self.states.get(key)
         if state is None:
             return _uninitialized("Read")

@@ -3,8 +3,8 @@
 All steps in this module are fast and run on the event loop. The file `cleaner-offset-checkpoint` records how far each
 log is clean. The file is written after the swap, so after a crash between the two steps the work is only repeated.
 
-Only stable segments are compacted: synced, fully indexed and below the recovery point. So recovery never scans a
-compacted segment, and no running checkpoint writes into a replaced index.
+Only stable segments are compacted: synced, fully indexed and below the recovery point. As a result, recovery never
+scans a compacted segment. Also, a running checkpoint cannot write into an index that compaction has replaced.
 
 Event topics are never compacted. For them, the cleaner removes the events of deleted streams: see `removal_schedule`.
 """
@@ -59,7 +59,8 @@ class CleanerBackend(Protocol):
 class _CleanOffset(NamedTuple):
     """The offset below which a log is clean.
 
-    `generation` is a number that changes whenever the log is truncated. The offset is then no longer valid.
+    `generation` is a number that changes whenever the log is truncated. The offset is valid only while the log still
+    has this number.
     """
 
     offset: int
@@ -168,7 +169,7 @@ class LogCleaner:
     def _start_removal(self, config: CleanerConfig, now_ms: int, unstable: list[LogDirectory]) -> bool:
         """Start removing deleted streams from a log where that is due. Return whether a round has started.
 
-        Directories that first need a checkpoint are added to `unstable`.
+        If a log cannot be cleaned until its directory has been checkpointed, the directory is added to `unstable`.
         """
         self._removals.forget_deleted_logs()
         for directory, log, cleaned_to in self._available(now_ms, lambda log: log.stream_index is not None):
@@ -188,7 +189,7 @@ class LogCleaner:
     def _start_compaction(self, config: CleanerConfig, now_ms: int, unstable: list[LogDirectory]) -> bool:
         """Start compacting the dirtiest log that is ready. Return whether a round has started.
 
-        A directory that first needs a checkpoint is added to `unstable`.
+        If a log cannot be cleaned until its directory has been checkpointed, the directory is added to `unstable`.
         """
         due = dirtiest_first(self._candidates(now_ms))
         for candidate in due:
@@ -268,7 +269,8 @@ class LogCleaner:
             first_dirty=dirt.first_dirty,
             upto=dirt.upto,
             now_ms=self._clock.wall_ms(),
-            # Use each producer's last batch below `upto`, because a follower may truncate later batches.
+            # Tell the cleaner each producer's last batch below `upto`. Later batches do not count, because a follower
+            # may still lose them in a truncation.
             producers={
                 producer_id: LastRecord(offset, epoch) for producer_id, epoch, offset in log.producers.newest(dirt.upto)
             },
@@ -414,7 +416,8 @@ class LogCleaner:
         if directory.offline:
             self._round = None
         else:
-            # Delete by path, because the process may have written into the directory of a new log with the same name.
+            # Delete by path. If the log was recreated meanwhile, the cleaner process may have written its temporary
+            # files into the new log's directory, which has the same path.
             work = partial(_remove_leftovers, directory.files, running.job.directory)
             directory.in_background(work, self._swept)
 
@@ -472,7 +475,7 @@ def _request_checkpoint(directory: LogDirectory) -> None:
 
 
 def _stable_range(candidate: LogToClean) -> DirtyRange:
-    """Return the dirty range, limited to segments whose files are final and synced.
+    """Return the part of a log's uncompacted range whose segment files are final and synced.
 
     A busy log always has unfinished segments. They are left for the next round, so that they do not delay this round.
     """

@@ -1,4 +1,4 @@
-"""Verifies segment data from before the broker's start, when that data is first read.
+"""Verifies segment data that was written before the broker started. Each range is verified on its first read.
 
 Disks can flip bits, and a batch's CRC does not cover its offset. So the broker checks both the CRCs and the order of
 the offsets, once for each range. Bytes that the running broker wrote itself are verified only when they are sent to a
@@ -123,8 +123,8 @@ class UnverifiedRange(NamedTuple):
         scan.chunk = CHUNK
         problem: str | None = None
         good, next_offset = self.start, self.next_offset
-        # If the last batch followed an offset gap, its offset may be corrupt. This then holds the values of `good` and
-        # `next_offset` from before that batch.
+        # A batch that follows an offset gap may have a corrupt offset. After such a batch, `suspect` holds the previous
+        # values of `good` and `next_offset`, so that the batch can still be rejected.
         suspect: tuple[int, int] | None = None
         for position, size, header in scan:
             if header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] >= self.limit:

@@ -74,8 +74,10 @@ class BrokerServices:
     quotas: ClientQuotaManager | None = None  # None while no client quota is defined
     logins: LoginServices | None = None  # for SASL listeners
     to_controller: ControllerChannel | None = None  # forwards requests to the active controller
-    controller_table: DispatchTable | None = None  # the guarded handlers of the controller listeners
-    tenant_table: Callable[[Tenant], DispatchTable] | None = None  # for a tenant's connection
+    # The request handlers of the controller listeners, with their ACL checks.
+    controller_table: DispatchTable | None = None
+    # Returns the request handlers for a tenant's connection.
+    tenant_table: Callable[[Tenant], DispatchTable] | None = None
     tenant_limits: TenantLimiter | None = None  # set when the node is assembled
     remote: RemoteStatus | None = None  # None without tiered storage
     of_clients: BrokerServices | None = None  # on controller listeners: the services for forwarded client requests

@@ -40,8 +40,9 @@ if TYPE_CHECKING:
 log = logging.getLogger("moldau.server")
 
 STAMPS = "stamps"
-# A controller waits this many intervals before it first writes a timestamp into the claim. If it was started from a
-# disk snapshot, this gives the original cluster time to write one first, which reveals the restore.
+# A controller waits this many intervals before it first writes a timestamp into the store's ownership file. The
+# controller may have been started from a disk snapshot. The wait then lets the original cluster write a newer timestamp
+# first, which reveals the restore.
 FIRST_STAMP_INTERVALS = 3
 STAMP_WAIT = "the cluster has made sure that it does not run on a disk snapshot, a few minutes after a start"
 
@@ -81,7 +82,9 @@ class Ownership:
 
     @property
     def writer(self) -> Writer:
-        """This cluster's identity and restore state. Before a write, they are compared with the store's owner."""
+        """This cluster's identity and restore state, which are checked against the remote store's owner
+        before a write.
+        """
         image = self._controller.image
         takeover = _takeover(image)
         is_restored = takeover in (self._restored_at, image.config(*RESTORED).get(TAKEOVER))
@@ -139,7 +142,8 @@ class Ownership:
     ) -> None:
         """Record the result of claiming the remote store in the metadata, and schedule the next attempt.
 
-        After a success, `stamp` is committed as the timestamp that the next attempt writes into the claim.
+        After a success, `stamp` is committed too. The next attempt writes that timestamp into the store's ownership
+        file.
         """
         self._is_claiming = False
         self._claim_ms = now_ms + config.task_interval_ms

@@ -29,7 +29,7 @@ class SharedRate:
         self.free_until: float = math.inf
         self.limit: int | None = None  # per second
         self._burst_ms = burst_ms
-        self._settled = 0  # the part of `used` that the buckets include
+        self._settled = 0  # how much of `used` has already been charged to the token buckets
         self._at_ms = 0
         self._share = self._tokens = self._paced = 0.0
 
@@ -57,12 +57,12 @@ class SharedRate:
         return int(1000 * max(0.0, -self._tokens / self.limit, -self._paced / self._share))
 
     def _settle(self, limit: int, elsewhere: int, now_ms: int) -> None:
-        """Refill both buckets, and charge the new local usage and the amount used `elsewhere`."""
+        """Refill both token buckets. Then charge the new local usage, and the other brokers' usage (`elsewhere`)."""
         local, self._settled = self.used - self._settled, self.used
         elapsed_s, self._at_ms = (now_ms - self._at_ms) / 1000, now_ms
         burst_s = self._burst_ms / 1000
-        # Cap the tokens at the burst size first, and then charge. Otherwise a long pause would pay for a burst of any
-        # size.
+        # Cap the tokens at the burst size first, and then charge. Otherwise the tokens from a long idle period would
+        # allow a burst of any size.
         self._tokens = min(limit * burst_s, self._tokens + limit * elapsed_s) - local - elsewhere
         self._paced = min(self._share * burst_s, self._paced + self._share * elapsed_s) - local
         self.free_until = self.used + min(self._tokens, self._paced)

@@ -13,8 +13,8 @@ A schema that was registered as source text is stored with `TEXT_MARK`, and uses
 `descriptor` counting, because Moldau has already written their records that way. The environment variable
 `MOLDAU_PROTOBUF_INDEXES` overrides this for schemas with `map<>`.
 
-If the indexes could name two messages, a reader picks the message that has all fields of the record. If both or neither
-do, it uses the schema's counting and logs a warning.
+The two ways of counting may lead to two different messages. A reader then picks the message that has all fields of the
+record. If both or neither do, the reader uses the schema's way of counting and logs a warning.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ def has_message_after_map(messages: Sequence[Any]) -> bool:
 class MessagePaths:
     """Maps between the messages of one Protobuf file and their indexes in records.
 
-    `is_certain` means that all writers are known to use `counting`.
+    `counting` says whether map fields take an index. `is_certain` means that all writers are known to count this way.
     """
 
     def __init__(self, file: Any, pool: Any, counting: Counting, *, is_certain: bool) -> None:

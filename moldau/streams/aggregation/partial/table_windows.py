@@ -103,7 +103,7 @@ class TableWindows:
         return changed
 
     def _touched(self, keys: pl.DataFrame, starts: Sequence[int]) -> pl.DataFrame:
-        """Return the window rows that combine any of the (group, time slice) pairs in `keys`.
+        """Return the window rows that are affected by the (group, time slice) pairs in `keys`.
 
         Only windows whose start time is in `starts` are included.
         """
@@ -141,7 +141,7 @@ class TableWindows:
         return [ClosedRows(0)]
 
     def _small_windows(self, starts: Sequence[int], most_rows: int) -> Sequence[int]:
-        """Return as many of the first windows in `starts` as are in memory and can be closed in one step."""
+        """Return the leading windows of `starts` that are in memory and small enough to be closed together."""
         for count, start in enumerate(starts):
             panes = self._view.panes(start)
             rows = max(map(self._store.memory_rows, panes), default=0)

@@ -53,8 +53,8 @@ class _Move(NamedTuple):
 class Fold(NamedTuple):
     """Describes how an aggregate merges states and turns a state into a JSON result.
 
-    `combine` merges two states, neither of which is None. `finish` computes the result of a state. `empty`, if set, is
-    used instead as the result of the empty state.
+    `combine` merges two states, neither of which is None. `finish` computes the result of a state. `empty` is the
+    result for a frame without values. If `empty` is None, `finish` computes that result too.
     """
 
     combine: Callable[[Any, Any], Any]

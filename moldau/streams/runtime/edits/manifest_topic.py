@@ -86,7 +86,7 @@ class ManifestTopic:
 
     def record_producer(self, transactional_id: str) -> None:
         """Record a producer's id before its first write, so that a rebuild can recognize the program's records."""
-        # Old brokers, such as Kafka 2, cannot report the id. A rebuild then finds it in the changelogs.
+        # Old brokers, such as Kafka 2, cannot report the producer id. A rebuild then finds the id in the changelogs.
         with suppress(MoldauError):
             self.add_producers({transaction(self._connection, transactional_id).producer_id})
 
@@ -103,7 +103,7 @@ class ManifestTopic:
             self.producers |= new
 
     def _put(self, records: list[tuple[bytes, bytes]], *, is_vital: bool) -> None:
-        """Append records to the topic. If that is forbidden and they are not vital, only log a warning."""
+        """Append records to the manifest topic. If access is denied and `is_vital` is false, only log a warning."""
         try:
             append_records(self._connection, self._cluster, self.name, records, {"cleanup.policy": "compact"})
         except KafkaException as error:

@@ -93,5 +93,8 @@ class _Conversion:
 
 
 def converted(stream: Stream, result: ValueType, columns: str, convert: Callable[[Any], Any]) -> Stream:
-    """Add a step that converts each row to the type `result`. `columns` is the step's fingerprint."""
+    """Add a step that converts each row to the type `result`.
+
+    The step counts as edited only if the text `columns` changes. The code of `convert` is not compared.
+    """
     return stream._then(MapNode(_Conversion(columns, convert), many=False, is_builtin=True), result)

@@ -34,7 +34,7 @@ class ShuffleProgress(msgspec.Struct, array_like=True, tag=2, omit_defaults=True
 class OperatorCheckpoint(msgspec.Struct):
     """The schema and input progress that an operator's task stores.
 
-    A sender is an upstream partition. Whether it is idle is not stored, because it will report that again.
+    A sender is an upstream partition. A sender's idle state is not stored, because the sender will report it again.
     """
 
     shape: str

@@ -71,7 +71,10 @@ class Chunks:
         return self._current(table).events, source
 
     def visible_end(self) -> Order | None:
-        """Return the end of the binlog, or None while a streamed transaction is not yet visible to queries."""
+        """Return the position of the binlog's end.
+
+        Return None if a transaction that was already read from the binlog is not yet visible to queries.
+        """
         try:
             return self._server.log_end() if self._begin_view() else None
         finally:

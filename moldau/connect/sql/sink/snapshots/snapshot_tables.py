@@ -6,9 +6,9 @@
 A "copy" is a target table together with the topic that fills it. `id` is the SHA-256 of the connector, the table and
 the topic, and COPY stands for the first 16 digits of `id`.
 
-A key table has the same column types as the target's key, so that the database compares keys in the same way. It is
-dropped after its snapshot's last transaction, because in MySQL a DROP would commit that transaction early. A key table
-that a crash leaves behind is dropped at the next start.
+A key table has the same column types as the target's key, so that the database compares keys in the same way. The key
+table is dropped only after the snapshot's last transaction, because in MySQL a DROP would commit that transaction
+early. If a crash leaves a key table behind, it is dropped at the next start.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ class SnapshotTables:
         return None if content is None else msgspec.json.decode(content, type=prepared(SnapshotProgress))
 
     def save(self, copy: Copy, progress: SnapshotProgress) -> None:
-        """Store the snapshot progress of a table and topic. The caller must hold their exclusive lock."""
+        """Store the snapshot progress of a table and topic. The caller must hold the exclusive lock for that pair."""
         # Do not sort the JSON, because the order of `progress.keys` must match the key table's columns.
         connection, content = self._db.connection, msgspec.json.encode(progress).decode()
         is_own = _PROGRESS.c.id == self._id(copy)
@@ -162,8 +162,9 @@ class SnapshotTables:
     def _has_heirs(self, table: SqlTable) -> bool:
         """Return whether a PostgreSQL table has inheritance children, which a DELETE must not touch.
 
-        If the table has triggers or rules, they may route its own rows to its children, and a DELETE must reach those
-        rows. A child then counts only if it mirrors a source table of its own.
+        A table with triggers or rules is a special case. They may redirect the table's own rows to its children, and a
+        DELETE must reach those rows. For such a table, return True only if a child is the target for another source
+        table.
         """
         if self._db.family != "postgresql":
             return False
