@@ -105,8 +105,8 @@ class LoginFailed(MoldauError):
 class TlsFailed(LoginFailed):
     """The TLS handshake failed.
 
-    librdkafka has its own TLS library and CAs, so it may succeed where Python fails. `certain` is True if it would fail
-    too.
+    librdkafka has its own TLS library and CAs, so it may succeed where Python fails. `certain` is True if librdkafka
+    would fail too.
     """
 
     def __init__(self, message: str, *, certain: bool = False) -> None:

@@ -29,9 +29,10 @@ class Destinations:
         return True
 
     def partition_counts(self, topics: Collection[str]) -> dict[str, int]:
-        """Return the partition count of each routed topic, keyed by its name before routing.
+        """Return the partition count of the topic to which each of `topics` is routed.
 
-        Topics that are not known to exist yet are left out. A count stays the same until the task restarts.
+        The result is keyed by the names in `topics`. Topics that are not known to exist yet are left out. A count stays
+        the same until the task restarts.
         """
         return dict.fromkeys(topics, 1)
 

@@ -28,7 +28,8 @@ class Inference(Protocol):
     def bind(self) -> pa.Schema:
         """Return the schema for the next attempt to run the statement.
 
-        Columns are only added or widened, so the number of attempts is finite.
+        A statement is run again when its table's columns change. Columns are only ever added or widened, so the number
+        of attempts is finite.
         """
 
     def search(self) -> bool:

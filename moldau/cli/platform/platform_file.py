@@ -172,8 +172,8 @@ def parse_platform(
 def _connector(where: str, table: Mapping[str, Any]) -> dict[str, str]:
     """Flatten a connector's table to its settings.
 
-    A TOML key cannot be both a value and a table, so the lists `transforms` and `predicates` are derived from the names
-    of their subtables.
+    In TOML, `transforms` cannot be both a list of names and a table of settings. The list is therefore derived from the
+    names of the subtables. The same applies to `predicates`.
     """
     lists = {key: ",".join(table[key]) for key in ("transforms", "predicates") if isinstance(table.get(key), dict)}
     return lists | texts(table, where)

@@ -77,7 +77,7 @@ _TOPIC_ERRORS = frozenset(
 class Applier:
     """Validates and applies planned changes.
 
-    The `ledger` records which items `moldau apply` has created. Without it, `--prune` can never delete them.
+    The `ledger` records which items `moldau apply` has created. `--prune` deletes only items that are recorded there.
     """
 
     def __init__(
@@ -91,7 +91,8 @@ class Applier:
     def check(self, changes: Sequence[PlannedChange]) -> None:
         """Validate planned changes without applying them. Raise PlanRejected with all problems found.
 
-        The broker validates tenants, topics and groups. New ACLs need an authorizer, and passwords must be available.
+        Changes of tenants, topics and groups are sent to the broker for validation. This method also checks that the
+        cluster has an authorizer for any new ACLs, and that all passwords are available.
         """
         problems = tenant_problems(self._connection, changes)
         new_limits = {change.key for change in changes if change.key.kind == TENANT_SETTING}
@@ -102,7 +103,7 @@ class Applier:
                 if error.args[0].code() not in _TOPIC_ERRORS:
                     raise
                 if reached_limit(error.args[0].str()) in new_limits:
-                    continue  # ignore the old limit: the plan changes it before it changes the topic
+                    continue  # the topic exceeds a tenant limit, but the plan changes that limit first
                 problems.append(f"topic {part[0].key.name}: {error.args[0].str()}")
                 if error.args[0].code() == ErrorCode.INVALID_REPLICATION_FACTOR:
                     problems[-1] += " For a smaller cluster, use --replicas-max to give topics fewer replicas"

@@ -315,8 +315,10 @@ class DeadLetterRetry(ExitStack):
     def _write(self, key: PartitionKey, job: Record) -> str:
         """Write a job to a partition. Return the error message, or an empty string on success.
 
-        A job that is too large is tried again with compression. The call waits for the acknowledgement. If several jobs
-        were in flight and one failed, the next run would write the later jobs a second time.
+        A job that is too large is tried again with compression.
+
+        The call waits for the acknowledgement, so only one job is in flight. Otherwise a job could fail after later
+        jobs had succeeded. The next run would resume at the failed job, and write the later jobs a second time.
         """
         for compression in range(len(_COMPRESSIONS)):
             error = _send(self._producer(compression), key, job)

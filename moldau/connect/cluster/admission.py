@@ -1,7 +1,9 @@
-"""Decides whether a worker that cannot form its cluster may run standalone, with the connectors in its files.
+"""Decides whether a worker that cannot form its cluster may run standalone.
 
-Release 0.2 ignored `config.storage.topic`, so that a file written for Kafka Connect could be used. Such a worker must
-keep working, and its connectors need no cluster.
+A standalone worker runs the connectors that are defined in its configuration files.
+
+Release 0.2 ignored `config.storage.topic`, so that a worker could run standalone with a file written for Kafka Connect.
+Workers with such a file must keep working after an upgrade.
 
 A worker runs alone in these cases:
 

@@ -68,8 +68,8 @@ class ForwardRequests:
 
         Stop after a request that needs an acknowledgement or fills a batch. Yield nothing if no request is complete.
 
-        If there are several batches, the last one is never empty. So once the last batch is committed, the caller knows
-        that all of them are.
+        If there are several batches, the last one is never empty. The caller can therefore wait for the commit of the
+        last batch, which implies that all batches are committed.
         """
         batch, taken, most = Batch(), 0, self.queue_bytes // _BATCHES_PER_QUEUE
         try:

@@ -40,8 +40,8 @@ class CsvDialect:
     def row_end(self, lines: Sequence[str], first: int, cells_max: int) -> int | None:
         """Return the index of the line after the CSV row that begins at line `first`.
 
-        Return None if a quoted cell is still open after the last line. Several lines form one row only if that row is
-        valid and has at most `cells_max` cells. A stray quote therefore affects only its own line.
+        Return None if a quoted cell is still open after the last line. Several lines are joined into one row only if
+        the result is valid and has at most `cells_max` cells. A stray quote therefore affects only its own line.
         """
         quote, count = self.quote, 1
         if not quote or lines[first].count(quote) % 2 == 0:

@@ -48,8 +48,8 @@ class ValueParser:
     ) -> None:
         """Wrap the line parser `parse`, which normally sees only the first line of a multiline text.
 
-        If `takes_record(first_line)` is true, the parser gets the whole text instead. With `spans_lines`, it gets the
-        whole text after it has failed on the first line.
+        If `takes_record(first_line)` is true, the parser gets the whole text instead. With `spans_lines`, the parser
+        tries the first line, and then the whole text if that fails.
         """
         self.repeated_hours = RepeatedHours()  # the caller replaces it with the timestamp parser's instance
         self._parse = parse
@@ -93,7 +93,8 @@ class ValueParser:
     ) -> dict[str, Any]:
         """Return the record value for one text.
 
-        `time_ms` and `severity` come from the line's envelope, such as a syslog header, and apply if the line has none.
+        `time_ms` and `severity` come from the line's envelope, such as a syslog header. They are used if the line has
+        no time or severity of its own.
         """
         self.repeated_hours.line = own, read_ms, time_ms
         return value_of(self.parse(text) or ParsedLine(None, None, text, {}), own, read_ms, time_ms, severity)
@@ -200,5 +201,5 @@ def _as_dicts(structs: Iterable[Any]) -> list[Any]:
 
 
 def _as_json(structs: Iterable[Any]) -> list[Any]:
-    # Pass a list, because msgspec 0.22 leaks any other iterator, and this iterator holds the fields of all lines.
+    # Pass a list. msgspec 0.22 never frees an iterator that it is given, and `structs` holds the fields of all lines.
     return _ENCODER.encode_lines(list(structs)).split(b"\n")[:-1]

@@ -110,9 +110,9 @@ def _of_class(kind: type, values: Sequence[Any], depth: int) -> ColumnType:
 
 
 def _alone(kind: ColumnType, values: Sequence[Any]) -> ColumnType:
-    """Return the fallback type `kind` for a single value.
+    """Return the fallback type `kind` if `values` has only one item, and raise Mixed if it has more.
 
-    Raise Mixed for several values, because some of them may fit a better type.
+    Several values must be examined separately, because some of them may fit a better type.
     """
     if len(values) > 1:
         raise Mixed
@@ -177,8 +177,8 @@ def updated(known: ColumnType, new: ColumnType) -> ColumnType:
 def without_nulls(kind: ColumnType, known: ColumnType) -> ColumnType:
     """Replace the type of each all-null field with its type in `known`. Drop the field if `known` has none.
 
-    Parquet stores the null type as INT32, which many readers cannot combine with the field's real type in other files.
-    The null type is therefore kept only if a list or an object would otherwise have no column at all.
+    Parquet stores the null type as INT32. Many readers cannot combine such a column with the field's real type in other
+    files. An all-null field is therefore kept only if its list or object would otherwise have no column at all.
     """
     if kind.name == "null":
         return kind if known.name == "null" else without_nulls(known, NULL)

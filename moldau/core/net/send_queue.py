@@ -24,8 +24,8 @@ from moldau.core.net.receive_buffers import MemoryBudget
 
 COPY_MAX = 64 * KIB
 SEND_AT_ONCE = 4 * MIB
-# The distance between the bytes that `is_cached` probes. The kernel evicts pages in long runs, so few probes are
-# enough. If they miss a short gap, the loop waits for one disk read.
+# The distance between the bytes that `is_cached` probes. The kernel evicts long ranges of pages at a time, so few
+# probes are enough. If the probes miss a short uncached range, the event loop blocks for one disk read.
 PROBE_STEP = 512 * KIB
 NOWAIT = getattr(os, "RWF_NOWAIT", 0)
 _MORE = getattr(socket, "MSG_MORE", 0)
@@ -233,7 +233,7 @@ class SendQueue:
         If the peer has closed the connection, the queue is reported as drained instead of broken.
         """
         is_peer_gone = isinstance(error, BrokenPipeError | ConnectionResetError)
-        # Choose the callback first, because `close` resets both.
+        # Choose the callback first, because `close` clears both callbacks.
         notify = self._on_drained if is_peer_gone else self._on_broken
         self.close()
         notify()

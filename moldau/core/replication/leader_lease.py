@@ -29,7 +29,8 @@ DURATION_MIN_MS = 1500
 def lease_duration_ms(*, heartbeat_interval_ms: int, session_timeout_ms: int, silence_max_ms: int) -> int:
     """Return how long a confirmation of leadership stays valid.
 
-    This is the time after which the controller replaces a silent leader, but at least long enough for a renewal.
+    This is normally the time after which the controller replaces a silent leader. It is raised if necessary, so that
+    the next heartbeat or fetch can arrive before the confirmation expires.
     """
     failover_ms = min(silence_max_ms or session_timeout_ms, session_timeout_ms)
     return max(failover_ms, heartbeat_interval_ms * 5 // 4, DURATION_MIN_MS)
@@ -51,7 +52,8 @@ class LeaderLease:
     def covers(self, partition: LocalReplica, sessions: FetchSessionCache, now_ms: int) -> bool:
         """Return whether the controller or all in-sync followers have recently confirmed this broker as leader.
 
-        Take `now_ms` from the clock, not from the last tick, whose time is stale after the process was frozen.
+        Read `now_ms` from the clock. Do not use the time cached at the last tick, which is stale if the process has
+        been suspended since.
         """
         in_sync, expired_ms = partition.in_sync, now_ms - self._duration_ms
         if in_sync is None:  # no other replica could lead

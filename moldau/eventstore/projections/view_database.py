@@ -124,8 +124,8 @@ class ViewDatabase:
     def position(self, topic_id: str) -> Position:
         """Return the view's checkpoint for one store.
 
-        The position is also stored in the lineage table. The checkpoint row takes precedence, because earlier releases
-        update only that row.
+        The position is stored twice: in the view's checkpoint row, and in the table that records what the view was
+        built from. The checkpoint row takes precedence, because earlier releases of Moldau update only that row.
         """
         topic, position = self._checkpoint
         return position if topic == topic_id else self.lineage.sources[topic_id].position
@@ -155,9 +155,9 @@ class ViewDatabase:
     def switch(self, catch_up: Callable[[Mapping[str, Position]], Change]) -> None:
         """Make the newly built version of the view the live version, in one transaction.
 
-        First the live version is locked. Then `catch_up` is called with the live positions by topic id, and supplies
-        the events that the new version still lacks. So readers never see the data go back in time, and the live version
-        cannot stay ahead forever.
+        First the live version is locked, so that it cannot advance further. Then `catch_up` is called with the live
+        version's positions by topic id, and supplies the events that the new version still lacks. Readers therefore
+        never see the data go back in time.
         """
         with self.database.transaction() as connection:
             live = self._locked_live(connection, is_mine=False)
@@ -186,7 +186,7 @@ class ViewDatabase:
                     )
 
     def mark_lost(self) -> None:
-        """Record that this version has applied events that the log has since lost. It stops until it is rebuilt.
+        """Record that this version has applied events that the log has since lost. The view then needs a rebuild.
 
         Raise CheckpointConflict if another process has changed the view, perhaps by rebuilding it.
         """
@@ -215,7 +215,10 @@ class ViewDatabase:
             return existed
 
     def _open_build(self, unread: Lineage, *, rebuild: bool, revert: bool) -> bool:
-        """Start or resume building this version beside the live one. Return False if it must be replaced in place."""
+        """Start or resume building this version of the view beside the live version.
+
+        Return False if a rebuild cannot be done that way. The caller must then replace the live tables directly.
+        """
         self._create(VERSIONS)
         with self.database.transaction() as connection:
             live = self._locked_live(connection, is_mine=False)
@@ -333,7 +336,8 @@ class ViewDatabase:
     def _locked_live(self, connection: Connection, *, is_mine: bool) -> Live:
         """Lock and return the live version's row.
 
-        `is_mine` says whether this version is expected to be live. Raise CheckpointConflict if that is wrong.
+        `is_mine` says whether this object's version is expected to be the live one. Raise CheckpointConflict if the row
+        contradicts that expectation.
         """
         self._lock(connection)
         live = read_live(connection, self._name)
@@ -391,8 +395,8 @@ class ViewDatabase:
         try:
             require_unused(connection, self._name, self._tables)
         except StoreError:
-            # Delete the row, because some databases cannot roll back. Otherwise, the next run would assume that the
-            # tables belong to this view.
+            # Delete the row explicitly, because some databases cannot roll back. If the row stayed, the next run would
+            # assume that the tables belong to this view.
             connection.execute(PROJECTIONS.delete().where(self._row))
             raise
 

@@ -22,8 +22,8 @@ CHECKPOINT_TYPE = "moldau.checkpoint"
 class Checkpoint(msgspec.Struct, frozen=True, omit_defaults=True):
     """An offset of a subscription, with the newest records that were read and written up to it.
 
-    `owner` is the token of the worker that wrote the checkpoint. Earlier releases of Moldau write no checkpoints. So if
-    the partition's owner has another token, that owner ran an earlier release.
+    `owner` is the token of the worker that wrote the checkpoint. If the partition's owner has a different token, that
+    owner wrote no checkpoint. It must have run an earlier release of Moldau, which had no checkpoints.
 
     `undelivered` is the offset of the oldest event that a process manager has parked or skipped. That event may still
     be handled after this checkpoint.

@@ -1,4 +1,4 @@
-"""Elects the one registry that may write, by letting a consumer group assign the schemas partition.
+"""Elects the one registry that may write: the member of a consumer group that is assigned the schemas partition.
 
 A new leader fences the previous one through their shared transactional id, reads the topic to the end, and writes its
 address to the topic. Only then does it handle write requests. The other registries forward writes to that address.

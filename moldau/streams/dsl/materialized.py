@@ -75,9 +75,9 @@ def add_recent_results(
 ) -> None:
     """Add a step that keeps the recent results of `source` for queries.
 
-    Each partition expires results relative to its own newest result, so partitions can keep different time ranges. For
-    windowed results, a query compensates for that difference. For other results it cannot, so they all go to one
-    partition.
+    Each partition expires results relative to its own newest result, so partitions can keep different time ranges.
+    Queries can compensate for that only if the results have windows. Results without windows are therefore all sent to
+    one partition.
 
     `is_keyed` means that the record key already identifies a row, so the results can be partitioned by that key.
     """

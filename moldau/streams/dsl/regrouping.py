@@ -22,7 +22,8 @@ from moldau.streams.dsl.values.schema import ValueType, value_type
 class StoredAggregationNode(OperatorNode):
     """Describes an aggregation that receives single records instead of partial aggregates.
 
-    `row` is the type of its results. The three flags describe its input; see `Step`.
+    `row` is the type of its results. `takes_retractions`, `has_event_time` and `becomes_final` describe its input; see
+    `Step`.
     """
 
     aggregation: AggregationNode

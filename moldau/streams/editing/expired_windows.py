@@ -23,9 +23,9 @@ from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, TimeProgress, com
 def incomplete_until(step: Step, time: int, closed: int, scope: RebuildScope) -> Iterator[tuple[Step, int]]:
     """Yield (step, time) for `step` and each rebuilt step after it. Results up to that time are incomplete.
 
-    Results are incomplete if retention has deleted some of their input records. The argument `time` is the limit for
-    `step` itself. `closed` is the time up to which the program has closed its windows. A yielded time of FUTURE means
-    that even the step's current state would be incomplete.
+    Results are incomplete if retention has deleted some of their input records. The results of `step` itself are
+    incomplete up to the argument `time`. `closed` is the time up to which the program has closed its windows. A yielded
+    time of FUTURE means that even the step's current state would be incomplete.
     """
     yield step, time
     graph = scope.graph

@@ -32,8 +32,8 @@ from moldau.streams.state.formats.internal_formats import (
 # The minimum interval between broadcasts of an idle partition's stream time. That time follows the clock, so it is
 # always changing, and each broadcast costs a transaction.
 IDLE_STEP_MS = 1000
-# Replaces IDLE_STEP_MS for a join with no operator after it. It can be long, because the join does not use an idle
-# partition's time to prune the table's history.
+# This interval replaces IDLE_STEP_MS for a join that has no operator after it. Rare broadcasts are enough there,
+# because the join does not use an idle partition's time to delete old row versions.
 _HISTORY_STEP_MS = 3_600_000
 _IDLE_STEPS = 16
 
@@ -150,8 +150,8 @@ class AggregateRepartitioner:
     def _merged(self) -> pl.DataFrame:
         """Return the pending partial aggregates, merged by key where that is safe."""
         if not self._separate and not any(map(self.aggregator.has_huge_sum, self._new)):
-            # After an error, send the partial aggregates unmerged. The receiving table gets the same error when it
-            # merges them, and can then tell which one caused it.
+            # If merging fails, send the partial aggregates unmerged. The receiving table gets the same error when it
+            # merges them, and can then identify the partial aggregate that caused it.
             with suppress(Exception):
                 return self.aggregator.merge(self._new)
         return pl.concat(self._new)

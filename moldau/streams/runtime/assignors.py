@@ -61,13 +61,14 @@ class TaskAssignor:
             (topic, partition)
             for _, partition in assigned
             for topic, count in self._inputs.items()
-            if partition < count or topic == self.anchor  # the caller must notice if the anchor has gained partitions
+            # Keep new partitions of the subscribed topic too, so that the caller notices them.
+            if partition < count or topic == self.anchor
         ]
 
     def check(self, members: Iterable[MemberDescription]) -> None:
-        """Raise KafkaError if another group member divides the tasks by a different topic.
+        """Raise KafkaError if another group member uses a different topic's partitions to assign the tasks.
 
-        The member that joins later makes this check.
+        Two such members could run the same task. Each new member checks the members that are already in the group.
         """
         for member in members:
             if (other := member.anchor) != self.anchor:

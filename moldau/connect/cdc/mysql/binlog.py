@@ -52,7 +52,8 @@ class BinlogGone(ConfigError):
 class HistoryLost(BinlogGone, StoredStop):
     """The server's binlog does not continue from the stored offset, for example after a restore.
 
-    The error is stored, because the binlog may later grow until the offset looks valid again.
+    The error is stored with the offsets, so that later starts fail too. They might otherwise miss the problem, because
+    the binlog can grow until the offset looks valid again.
     """
 
     def __init__(self, place: Place, why: str, first_step: str = "") -> None:
@@ -83,8 +84,8 @@ class Binlog:
 
     Its methods raise BinlogGone and ConfigError. They raise OSError or MySQLError when the connection is lost.
 
-    With `is_probe`, the connection is only used to look something up. It then does not count as a replica, uses GTIDs
-    whenever `place` has some, and stops at the end of the binlog.
+    With `is_probe`, the connection is only used to look something up. Such a connection does not count as a replica,
+    and stops at the end of the binlog. It starts by GTID whenever the start position `place` includes GTIDs.
     """
 
     def __init__(self, settings: BinlogSettings, server: Server, place: Place, *, is_probe: bool = False) -> None:
@@ -108,8 +109,8 @@ class Binlog:
         opened: list[Connection] = []
 
         def connect(cursorclass: Any = pymysql.cursors.Cursor, **_: Any) -> Any:
-            # The library needs one connection for the dump and one for its queries. A third means that it tries to
-            # reconnect.
+            # The library needs one connection for the dump and one for its queries. If it asks for a third connection,
+            # it is trying to reconnect.
             if len(opened) == 2:
                 raise ConnectionError("the server closed the binlog connection")
             opened.append(server.connect())

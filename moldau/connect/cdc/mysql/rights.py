@@ -26,8 +26,8 @@ from moldau.core.base.errors import ConfigError
 logger = logging.getLogger("moldau.connect")
 
 _READABLE = "moldau_readable"
-# A name that no table or database has. Selecting from it tests a database-wide or global privilege, because the server
-# checks the privilege before it looks for the table.
+# A name that no table or database has. The server checks privileges before it looks for a table. The error from
+# selecting this name therefore shows whether the user has a database-wide or global privilege.
 _ABSENT = "moldau no such name"
 _PLAIN_NAME = re.compile(r"[\w-]+(\\?\.[\w-]+)*")
 
@@ -44,7 +44,8 @@ class Rights:
     def __init__(self, settings: BinlogSettings, server: Server, position: Position | None) -> None:
         self._settings = settings
         self._server = server
-        # This is None if the user may read everything, or if the offset does not list the user's rights.
+        # The readable databases, tables and columns. This is None if the user may read everything, or if the stored
+        # offset does not list the user's rights.
         self._readable = unpack(position[_READABLE], _Readable) if position and _READABLE in position else None
         self.position: Position = {}  # to be merged into each offset
 

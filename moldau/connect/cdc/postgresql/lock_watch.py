@@ -1,6 +1,7 @@
 """Ends a snapshot's session when its table lock blocks a migration.
 
-The snapshot keeps its locks until it has read all tables, and the application's statements queue behind the migration.
+The snapshot keeps its locks until it has read all tables. A migration such as ALTER TABLE would wait for that long, and
+the application's statements would in turn wait for the migration.
 """
 
 from __future__ import annotations

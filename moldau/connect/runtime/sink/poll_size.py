@@ -16,13 +16,16 @@ _ENOUGH_BYTES = 4 << 20  # a batch stops growing when its values reach this size
 # several times, which is expensive for a large batch.
 _BATCHES_AFTER_REJECTION = 100
 _FAST_RECORD_S = 20e-6
-# The number of consecutive fast batches before the size grows. One is not enough, because the target's time for a batch
-# is only measured with the next batch.
+# The number of consecutive fast batches before the size grows. One fast batch is not enough: the time that the target
+# needs for a batch shows only in the measurement of the next batch.
 _FAST_BATCHES = 3
 
 
 class PollSize:
-    """Enlarges a sink's batches while it writes them fast. `configured`, from `max.poll.records`, fixes the size."""
+    """Enlarges a sink's batches while the sink writes them quickly.
+
+    `configured` is the value of `max.poll.records`. If it is set, the size never changes.
+    """
 
     def __init__(self, configured: int | None) -> None:
         self._configured = None if configured is None else max(configured, 1)
@@ -53,8 +56,8 @@ class PollSize:
     def note_batch(self, rows: int, seconds: float, skipped: int = 0) -> None:
         """Note how fast a batch was written, which decides the size of the next batches.
 
-        `rows` is the number of records in the batch. Pass 0 if the batch was not a `RowRecords`, so that it does not
-        count as fast. `skipped` is the total number of bad records that the task has skipped.
+        `rows` is the number of records in the batch. Only batches of the type `RowRecords` may count as fast, so pass 0
+        for any other batch. `skipped` is the total number of bad records that the task has skipped.
         """
         has_rejected, self._skipped = skipped > self._skipped, skipped
         self._small_batches_left = _BATCHES_AFTER_REJECTION if has_rejected else max(self._small_batches_left - 1, 0)

@@ -64,7 +64,10 @@ def transactional_id(worker: WorkerSettings, connector: str, index: int = 0) -> 
 
 
 class SourceTask:
-    """One run of a source, from the stored offsets until a stop, a failure, or `longest_s` of work."""
+    """Runs a source connector once, starting at its stored offsets.
+
+    The run ends when it is stopped, when it fails, or after `longest_s` seconds of work.
+    """
 
     def __init__(
         self,
@@ -154,8 +157,8 @@ class SourceTask:
     def _positions_for(self, source: SourceConnector) -> Positions:
         """Return the source offsets to start from.
 
-        If an earlier run found these offsets invalid, raise its StoredStop error again. A source with
-        `starts_anew_after_stop` starts without offsets instead.
+        If an earlier run found these offsets invalid, raise its StoredStop error again. If the source sets
+        `starts_anew_after_stop`, return no offsets instead, so that it starts from scratch.
         """
         stop = stored_stop.standing_stop(source, self._stored.positions)
         if stop is None:
@@ -219,8 +222,8 @@ class SourceTask:
         if self._transactional:
             settings["transactional.id"] = self._transactional_id
             settings["transaction.timeout.ms"] = TRANSACTION_TIMEOUT_MS
-            # Linger long, so that only full batches are sent until the commit flushes the rest. With a short linger,
-            # librdkafka busy-waits on a whole core while a batch waits for the previous batch.
+            # Use a high linger.ms, so that only full batches are sent until the commit flushes the rest. With a low
+            # value, librdkafka busy-waits on a whole core whenever a batch is queued behind an unacknowledged one.
             settings["linger.ms"] = 1000
         else:
             settings |= {"delivery.report.only.error": True, "on_delivery": self._delivered}

@@ -270,7 +270,8 @@ class InFlightRecords:
         portion = max(1, runs[0].unit.size >> (deliveries - suspect_from + 1))
         before_last = _size(takewhile(lambda run: limit <= 2 or run.deliveries != limit - 1, runs))
         if _size(takewhile(lambda run: run.deliveries < suspect_from, runs)) >= portion:
-            # As in Kafka, the halved limit applies only if it includes a record that has failed repeatedly.
+            # The reduced portion would contain no record that has failed repeatedly. As in Kafka, the reduction then
+            # does not apply.
             return before_last
         return max(1, min(before_last, portion))
 
@@ -472,7 +473,7 @@ class InFlightRecords:
         return limit - span
 
     def _join_finished(self) -> None:
-        """Merge adjacent ranges of finished records if the coordinator stores them as one range."""
+        """Merge adjacent ranges of finished records that have the same state and delivery count."""
         joined = self._runs[:1]
         for run in self._runs[1:]:
             if run.state in COMPLETE and (run.state, run.deliveries) == (joined[-1].state, joined[-1].deliveries):
@@ -484,7 +485,7 @@ class InFlightRecords:
     def _budget(self, max_records: int) -> int:
         """Return how many records one fetch may acquire.
 
-        When there is no room for new records, in-flight records can still be delivered again.
+        Even if the limit on in-flight records is reached, records that are already tracked can be delivered again.
         """
         room = self._room()
         return min(max_records, room) if room > 0 else max_records

@@ -30,7 +30,10 @@ SegmentSizes = Mapping[int, int]  # bytes by base offset, in order
 
 
 def encode_segment_list(logs: Iterable[PartitionLog], recovery_points: bytes) -> bytes:
-    """Encode the segment list of the compacted logs with at least three segments. Return b"" if there are none."""
+    """Encode the base offset and size of each segment of the compacted logs.
+
+    Logs with fewer than three segments are left out. Return b"" if no log remains.
+    """
     lines = [
         f"{log.topic} {log.partition} {segment.base_offset} {segment.size}"
         for log in logs

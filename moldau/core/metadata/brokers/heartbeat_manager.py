@@ -26,8 +26,8 @@ class BrokerEpoch(NamedTuple):
 class BrokerSession:
     """The active controller's knowledge of one broker process, from its heartbeats.
 
-    `doubted` is true if the broker was probed since its last heartbeat. `leaving_since` is the metadata offset at which
-    its controlled shutdown began.
+    `doubted` is true if the broker was reported as silent, and has sent no heartbeat since. `leaving_since` is the
+    metadata offset at which its controlled shutdown began.
     """
 
     heard_ms: int
@@ -88,7 +88,7 @@ class BrokerHeartbeatManager:
     def silent(self, since_ms: int) -> list[BrokerEpoch]:
         """Return the brokers without a heartbeat since `since_ms`.
 
-        A broker is returned only once until its next heartbeat.
+        Each silent broker is returned once. It can be returned again only after it has sent another heartbeat.
         """
         brokers = [
             broker for broker, session in self._sessions.items() if session.heard_ms < since_ms and not session.doubted

@@ -94,8 +94,9 @@ def _alter(image: MetadataImage, alteration: ConfigAlteration, around: Surroundi
             return refused
         after[ID] = uuid_text(random_uuid(around.random(16)))
         earlier = _deleted_names(image)
-        # If a deleted tenant had this name, its external credentials may still exist, so disable external logins by
-        # default. Do the same if the list of deleted tenants is full, because this name may have been evicted from it.
+        # Disable external logins by default if a deleted tenant had this name, because that tenant's external
+        # credentials may still exist. Also disable them if the list of deleted tenants is full, because this name may
+        # have been evicted from the list.
         if name in earlier or len(earlier) >= DELETED_NAMES_MAX:
             after.setdefault(EXTERNAL_LOGINS, "false")
     elif not before:

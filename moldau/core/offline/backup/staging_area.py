@@ -84,9 +84,10 @@ class StagingArea:
         os.close(self._lock)
 
     def take_metadata_snapshots(self) -> None:
-        """Hard-link the KRaft snapshot files. Call this before the broker fixes the backup's end offsets.
+        """Hard-link the KRaft snapshot files.
 
-        After that moment, the broker could delete a KRaft snapshot that the backup needs.
+        Call this before the broker determines the backup's end offsets. Afterwards, the broker could delete a KRaft
+        snapshot that the backup needs.
         """
         source = f"{self.root}/{METADATA_DIRECTORY}"
         for name in os.listdir(source) if os.path.isdir(source) else ():

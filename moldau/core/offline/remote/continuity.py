@@ -22,7 +22,7 @@ def check_continuity(bucket: Bucket, path: str, only_remote: range | None) -> Fi
     """Check that a partition's manifest has no gaps and lists all uploaded segments.
 
     `only_remote` holds the offsets that the leader no longer has locally, or None if they are unknown. These offsets
-    were uploaded before this call, so a correct manifest lists them all. Raise RemoteError if the store fails.
+    were uploaded before this call, so a correct manifest lists them all. Raise RemoteError if the object store fails.
     """
     folders = bucket.store.folders(path)
     try:
@@ -73,8 +73,8 @@ def _unlisted_offsets(bucket: Bucket, path: str, manifest: Manifest, folders: It
         if writer is None or writer < (manifest.generation, manifest.leader_epoch):
             continue
         offset = int(name.partition("-")[0])
-        # The index is uploaded last, so it marks a finished upload. It is not decoded, because its encryption key may
-        # be only in a later manifest.
+        # The index is uploaded last, so its existence proves that the upload has finished. Do not decode the index,
+        # because this manifest may not have its encryption key yet.
         if manifest.end_offset <= offset != latest and bucket.store.get(f"{path}/{name}/{INDEX}") is not None:
             latest = offset
             yield offset

@@ -67,8 +67,8 @@ class WindowedRate:
     def record_if_below(self, amount: float, limit: float, lately_ms: int) -> bool:
         """Record the amount only if the rate certainly stays below the limit, and return whether it did.
 
-        `lately_ms` may be slightly stale. The amount may then count for the previous window, which is harmless while
-        the rate is below the limit.
+        `lately_ms` is the current time, and may be slightly stale. The amount may then be added to the previous window,
+        which is harmless while the rate is below the limit.
         """
         used = self._sum + amount
         # `_span_ms` is the shortest time over which the rate is measured, so this tests the highest possible rate.

@@ -67,7 +67,8 @@ def bytes_read(answer: FetchResponse | ShareFetchResponse) -> int:
 def throttled_fetch_response(answer: FetchResponse, sessions: FetchSessionCache) -> FetchResponse:
     """Drop a response's records, and return the empty response for a throttled consumer, as Kafka does.
 
-    An existing fetch session will send the dropped partitions again. A session that this response created is removed.
+    An existing fetch session sends the dropped partitions again in a later response. If this fetch has created a new
+    session, that session is removed.
     """
     if answer.error_code:
         return answer

@@ -1,7 +1,8 @@
 """The share sessions of a broker, and the share-partitions that they use.
 
-A session belongs to a member and ends with its connection, which releases the member's records at once. A group's
-share-partitions are kept while it has a session here, or until they have stored their changes.
+A session belongs to one group member. It ends when the member's connection closes, and the member's records are then
+released at once. A group's share-partitions stay loaded while the group has a session here. After the last session,
+they stay until their changes are stored.
 """
 
 from __future__ import annotations

@@ -69,7 +69,8 @@ class AddPartitionsToTxnManager:
     def is_open(self, name: str, caller: ProducerIdAndEpoch, partition: TopicPartition) -> bool:
         """Return whether the transaction is still open.
 
-        This is always True for a remote coordinator, so callers must also check `ended_since`.
+        If the coordinator is on another broker, it is not asked, and the result is True. Callers must therefore also
+        call `ended_since`, which checks the partition's own state.
         """
         return self._remote_coordinator(name) is not None or self.own.is_open(name, caller, partition)
 
@@ -118,7 +119,7 @@ class AddPartitionsToTxnManager:
 
 
 def ended_since(producers: ProducerStateManager, caller: ProducerIdAndEpoch, known: ProducerTxnState | None) -> bool:
-    """Return whether the producer's transaction has ended in this partition since its state was `known`.
+    """Return whether the producer's transaction has ended in this partition, compared with the earlier state `known`.
 
     Only producers that keep one epoch across transactions need this check. With KIP-890, the log rejects late batches.
     """

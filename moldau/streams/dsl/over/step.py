@@ -151,7 +151,7 @@ class OverNode(OperatorNode):
     def awaits_table(self, input: int, step: Step) -> bool:  # noqa: ARG002
         """Return whether to track how far the input table has been read.
 
-        That is needed if a later join waits for it.
+        This is needed if a later join must wait until the table is up to date.
         """
         return not self.is_timed and is_awaited(step)
 
@@ -187,7 +187,7 @@ def looks_ahead(function: WindowFunction) -> bool:
 
 
 def allows_limit(function: WindowFunction) -> bool:
-    """Return whether the function can be used in a top-N. It can if it reads no later row."""
+    """Return whether the function can be used in a top-N query, which requires that it reads no later row."""
     return function.frame.unit == "rows" and not looks_ahead(function)
 
 

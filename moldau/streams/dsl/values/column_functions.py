@@ -34,9 +34,9 @@ def map_columns(function: Callable[..., Any], *arguments: str | Expr, returns: A
     Each result must depend only on the arguments in its own row. The function may run in another thread. If it raises,
     it is called again with parts of the batch, until the failing records are found.
 
-    If rows can be updated, an aggregation, a join or `over` calls the function again to retract a row. If the function
-    may then return a different result, use it in an earlier `with_columns` step, which stores its results for
-    retractions.
+    If rows can be updated, an aggregation, a join or `over` calls the function again to retract a row. Both calls must
+    give the same result. If they may differ, use the function in an earlier `with_columns` step, which stores its
+    results for retractions.
 
     Args:
         function: Takes a `polars.Series` for each argument. Returns a Series, an array or a list of the same length.

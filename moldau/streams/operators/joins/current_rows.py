@@ -31,7 +31,8 @@ _NAMES = (b"0", b"1")
 class StoredRow(msgspec.Struct, array_like=True):
     """A distinct row of one side of the join, and how often it occurs.
 
-    `partners` counts the distinct matching rows. It is maintained only for sides that can be emitted without a partner.
+    `partners` counts the distinct matching rows of the other side. It is kept up to date only if this side's rows can
+    be emitted on their own, as in an outer join.
     """
 
     value: bytes

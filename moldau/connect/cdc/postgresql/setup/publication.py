@@ -3,8 +3,8 @@
 PostgreSQL rejects UPDATE and DELETE on a published table without a usable replica identity. A table is therefore
 published only after a check.
 
-A table may lose its replica identity later. This is repaired only in a publication that a connector has created: a
-captured table gets REPLICA IDENTITY FULL, and any other table is removed from the publication.
+A table may lose its replica identity later. The connector repairs this only if the publication was created by a
+connector. A captured table then gets REPLICA IDENTITY FULL, and any other table is removed from the publication.
 
 Many methods return *steps*: SQL statements that the connector could not run, and that are left to the administrator.
 """
@@ -218,7 +218,7 @@ class Publication:
         return [table.id for table in captured]
 
     def _require_hidden_in_partitions(self, captured: Sequence[Table], tables: Sequence[Table]) -> None:
-        """Raise ConfigError if a mask or exclusion matches a column of a root table, but not of its partitions."""
+        """Raise ConfigError if a column is masked or excluded for a partitioned table, but not for its partitions."""
         settings, roots = self._settings, {table.oid: table.id for table in tables if table.is_partitioned}
         for table in captured if settings.masks or settings.columns.exclude else ():
             for column in table.columns if table.root in roots else ():
@@ -362,7 +362,7 @@ class Publication:
         return [fix for table in tables if (fix := identity_fix(table, self._version))]
 
     def _needs_generated(self, tables: Sequence[Table]) -> bool:
-        """Return whether any of these tables accepts UPDATE and DELETE only if its generated columns are published."""
+        """Return whether generated columns must be published, or else one of these tables rejects UPDATE and DELETE."""
         return self._version >= GENERATED_SINCE and any(STORED in table.generated_in_identity for table in tables)
 
     def _create(self, members: Sequence[Table], tables: Sequence[Table], *, may_run: bool) -> list[str]:

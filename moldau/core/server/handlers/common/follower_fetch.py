@@ -133,7 +133,8 @@ class DelayedFollowerFetch(DelayedIncrementalFetch):
     def moved(self, part: SessionPartition) -> None:
         """React to new records in the partition.
 
-        The base class may wait briefly for more records. If that has recently brought none, respond at once instead.
+        The base class may wait briefly, to send more records in one response. If the recent waits have brought no
+        further records, skip the wait and respond at once.
         """
         session = self._session
         if session.alone >= ALONE_MAX and session.alone % ALONE_TRIES and not self._gathering:
@@ -200,7 +201,8 @@ def _records_from(log: PartitionLog, offset: int, bytes_max: int) -> Sequence[Bu
 def _set_timer(ctx: RequestContext, session: FetchSession, at_ms: int) -> None:
     """Set the timer that ends the wait of a follower's fetch at `at_ms`.
 
-    Most fetches complete early, so a session's fetches share one timer, which is set again when it fires.
+    Most fetches complete before their deadline, so all fetches of a session share one timer. If the timer fires while a
+    later fetch is waiting, it is set again for that fetch's deadline.
     """
     session.timer_due_ms = at_ms
     wait_ms = at_ms - ctx.services.replicas.now_ms
