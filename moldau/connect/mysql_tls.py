@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     import pymysql
 
-# The parameter's names in MySQL's driver before and since 8.0.28, and in MariaDB's driver.
+# The parameter has three names: in MySQL's driver before 8.0.28, in that driver since 8.0.28, and in MariaDB's driver.
 VERSION_PARAMETERS = ("enabledTLSProtocols", "tlsVersions", "enabledSslProtocolSuites")
 
 _VERSIONS = {"tlsv1.2": TLSVersion.TLSv1_2, "tlsv1.3": TLSVersion.TLSv1_3}

@@ -31,9 +31,10 @@ class EventFeed:
         return Position(await end_offsets(self._parts.log), self._parts.log.identity)
 
     async def anchored_end(self) -> Position:
-        """Return the end position, with anchors that identify each partition's last record.
+        """Return the end position of the log, with an anchor for each partition.
 
-        A partition gets no anchor if an open transaction blocks the read, or if the client lacks read permission.
+        An anchor identifies the partition's last record. It is left out if an open transaction keeps that record from
+        being read, or if the client lacks read permission.
         """
         log, end = self._parts.log, await self.end()
         for partition, offset in enumerate(end.offsets):
@@ -76,8 +77,11 @@ class EventFeed:
     ) -> AsyncGenerator[Batch]:
         """Follow all partitions from `after`, and yield a batch whenever the position advances.
 
-        If `needed` is given, undecodable events of other types are skipped. Records that were deleted before they were
-        read raise EventsDeleted, or only log a warning with `skip_deleted`.
+        `needed` lists the event types that the caller needs. If it is given, an event of any other type is skipped if
+        it cannot be decoded.
+
+        Raise EventsDeleted if records were deleted before they could be read. With `skip_deleted`, log a warning
+        instead.
         """
         position = self._parts.begin(after)
         log = self._parts.log.fork()

@@ -48,7 +48,7 @@ class Deletion(NamedTuple):
     """The result of `Store.delete`.
 
     Attributes:
-        position: A position after the stream's marker.
+        position: A position after the stream's deletion marker.
         removes_events: Whether the brokers will remove the events from their files. On Apache Kafka they stay, and are
             only hidden from event stores. Events that a tiered topic has uploaded stay too.
     """
@@ -105,7 +105,7 @@ class Recorded(_RecordedFields):
     def metadata(self) -> dict[str, Any]:
         """The event's metadata, including `correlation_id` and `causation_id`.
 
-        If no other event caused this one, both are the id of its append.
+        If no other event caused this one, both values are the id of the append that wrote this event.
 
         Raises:
             UnknownEvent: Another producer stored metadata that is not a JSON object.

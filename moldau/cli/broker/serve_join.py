@@ -72,8 +72,10 @@ def join_connection(bootstrap: str, profile: str | None, command_config: str | N
 def joined_settings(state: JoinState, own: Mapping[str, str], connection: Connection) -> dict[str, str]:
     """Return the settings taken from the cluster, with secrets filled in from the login of `connection`.
 
-    Raise CliError if a secret is missing. A setting of the cluster is omitted if the user's settings, `own`, have it in
-    any time unit. Otherwise the cluster's log.retention.ms would override the user's log.retention.hours.
+    Raise CliError if a secret is missing.
+
+    `own` holds the user's settings. A cluster setting is omitted if the user has set it too, even in another time unit.
+    Otherwise the cluster's log.retention.ms would override the user's log.retention.hours.
     """
     merged = {**state.settings, **own}
     logins = join_security.logins_from_client(merged, connection.settings)
@@ -229,8 +231,9 @@ class JoiningNode:
     def _check_removed_settings(self, state: JoinState) -> None:
         """Raise CliError if the user has removed a setting since the first start, and the intent is unclear.
 
-        If the user's value was equal to the cluster's, the node has also stored it as a cluster setting. Removing the
-        user's setting then changes nothing, although the user may expect the default.
+        At its first start, the node saves a copy of the cluster's settings. If the user had set the same value as the
+        cluster, that value is in the copy too. Removing the user's setting then changes nothing, although the user may
+        expect the default.
         """
         removed = [name for name in state.repeated if name in state.settings and not is_set(name, self._own)]
         if removed:
@@ -243,8 +246,8 @@ class JoiningNode:
     def _check_format_markers(self) -> None:
         """Raise CliError if the data directory is empty although a marker file shows that the node had data.
 
-        Each marker file is named after a node id. Without the setting node.id, this node's id is unknown, because it
-        was stored in the data directory. Any marker file then causes the error.
+        Each marker file is named after a node id. If node.id is not set, this node's id was lost with its data
+        directory. The marker file of any node then causes the error.
         """
         folder = self._own.get(MARKER_DIRECTORY)
         if not folder or not self._files.exists(folder) or join_state.is_formatted(self._files, self._directory):

@@ -73,8 +73,9 @@ class PartHealth:
 class WaitingInput(NamedTuple):
     """Input that a pipeline node has not processed yet, such as a partition with lag.
 
-    `description` is shown if the input waits too long. The node is making progress if either `offset` or `work`
-    changes. `reader` identifies the group member, which processes its inputs one after another.
+    `description` is shown if the input waits too long. `work` counts progress that does not move `offset`, such as
+    restored records. The node is making progress if either number changes. `reader` identifies the group member, which
+    processes its inputs one after another.
 
     `offset` is `NO_OFFSET` if the consumer has not committed. Such a consumer may have started at the end of the
     partition, so only records that arrive later count as waiting.

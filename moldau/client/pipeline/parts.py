@@ -85,8 +85,8 @@ class _ErrorBody(msgspec.Struct):
 class PartStatus(Generic[R]):
     """The result of polling one process.
 
-    If polling failed, `problem` says why, and `report` is the last report seen, or None. `problem` is empty if the
-    report came from the file that a failed process left.
+    If polling failed, `problem` says why, and `report` is the last report seen, or None. However, a failed process may
+    have left its final report in a file. That report is then used, and `problem` is empty.
     """
 
     name: str
@@ -163,8 +163,8 @@ class ConnectPoller:
     def _activity(self, connectors: tuple[ConnectorStatus, ...]) -> dict[str, ConnectorActivity]:
         """Return the activity of each connector.
 
-        Moldau's worker reports it in one request. Kafka Connect needs a request per connector for its topics, so each
-        poll refreshes only the oldest entries.
+        Moldau's worker reports on all connectors in one request. Kafka Connect needs a separate request for each
+        connector's topics. These topics are therefore cached, and each poll refreshes only the oldest cache entries.
         """
         if self._is_ours:
             try:

@@ -28,8 +28,8 @@ def waiting_partitions(
     owners = {} if group is None or group.kind == SHARE else group.owners_of(unread)
     share_counts = {} if group is None else group.share_counts
     for key, count in unread.items():
-        # Skip partitions without lag. An inexact lag of 1 is skipped too, because that offset may be a transaction
-        # marker, which consumers do not commit.
+        # Skip partitions without lag. Also skip an estimated lag of 1: the last offset may be a transaction marker, and
+        # consumers do not commit past such a marker.
         if count is not None and count.records <= (0 if count.is_exact else 1):
             continue
         name, offset = f"{key[0]}-{key[1]}", offsets.get(key, 0)
@@ -54,7 +54,7 @@ def uncommitted_partitions(group: GroupDescription, ends: Mapping[PartitionKey, 
 
 
 def share_rejections(group: GroupDescription) -> dict[tuple[str, str], int]:
-    """Return a share group's counts of redelivered, expired and rejected records, the most serious last.
+    """Return a share group's counts of redelivered, expired and rejected records, in order of rising severity.
 
     The counts are kept per partition, because they restart when a partition's leader changes.
     """

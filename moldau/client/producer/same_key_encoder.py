@@ -27,9 +27,9 @@ class _Pieces(dict[int, bytes]):
 
     Without `place_size`, an entry is the encoded key followed by the value's length.
 
-    With `place_size` (the size of the offset delta in bytes), an entry is everything from the end of the previous value
-    to this record's offset delta. That includes the previous record's headers, so that there are fewer byte strings to
-    join.
+    With `place_size` (the size of the offset delta in bytes), an entry holds all bytes between the previous record's
+    value and this record's offset delta. It thus starts with the previous record's headers. Caching these bytes
+    together leaves fewer byte strings to join.
     """
 
     def __init__(self, key: bytes, headers: bytes, place_size: int = 0) -> None:

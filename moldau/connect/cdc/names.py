@@ -39,7 +39,10 @@ class Patterns:
         return any(pattern.fullmatch(name) for pattern in self._patterns.values())
 
     def spells_out(self, name: str) -> bool:
-        """Return whether a pattern matches a dotted name and gives its last part literally, not by a wildcard."""
+        """Return whether a pattern matches a dotted name, and ends with the name's last part as literal text.
+
+        For the name "shop.orders", that is true of the pattern ".*orders", but not of "shop.*".
+        """
         last = name.rpartition(".")[2].lower()
         return any(
             pattern.fullmatch(name) and source.removesuffix(r"\E").lower().endswith(last)

@@ -4,7 +4,8 @@ The quickstart's records carry their position in a header:
 
     moldau.file.position: GENERATION START END
 
-A generation is one file's content from its first byte on. It survives a rename, and ends with a truncation.
+GENERATION identifies the file's content. It stays the same when the file is renamed, and changes when the file is
+truncated.
 
 END is the offset after the line terminator. The record's value has no terminator (LF or CR LF) and no byte order mark.
 The original bytes can still be reconstructed, by comparing END - START with the length of the value.

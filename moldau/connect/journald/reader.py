@@ -59,7 +59,7 @@ class JournalReader:
     def __post_init__(self) -> None:
         # Maps a file id to the inode that the file had when its stored offset was verified.
         self._verified: dict[str, int] = {}
-        # The (file id, sequence id) pairs that were checked since the last scan and have no entries in common.
+        # Pairs of a file and a journal (by sequence id) that have no entries in common, as checked since the last scan.
         self._unrelated: set[tuple[str, str]] = set()
         self._running: set[Journalctl] = set()
         self._is_interrupted = False
@@ -70,7 +70,7 @@ class JournalReader:
     def entries(self, files: Collection[JournalFile]) -> Generator[Entry, None, None]:
         """Yield the unread entries of all files, merged in time order. Raise JournalError on failure.
 
-        Each file is read up to the last entry that its header showed at the scan.
+        Each file is read only up to the entry that was its last when the files were scanned.
         """
         self._tried = {file.id: self._tried[file.id] for file in files if file.id in self._tried}
         self._verified = {file.id: self._verified[file.id] for file in files if file.id in self._verified}
@@ -194,7 +194,7 @@ class JournalReader:
         return 0
 
     def _note_skipped(self, files: Collection[JournalFile]) -> None:
-        """Remember the last skipped entry of each journal (each sequence id) that is still being written.
+        """Remember the last skipped entry of each active journal. A journal is a series of files with one sequence id.
 
         If journald later copies the skipped entries to the persistent journal, they are then skipped there too.
         """

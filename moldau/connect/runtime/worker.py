@@ -1,8 +1,8 @@
 """Manages the connectors, and their tasks, that run in this process and are not distributed over a cluster.
 
 Connectors from configuration files last as long as the process. They run on this worker even if it is in a cluster.
-Connectors from the REST API are stored in a `ConnectorFile`, or in a cluster by `moldau.connect.cluster`. Offsets are
-stored in topics.
+Connectors from the REST API are stored in a `ConnectorFile`. In a cluster, `moldau.connect.cluster` stores them
+instead. Offsets are stored in topics.
 
 A connector from a configuration file takes precedence over a stored connector of the same name. A stored connector that
 is no longer valid is shown as FAILED, and the other connectors still run.
@@ -239,7 +239,10 @@ class ConnectWorker:
                 self._topics_file.update(topics if deleted is None else {**topics, deleted: ()})
 
     def stop_sources(self) -> None:
-        """Stop all sources without storing that state, and tell the sinks to write what they have buffered."""
+        """Stop all source connectors, without saving them as STOPPED.
+
+        Tell the sinks to write their buffered records.
+        """
         with self._changing:
             sources = [running for running in self._connectors.values() if running.config.is_source]
             for source in sources:
@@ -281,7 +284,10 @@ class ConnectWorker:
             running.tasks[index].start()
 
     def wait(self, stop_asked: Callable[[float], bool]) -> None:
-        """Block until a stop is requested, or with `once` until all tasks have ended."""
+        """Block until a stop is requested.
+
+        If the worker has the option `once`, also return when all tasks have ended.
+        """
         while not stop_asked(0.1):
             self._store_topics()
             if self._once and not any(task.alive for _, task in self.local_tasks()):

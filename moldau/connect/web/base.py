@@ -46,7 +46,8 @@ _SLICE_S = 0.1  # how often to check for an interrupt while waiting
 _DRAIN_MAX_S = 120.0  # the time limit for sending the queue at a stop; well below max.poll.interval.ms
 _LOGIN = "check the credentials and their rights"
 _URL = "check the URL"
-# These statuses fail the task with this advice. No record causes them, so skipping records would drop all data.
+# Each of these statuses fails the task with the given advice. They are not caused by a bad record, so skipping the
+# rejected records would drop all data.
 _ADVICE = {
     **dict.fromkeys((401, 402, 403, 407, 440, 498), _LOGIN),
     **dict.fromkeys((404, 410, 414, 421, 426), _URL),
@@ -60,7 +61,7 @@ _PROXY_ERROR = re.compile(
     rb"plain HTTP request was sent|speaking plain HTTP|sent an HTTP request to an HTTPS server"
     rb"|required SSL certificate|SSL certificate error|Invalid Hostname|Cookie Too Large|header field exceeds"
 )
-_TOPIC_RETRIES = 6  # after this many consecutive retries, a failing topic is set aside for other topics
+_TOPIC_RETRIES = 6  # after this many consecutive retries for one topic, other topics are sent first
 _SUSPICIOUS_REJECTIONS = 10  # warn after this many consecutive rejected records
 
 
@@ -74,7 +75,7 @@ class Item(msgspec.Struct, gc=False):
     payload: bytes
     route: Any
     record: SinkRecord
-    index: int  # the record's position in its call of `put`
+    index: int  # the record's index in the list that was passed to `put`
     reject: Reject
     # Why the record was rejected. The task fails once this item reaches the front of the queue.
     error: str | None = None
@@ -324,7 +325,7 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
             item.reject(item.index, item.error or "")
 
     def _report_waiting(self, has_backlog: bool) -> None:
-        """Raise TargetUnavailable during a retry or a backlog, so that the worker reads no more records."""
+        """Raise TargetUnavailable if a retry is pending or records are piling up, so that the worker reads no more."""
         if self._retries.error:
             raise TargetUnavailable(str(self._retries.error), max(self._retries.left_s, _SLICE_S))
         if has_backlog:

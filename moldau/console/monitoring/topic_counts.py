@@ -1,7 +1,7 @@
 """Counts the records in topics for the console's pages, as a `read_committed` consumer would get them.
 
-Counting fetches record batches (see `moldau.client.consumer.record_counts`), so the progress is cached per login and
-page.
+Counting has to fetch record batches (see `moldau.client.consumer.record_counts`). The counts are therefore cached for
+each login and page, and a refresh fetches only new records.
 """
 
 from __future__ import annotations
@@ -47,8 +47,8 @@ def count_records(
 
     Skip a partition that is missing from `starts` or from `ends`.
 
-    `view` names the page whose cache is used. If `fetch` is False or fetching fails, each count is the difference of
-    the offsets, which is an upper bound.
+    Each console page has its own cache of counts, and `view` names the page. If `fetch` is False or fetching fails,
+    each count is the end offset minus the start offset, which is an upper bound.
     """
     offsets = [(key, starts[key]) for topic in topics for key in topic.keys if key in starts and key in ends]
     scans = {(key, start): RangeScan(key, start, start) for key, start in offsets}

@@ -105,8 +105,8 @@ class Digest(IntEnum):
     def after_rejection(self, *, asks_for_digest: bool) -> Digest | None:
         """Return the checksum to try after a rejected upload, or None to give up.
 
-        After SHA-256, MD5 is tried whatever the error was, because a store that does not know SHA-256 may reject it
-        with any error.
+        If an upload with SHA-256 is rejected, MD5 is always tried next. The kind of error does not matter, because a
+        store without SHA-256 support may respond with any error.
         """
         return Digest(self + 1) if self is Digest.SHA256 or (self is Digest.NONE and asks_for_digest) else None
 

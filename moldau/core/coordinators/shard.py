@@ -89,8 +89,9 @@ class CoordinatorResult:
     # True if the request has not changed the shard directly, but only through `records`. If the log rejects the
     # records, the shard then does not need to be reloaded.
     only_records: bool = False
-    # A batch to append instead of `records`: transactional offsets or a marker. It is replayed as during loading, and
-    # the shard stays loaded if the log rejects it.
+    # A complete batch to append instead of `records`: transactional offsets or a transaction marker. It is applied in
+    # the same way as the batches that are read when the shard loads. If the log rejects it, the shard need not be
+    # reloaded.
     batch: bytes | None = None
     # Callbacks to run once the records are committed. Unlike replies, they never time out. If the records are lost, the
     # callbacks are dropped and the shard is reloaded.
@@ -125,7 +126,8 @@ class ShardLog(Protocol):
     def when_committed(self, end_offset: int, then: Callable[[ErrorCode], None]) -> None:
         """Call `then` exactly once: with NONE when `end_offset` is committed, or with an error.
 
-        A log that loses appended records must fail the callbacks that wait for them before it reuses their offsets.
+        If the log loses appended records, it must first call their callbacks with an error. Only then may it reuse
+        their offsets.
         """
 
     def batches(self) -> Iterator[bytes]:

@@ -14,7 +14,7 @@ A = TypeVar("A")
 # The number of partition changes per append. It is far below every batch size limit, and small enough not to block the
 # event loop.
 CHUNK = 2000
-# A declared message of `core.protocol.stored.metadata`.
+# One of the record types in `core.protocol.stored.metadata`.
 MetadataRecord = Any
 
 # Checks the controller mutation quota (KIP-599). It gets the number of partitions to create or delete, and returns an
@@ -28,7 +28,7 @@ def unlimited(_partitions: int) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Decision(Generic[A]):
-    """Records that take effect atomically, possibly none, and the response."""
+    """The result of a controller operation: the records to append atomically, if any, and the response."""
 
     records: list[MetadataRecord]
     answer: A
@@ -40,6 +40,6 @@ def in_chunks(records: Iterable[MetadataRecord]) -> Iterator[Decision[None]]:
 
 
 def combine(changes: Sequence[list[MetadataRecord] | Refusal]) -> Decision[list[Refusal | None]]:
-    """Join independent changes into one decision. Each has a result: its rejection, or None."""
+    """Join independent changes into one decision. Its response has a Refusal or None for each change."""
     records = [record for change in changes if not isinstance(change, Refusal) for record in change]
     return Decision(records, [change if isinstance(change, Refusal) else None for change in changes])

@@ -147,7 +147,8 @@ def missing_partitions(topic: str, directories: Sequence[str], count: int) -> li
     """Return the partitions that are absent from these directories but may have records elsewhere.
 
     A partition's files are created only with its first record, so an absent partition may simply be empty. It counts as
-    empty if the metadata places an in-sync replica here, and no checkpoint shows a write.
+    empty if two conditions hold: the metadata says that these directories have an in-sync replica of it, and no
+    checkpoint file shows that it was written to.
     """
     files, roots = OsFiles(), list(_roots(directories))
     present = {parse_partition_directory(name) for root in roots for name in os.listdir(root)}

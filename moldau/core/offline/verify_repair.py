@@ -77,7 +77,7 @@ class PartitionReport:
 class _TransactionIndexCheck:
     """Compares a partition's transaction indexes with the markers in its log.
 
-    Only markers before the recovery point count, because the broker replays the rest at startup.
+    Only markers before the recovery point are compared, because the broker replays the rest of the log at startup.
     """
 
     def __init__(self, report: PartitionReport, files: Files) -> None:

@@ -77,7 +77,7 @@ def _with_room(layout: Layout, brokers: list[int], size: int) -> list[int]:
 def _best_taker(layout: Layout, number: int, brokers: list[int], ignored: Iterable[int]) -> int | None:
     """Choose the broker for a new replica: by rack diversity, then disk usage, then load.
 
-    The partition's replicas on the `ignored` brokers do not count towards their racks.
+    When the partition's replicas per rack are counted, replicas on the `ignored` brokers are left out.
     """
     partition, limit = layout.partitions[number], layout.tolerances.disk - DISK_HEADROOM
     racks = _rack_counts(layout, set(layout.replicas[number]).difference(ignored))

@@ -115,7 +115,7 @@ class ReplicaRepairs:
         if in_sync is None or not in_sync.handing_over:
             self.handovers.discard(key)
         elif in_sync.successor in state.isr:
-            # This forces an election. The next step assigns the replica to its real directory again.
+            # Reporting the replica as lost forces an election. The next step assigns it to its real directory again.
             self._assign(key, LOST_DIRECTORY)
 
     def _step_while_lost(self, key: Key, state: PartitionImage, home: LogDirectory, damage: Damage | None) -> None:

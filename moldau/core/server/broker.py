@@ -228,9 +228,9 @@ class BrokerServer:
     def _apply_to_restored(self, backup: MetadataImage) -> None:
         """Apply the first metadata image on a node that was restored from a backup.
 
-        The nodes' backups are taken at different times. If a reassignment ended in between, a restored replica can be
-        incomplete. If that loses records, write a notice to a marker file and raise StorageError. Each later start
-        fails too, until the operator deletes that file.
+        Each node is backed up at a different time. If a reassignment ended between two of these backups, a restored
+        replica can be incomplete. If records are lost as a result, write a notice to a marker file and raise
+        StorageError. Each later start fails too, until the operator deletes that file.
         """
         image, files = self.controller.image, self.env.files
         self.storage.keep_unassigned_partitions()
@@ -250,7 +250,9 @@ class BrokerServer:
             raise ConfigError(problem)
 
     def _check_partitions(self) -> None:
-        """Set stray partitions aside, and warn about missing data and ignored settings.
+        """Rename the directories of partitions that are not assigned here.
+
+        Warn about missing data and ignored settings.
 
         The metadata must be current when this is called.
         """
@@ -370,8 +372,8 @@ class BrokerServer:
     async def stop(self, *, keep: bool = True) -> bool:
         """Drain, flush and close the node. Return whether all data and the clean shutdown marker are on disk.
 
-        Draining gets half of the shutdown timeout, the disk the other half. `keep=False` means that the data is about
-        to be removed, so no time is spent on preparing the next start.
+        Half of the shutdown timeout is allowed for draining, and the other half for flushing to disk. `keep=False`
+        means that the data is about to be removed, so no time is spent on preparing the next start.
         """
         now_ms, clients = self.env.clock.monotonic_ms, self.listeners.clients
         allowed_ms = self.configs.broker.shutdown_timeout_ms

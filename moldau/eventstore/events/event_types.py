@@ -113,7 +113,7 @@ class NamedType:
         try:
             return self.json.decode(fields)
         except JsonMismatch as mismatch:
-            try:  # The class may have its own field `type`, which another producer has also used for the stored name.
+            try:  # Another producer may use one field `type` both as the stored name and as a field of the class.
                 return self.json.decode(whole)
             except JsonMismatch:
                 raise mismatch from None

@@ -83,9 +83,10 @@ class FieldEncryption:
         return encoded._replace(data=envelope.encrypt_event(stream, encoded.type, tree, values, keys))
 
     def _check_masks(self, name: str, encoded: EncodedEvent, values: Sequence[PersonalValue]) -> None:
-        """Raise InvalidEvent if the event could not be decoded with masks in place of its personal values.
+        """Raise InvalidEvent if the event would not decode with placeholders (masks) for its personal values.
 
-        Without this check, a later `forget` would make the stream unreadable.
+        Readers get the masks once a person's data is erased. Without this check, erasing it would make the stream
+        unreadable.
         """
         subjects = {value.subject for value in values}
         for forgotten in [subjects, *({subject} for subject in subjects)] if len(subjects) > 1 else [subjects]:
@@ -99,9 +100,10 @@ class FieldEncryption:
                 ) from None
 
     async def reveal(self, events: Sequence[StoredEvent], subjects: set[str] | None = None) -> Sequence[StoredEvent]:
-        """Return the events with their personal values decrypted, or masked if the subject is forgotten.
+        """Return the events with their personal values decrypted. Erased values are replaced by placeholders.
 
-        The subjects whose values were revealed are added to `subjects`. Raise StoreError if encrypted data is damaged.
+        The ids of the people whose values were revealed are added to `subjects`. Raise StoreError if encrypted data is
+        damaged.
         """
         if any(event.type == FORGOTTEN_TYPE and self._is_news(event) for event in events):
             await self.keyring.refresh(force=True)
@@ -130,7 +132,7 @@ class FieldEncryption:
         return False
 
     async def _mask_unencrypted(self, events: list[StoredEvent]) -> set[str]:
-        """Mask the unencrypted personal values of forgotten subjects.
+        """Replace unencrypted personal values with placeholders, if their subject (the person) was forgotten.
 
         A value is unencrypted if it was written before its field was marked as personal.
 
@@ -189,7 +191,10 @@ class FieldEncryption:
         return stored._replace(data=data)
 
     async def seal(self, subjects: Collection[str], data: bytes) -> bytes | None:
-        """Encrypt data so that reading it needs the keys of all `subjects`. Return None if any is forgotten."""
+        """Encrypt data so that reading it needs the keys of all the people in `subjects`.
+
+        Return None if one of these keys was destroyed.
+        """
         await self.keyring.rows(subjects)  # Load all the keys into the cache with one query.
         keys: dict[str, Key] = {}
         for subject in subjects:
@@ -200,7 +205,7 @@ class FieldEncryption:
         return envelope.seal(data, keys)
 
     async def unseal(self, sealed: bytes) -> tuple[bytes, frozenset[str]] | None:
-        """Decrypt the result of `seal`, and return the data and its subjects, or None if any is forgotten.
+        """Decrypt the result of `seal`. Return the data and the people that it belongs to, or None if it was erased.
 
         Raise StoreError if the data is damaged.
         """

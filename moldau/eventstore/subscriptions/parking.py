@@ -46,7 +46,8 @@ class Registration(msgspec.Struct, frozen=True):
 class Owner(msgspec.Struct, frozen=True, tag="owner"):
     """The current owner of a subscription's partition.
 
-    `token` fences earlier owners. `offset` is used if the consumer group's offsets have expired.
+    `token` identifies this owner, so that writes by earlier owners are rejected. `offset` is where reading resumes if
+    the consumer group's offsets have expired.
 
     `has_checkpoints` becomes true after the owner's first checkpoint. Earlier releases never set it.
     """
@@ -62,15 +63,15 @@ class Parked(msgspec.Struct, frozen=True, tag="parked", omit_defaults=True):
     `Subscription.parked` and `ProcessManager.parked` list them.
 
     Attributes:
-        stream: The event's stream, or for a timeout the process id.
-        version: The event's version, or for a timeout the process's step.
+        stream: The event's stream. For a timeout, this is the process id.
+        version: The event's version. For a timeout, this is the number of the process's step.
         partition: The partition in which it is parked.
         offset: The event's offset, or -1 for a timeout.
         type: The stored name of the event's type, or "timeout".
         error: A description of the last failure. If the store has `keys`, it omits the exception's message.
         attempts: The number of failed attempts.
         time_ms: When it was parked, in epoch milliseconds.
-        holds_stream: Whether the later events of its stream, or for a process manager of its process, wait for it.
+        holds_stream: Whether later events of the same stream (or process, in a process manager) wait for it.
         timeout: The name of the timeout, or "" for an event.
         requested: "replay" or "discard" if that was requested and is not yet done, or else "".
         process: The event's process id, or its stream if that id is unknown. Empty for a subscription's event.
@@ -97,7 +98,7 @@ class Parked(msgspec.Struct, frozen=True, tag="parked", omit_defaults=True):
 
     @property
     def lane(self) -> str:
-        """The process or stream within which events stay in order.
+        """The id of the workflow instance, or else the name of the stream, within which events stay in order.
 
         For internal use.
         """
@@ -117,8 +118,9 @@ class Parked(msgspec.Struct, frozen=True, tag="parked", omit_defaults=True):
 
         For internal use.
         """
-        # An upcaster can split one record into several events, which `part` numbers. Include that number only if
-        # several of them can be parked at once, so that all other keys stay compatible with earlier releases.
+        # An upcaster can split one record into several events, and `part` is this event's index among them. Add the
+        # index only if several of these events can be parked at once. All other keys then stay the same as in earlier
+        # releases.
         part = f".{self.part}" if self.part and (self.process or not self.holds_stream) else ""
         return f"{self.version}{part}:{len(self.timeout)}:{self.timeout}:{self.stream}"
 

@@ -36,7 +36,7 @@ class ConfluentGroup:
                 return self._has_members()
             except Unreachable:
                 self.close()
-                if not was_kept:  # a reused connection gets a retry, because the broker closes idle connections
+                if not was_kept:  # retry only if the connection was reused, because the broker closes idle connections
                     raise
                 continue
             except KafkaError as error:

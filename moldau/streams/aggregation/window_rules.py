@@ -11,9 +11,9 @@ first. Later records for it are counted as expired.
 These rules are the same for all aggregate functions. An engine only stores groups and computes results: see
 `WindowStore`.
 
-Windows close in the order of their starts. A large window closes over several commits, while its input is paused. Its
-`ClosingCursor` is committed with its results, so a crash neither loses nor repeats a result. Time does not advance for
-later steps until the window is complete.
+Windows close in the order of their start times. A large window emits its results over several commits, while its input
+is paused. A `ClosingCursor` records which results were emitted. It is committed together with them, so a crash neither
+loses nor repeats a result. Time does not advance for later steps until the window has emitted all its results.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class ClosedRows(NamedTuple):
 
 
 class WindowStore(Protocol):
-    """The groups of one table partition. A window is identified by its start."""
+    """Stores the aggregated groups in the windows of one table partition. A window is identified by its start."""
 
     def starts(self, since: int, before: int) -> list[int]:
         """Return the sorted start times of the windows that have had records, except those marked for deletion."""
@@ -62,8 +62,8 @@ class WindowStore(Protocol):
     def emit_closed(self, starts: Sequence[int], after: bytes, most_rows: int) -> list[ClosedRows]:
         """Emit about `most_rows` final results, taking the windows in the order of `starts`.
 
-        Only the last window handled may stay incomplete. `after` is the group after which the first window resumes, or
-        empty to start from its beginning.
+        The last of the handled windows may be emitted only in part. To resume such a window, pass it first in `starts`,
+        and pass its last emitted group as `after`. An empty `after` starts at the first group.
         """
 
     def emit_early(self, starts: Sequence[int], *, every_group: bool) -> None:
@@ -73,7 +73,7 @@ class WindowStore(Protocol):
         """Store the revision state of a closed window, or delete that state if `closing` is None."""
 
     def retire(self, since: int, before: int) -> None:
-        """Hide a range of windows at once, and leave their state to `delete_retired`."""
+        """Hide a range of windows at once. Their state is deleted later, by `delete_retired`."""
 
     @property
     def has_retired(self) -> bool: ...
@@ -85,7 +85,8 @@ class WindowStore(Protocol):
 class WindowRules:
     """Closes, corrects and deletes the fixed windows of one table partition.
 
-    A commit calls `admit` before it adds records, and `advance` afterwards. `once` is the value of `EngineClock.once`.
+    A commit calls `admit` before it adds records, and `advance` afterwards. `once` means that the program stops at the
+    end of its input.
     """
 
     def __init__(

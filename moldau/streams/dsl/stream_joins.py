@@ -111,11 +111,11 @@ class JoinBound:
     grace_ms: int = 0
 
     def earliest(self, side: int, time: Time) -> Any:
-        """Return the earliest timestamp that a partner can have, for a record at `time` on the given side."""
+        """Return the earliest timestamp that can be joined with a record at `time` on the given side."""
         return self._start(time) - (self.before_ms if side == LEFT else self.after_ms)
 
     def latest(self, side: int, time: Time) -> Any:
-        """Return the latest timestamp that a partner can have, for a record at `time` on the given side."""
+        """Return the latest timestamp that can be joined with a record at `time` on the given side."""
         return self._start(time) + (self.size_ms - 1 + (self.after_ms if side == LEFT else self.before_ms))
 
     def deadline(self, time: Time) -> Any:
@@ -123,7 +123,7 @@ class JoinBound:
         return self._start(time) + (self.size_ms - 1 + self.grace_ms)
 
     def closing(self, side: int, time: Time) -> Any:
-        """Return the last stream time at which a partner of this record can arrive without being late."""
+        """Return the last stream time at which a match for a record at `time` can arrive without being late."""
         return self.deadline(self.latest(side, time))
 
     def first_open(self, stream_time: int) -> int:
@@ -153,8 +153,8 @@ class JoinSide(NamedTuple):
 class StreamJoinNode(OperatorNode):
     """Describes a join of two streams.
 
-    `is_eager` is set for a join with `ttl`, which emits an unmatched row without waiting for a partner. `time_side` is
-    the side whose timestamp a pair gets, or None for the later timestamp.
+    `is_eager` is set for a join with `ttl`, which emits an unmatched row without waiting for a match. A joined pair
+    takes its timestamp from the side `time_side`. If that is None, the pair takes the later of its two timestamps.
     """
 
     sides: tuple[JoinSide, JoinSide]
@@ -195,7 +195,8 @@ class StreamJoinNode(OperatorNode):
             return None  # a semi or anti join emits the left values themselves, so it needs them whole
         shown = list(result) if read is None else read
         wanted = [*shown, *tested], tested if self.how in LEFT_ONLY else [*shown, *tested]
-        # A side that can be updated stores all fields, because a retraction finds its record by comparing them all.
+        # Store all fields of a side whose records can be updated. To find the record to retract, all its fields are
+        # compared.
         fields = [
             [name for name in source.value.schema if source.is_updating or source.prefix + name in names]
             for source, names in zip(self.sides, wanted, strict=True)
@@ -334,9 +335,10 @@ def join_streams(left: Step, right: Step, options: JoinOptions, register: Callab
 
 
 def _warn_of_session_times(node: StreamJoinNode, steps: tuple[Step, Step]) -> None:
-    """Warn if session results cannot be joined with records from the time of the session.
+    """Warn if the results of a session window cannot be joined with records that occurred during the session.
 
-    By default, a session's timestamp is one gap after its last record, which may be outside the join's time bound.
+    By default, a result's timestamp is the time of the session's last record plus the inactivity gap. That may be
+    outside the join's time bound.
     """
     delays = [_session_delay_ms(step) for step in steps]
     for side, reach_ms in (LEFT, node.bound.before_ms), (RIGHT, node.bound.after_ms):

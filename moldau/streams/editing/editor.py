@@ -67,7 +67,8 @@ class ProgramEditor:
             logger.warning("step %r: any records that wait in it were produced by the old code", step.label)
         comparison = self._rebuild(decision, storage, mode, resources)
         with ExitStack() as stack:
-            # The earlier version must have stopped, because it cannot read rows with the new columns.
+            # Make sure that the program's earlier version has stopped, because it cannot read rows with the new
+            # columns.
             if comparison.column_edits:
                 stack.enter_context(storage.exclusive(lambda: bool(self.compare(storage).column_edits)))
                 decision = Decision(self.compare(storage), storage, mode if keeps else OnEdit.STOP, resources)
@@ -101,9 +102,9 @@ class ProgramEditor:
     def distrust(self, storage: ProgramStorage, name: str) -> None:
         """Record that the stored state of step `name` does not fit its code, so that the next rebuild includes it.
 
-        State from an earlier release has no fingerprints (hashes of the code), and this start has added them on the
-        assumption that the state fits. They are removed again, so that the user can go back to the earlier version of
-        the program.
+        State from an earlier Moldau release has no fingerprints (hashes of the code). At startup, such state was
+        assumed to fit, and was given the current code's fingerprints. This method removes them again, so that the user
+        can go back to the earlier version of the program.
         """
         manifest = storage.manifest()
         later = self.graph.after(step for step in self.graph.stages if step.label == name)
@@ -120,7 +121,7 @@ class ProgramEditor:
     def _rebuild(
         self, decision: Decision, storage: ProgramStorage, mode: OnEdit, resources: ReplayResources
     ) -> Comparison:
-        """Run the rebuild that was decided, if any. Return the comparison with which the program starts."""
+        """Run the rebuild in `decision`, if any. Return the final comparison of the program with its stored state."""
         while True:
             if decision.omission:
                 logger.warning("%s", decision.omission)

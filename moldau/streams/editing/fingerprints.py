@@ -84,7 +84,8 @@ class ProgramFingerprints:
     def output_logic(self) -> str:
         """Return one fingerprint of all steps that lead to any output.
 
-        The manifest cannot serve for this, because it has no fingerprints for most stream outputs.
+        The program's stored description (its manifest) cannot be used instead, because it has no fingerprints for most
+        stream outputs.
         """
         logic = _Fingerprints(self, {}).logic
         return _digest([logic(sink) for sinks in self.graph.sinks.values() for sink in sinks])
@@ -103,7 +104,7 @@ class ProgramFingerprints:
     def _template(self, step: Step, ignored: frozenset[str], *, omits_passed: bool) -> str:
         """Return the text from which a step's fingerprint is made, with placeholders for names and types.
 
-        `omits_passed` leaves out the fields that a select passes on unchanged.
+        With `omits_passed`, the text leaves out the fields that a `select` step copies unchanged.
         """
         what: object = step.what
         if isinstance(what, InputNode):
@@ -164,7 +165,7 @@ class _Fingerprints:
         self.meaning = cache(self._meaning)
 
     def stage(self, stage: Stage) -> StoredStage:
-        """Return the manifest entry of a stage."""
+        """Return the stored description of a stateful step, with its fingerprints."""
         step, shape = stage.step, _shape(stage)
         inputs = self._graph.remembered_inputs(step)
         own = self._own(step, _IGNORED | _LOGIC_ONLY) if any(map(is_updated, inputs)) else ""
@@ -184,7 +185,7 @@ class _Fingerprints:
         return _digest(tables) if tables else None, logic
 
     def _logic(self, step: Step) -> str:
-        """Return the fingerprint of everything that decides a step's records."""
+        """Return a hash of everything that affects a step's output."""
         inputs = [self.logic(source) for source in self._graph.inputs[step]]
         return inputs[0] if isinstance(step.what, PeekNode) else _digest([self._own(step, _IGNORED), *inputs])
 
@@ -215,8 +216,8 @@ class _Fingerprints:
         kind, text = placeholder.groups()
         if kind == "name":
             return self._names.get(text, text)
-        # The placeholder stands for the step that reads from a helper step named STEP-final. Only the helper's stored
-        # name is known so far, so remove the suffix from that.
+        # A "reader" placeholder has the name of a helper step, STEP-final, but stands for STEP itself. Only the
+        # helper's stored name is known so far, so remove "-final" from that name.
         if kind == "reader":
             return self._names.get(text, text).rpartition("-final")[0]
         if self._used is None or (cls := self._program.classes.get(text)) is None:
@@ -226,7 +227,7 @@ class _Fingerprints:
 
 
 def _copy_text(join: JoinNode) -> str:
-    """Return the text to fingerprint for a join's copy of a table. The copy stores the values undecoded."""
+    """Return the text to hash for the internal copy of a joined table. That copy stores the values undecoded."""
     table = join.table
     return _text([table.topic, table.timestamp, table.key_format, *table.key_types], _IGNORED, [table.value.type])
 

@@ -17,13 +17,14 @@ from moldau.streams.engine.frontiers import grouping_of
 
 Stage = TablePlan | JoinPlan | OperatorPlan
 
-ANY_TOPIC = "*"  # stands for the output of a step that chooses its topics at run time without declaring them
+ANY_TOPIC = "*"  # The placeholder topic of a step that picks its output topics at run time and does not declare them.
 
 
 class ProgramGraph:
     """The steps of a program, with methods that follow their connections in both directions.
 
-    `stages` has the steps with internal topics, in topological order. `sinks` has the writing steps of each topic.
+    `stages` holds the steps that have internal topics, in topological order. `sinks` maps each output topic to the
+    steps that write to it.
     """
 
     def __init__(self, plan: ExecutionPlan) -> None:
@@ -51,7 +52,7 @@ class ProgramGraph:
 
     @property
     def created_streams(self) -> list[str]:
-        """The stream outputs that the program creates, such as SQL views.
+        """The output topics for streams that the program creates itself, such as the topics of SQL views.
 
         Such a topic is expected to hold the results of all input records. So if an edit adds such an output, a rebuild
         fills it.
@@ -61,7 +62,8 @@ class ProgramGraph:
     def remembered_inputs(self, step: Step) -> list[Step]:
         """Return the inputs whose past records affect the state of a stateful step.
 
-        The step only buffers the records of its other inputs, such as the stream side of a table lookup.
+        Other inputs are left out, because their records are only buffered. An example is the stream that looks up rows
+        in a table.
         """
         if isinstance(step.what, MergeNode | AsyncNode | JoinNode) and not step.is_table:
             return []
@@ -106,9 +108,10 @@ def topics_of(stage: Stage) -> list[str]:
 
 
 def state_topic(stage: Stage) -> str:
-    """Return the topic that holds a step's state. This is its changelog or, for a join, the copy of the joined table.
+    """Return the topic that holds a step's state, which is normally its changelog.
 
-    Return "" for a join that reads the table's own topic.
+    A join's state is the joined table, so return the internal topic with the copy of that table. Return "" if the join
+    has no such copy and reads the table's topic directly.
     """
     if isinstance(stage, JoinPlan):
         return stage.table if stage.copied else ""
@@ -125,7 +128,7 @@ def topic_read_by(step: Step) -> str:
 def stores_topic_rows(step: Step, *, or_versions: bool = False) -> bool:
     """Return whether a step stores the current row of each key in an input topic.
 
-    With `or_versions`, a step that stores the versions of those rows counts too.
+    With `or_versions`, also return True if the step stores each row's history.
     """
     is_versioned = or_versions and isinstance(step.what, TopicVersionsNode)
     return is_versioned or isinstance(step.what, LatestRowsNode | CapturedRowsNode)
@@ -138,7 +141,7 @@ def is_updated(step: Step) -> bool:
 
 
 def clock_option(step: Step) -> str:
-    """Return the option through which an aggregation depends on the clock, or an empty text."""
+    """Return the option that makes an aggregation depend on the clock, such as "ttl=", or "" if there is none."""
     group = grouping_of(step)
     if group is not None and group.window is not None and group.window.by_clock:
         return 'time="processing"'

@@ -24,9 +24,9 @@ from moldau.streams.operators.factory import OPERATORS
 class RebuildScope:
     """The steps and topics that are involved in rebuilding the stages `changed` and the topics `outputs`.
 
-    A stored table can replay its rows, so the steps before it need not run. Any other stage that feeds a rebuilt step
-    must run again. Its state is then replaced too, because the old and the new state may differ in which results they
-    have not emitted yet.
+    A stage is a step with stored state. A stored table can replay its rows, so the steps before it need not run. Any
+    other stage that feeds a rebuilt step must run again. Its state is then replaced too, because the new run may hold
+    back different results than the old run did.
 
     Attributes:
         is_settled: Whether all records in the repartition topics were read.
@@ -69,7 +69,7 @@ class RebuildScope:
 
     @property
     def sent(self) -> set[str]:
-        """The changelogs of emitted results that must be replaced, because the receiving steps run again."""
+        """The changelogs that record which results were sent to the steps that run again. They must be replaced."""
         return {topic for topic, sent in self.graph.plan.sent.items() if sent.path[-1] in self.running}
 
     @property
@@ -83,9 +83,9 @@ class RebuildScope:
         return self.graph.before([*ends, *self._table_sinks()], self._is_seed) - self.seeds
 
     def outputs_read_again(self) -> list[str]:
-        """Return the rebuilt output topics that the program reads back, in steps that would keep outdated results.
+        """Return the rebuilt output topics that the program also reads. Their readers would keep outdated results.
 
-        A table output that is read as a table is left out, because its readers get the corrections.
+        A topic is left out if it is both written and read as a table, because its readers then get the corrected rows.
         """
         graph = self.graph
         streams = (topic for topic, roots in graph.plan.sources.items() if not all(root.is_table for root in roots))
@@ -124,7 +124,7 @@ class RebuildScope:
             return False
         if stored_metadata(step):  # the step's headers or timestamps are needed, but `rows()` omits them
             return False
-        # Output keys and async steps are excluded, because their state may lack the rows from before an upgrade.
+        # Do not start from an `OutputKeysNode` or an async step. Their state may lack the rows from before an upgrade.
         if isinstance(stage, OperatorPlan):
             kind = type(stage.what)
             return step.is_table and hasattr(OPERATORS[kind], "rows") and kind not in (OutputKeysNode, AsyncNode)

@@ -4,8 +4,8 @@ An update passes through the stateless steps in one batch, as its old value (UPD
 the old value reaches a step, the row has left that step's result: it was filtered, routed elsewhere, given another key,
 or has failed. Such a row is retracted from later tables, and its output topic gets a tombstone.
 
-The items of `flat_map` and `explode` share their row's key. A topic gets only the new items, or one tombstone if no
-item is left.
+`flat_map` and `explode` turn a row into several items, which all have the row's key. When the row is updated, the
+output topic gets only the new items. If there are none, it gets one tombstone.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from moldau.streams.dsl.row_metadata import (
 )
 from moldau.streams.dsl.topology import InputNode, Step
 
-TARGET = "\0target"  # the topic that a route has chosen
+TARGET = "\0target"  # the column with the output topic that a routing step has chosen
 
 _IS_INSERT = pl.col(CHANGE) == int(ChangeKind.INSERT)
 _IS_OLD = pl.col(CHANGE) == int(ChangeKind.UPDATE_BEFORE)

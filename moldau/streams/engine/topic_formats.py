@@ -71,8 +71,8 @@ class TopicFormats:
         # Select the sources whose values are decoded on arrival. Other tables decode a value only when it is looked up.
         decoded = [source for source in sources if isinstance(source, SourceNode) or source.timestamp or source.changes]
         self._with_schemas = {source.topic for source in decoded if source.format in REGISTRY_FORMATS}
-        # These topics hold tables in a schema registry format, and have no internal copy. Restoring such a table reads
-        # the original records, whose schema ids may be in the headers.
+        # These topics hold joined tables in a schema registry format, and the program keeps no internal copy of them.
+        # Such a table is therefore restored from the original records, whose schema ids may be in the headers.
         self.restored_with_schemas = {
             join.table for join in plan.joins.values() if not join.copied and join.what.table.format in REGISTRY_FORMATS
         }
@@ -111,7 +111,7 @@ class TopicFormats:
     def fetch(self, ids: SchemaIds) -> None:
         """Fetch these schemas for the decoders of their topics. Errors of `StructRegistry.fetch` propagate."""
         by_topic: dict[str, dict[str, set[int | str]]] = {}
-        # In reverse order, the schemas of records copied from another topic are checked first.
+        # Sort in reverse, so that the schemas of records that were copied from another topic are checked first.
         for topics, schema_id in sorted(ids, key=itemgetter(0), reverse=True):
             by_topic.setdefault(topics.partition(TOPIC_SEPARATOR)[0], {}).setdefault(topics, set()).add(schema_id)
         for topic, by_origin in by_topic.items():

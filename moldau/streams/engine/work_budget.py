@@ -20,8 +20,8 @@ class WorkBudget:
 
     The work is done in pieces, each a batch of rows. The number of rows adapts to how long earlier pieces took.
 
-    The same budget is used after the engine restarts. So if a piece of work caused a transaction timeout, it is retried
-    in smaller pieces.
+    This object outlives a restart of the engine. So if a piece of work has caused a transaction timeout, the restarted
+    engine retries it in smaller pieces.
     """
 
     def __init__(self, seconds: Callable[[], float] = time.monotonic) -> None:
@@ -43,19 +43,20 @@ class WorkBudget:
     def has_time(self) -> bool:
         """Whether another piece of work may start in this commit.
 
-        Only the time spent in pieces counts, so that other tasks cannot starve the operators.
+        Only the time that operators spend on such pieces (batches of rows) is counted. Other tasks therefore cannot use
+        up the operators' time.
         """
         return self._left_s > 0 and self._left_rows > 0
 
     @property
     def is_spent(self) -> bool:
-        """Whether the running piece should end."""
+        """Whether the work in progress has used up its time and should end."""
         return self.seconds() >= self.deadline_s
 
     def spend(self, work: Callable[[int], int], rows: int, *, calls_functions: bool) -> int | None:
-        """Run one piece of work, and charge its time and rows to this commit.
+        """Run `work` on at most `rows` rows, and count the time and the rows against this commit's budget.
 
-        Return the size of the next piece, or None if there was nothing to do.
+        Return the row limit for the next call, or None if there was nothing to do.
         """
         self.deadline_s = self.seconds() + self._left_s
 
@@ -70,7 +71,7 @@ class WorkBudget:
         return following
 
     def run(self, work: Callable[[int], int], rows: int, *, calls_functions: bool) -> int | None:
-        """Run `work` on at most `rows` rows. Return the size of the next piece, or None if there was no work."""
+        """Run `work` on at most `rows` rows. Return the row limit for the next call, or None if there was no work."""
         began_s = self.seconds()
         done = work(min(rows, self.calling_rows) if calls_functions else rows)
         if not done:

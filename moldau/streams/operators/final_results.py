@@ -109,7 +109,8 @@ class FinalResults:
 
     def _closed_of(self, sender: Sender, progress: InputProgress) -> Iterator[tuple[int, Sender, HeldResult]]:
         """Yield the held results of one sender whose windows have closed."""
-        # Also check the sender's own time. The combined time ignores idle senders, whose windows may still be open.
+        # Check this sender's time as well as the combined time of all senders. The combined time ignores idle senders,
+        # whose windows may still be open.
         sent = progress.senders[sender]
         stop = _held_key(sender, min(sent.closing, progress.combined.closing))
         for _, data in self._store.range(stop[:-8], stop):
@@ -137,8 +138,8 @@ class FinalResults:
     def _replaces_released(self, result: HeldResult) -> bool:
         """Return whether a result revises one that has already been emitted.
 
-        The revision header alone does not show this. When a window is revised, a group that is new in it also gets the
-        header, although it has no earlier result.
+        The header `moldau.revision` is not enough to tell. When a window is revised, even a group that appears in it
+        for the first time gets that header.
         """
         is_revision = any(name == REVISION for name, _ in unpack_headers(result.headers))
         return is_revision and self._store.get(_RETRACTED + (result.key or b"")) is not None

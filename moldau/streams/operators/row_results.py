@@ -23,7 +23,10 @@ from moldau.streams.state.row_timelines import FOREVER
 
 
 class RowResults:
-    """Holds the results for the rows that `step` emits. The store's owner calls `expire` with the watermark."""
+    """Stores what was computed from each row that `step` emits, so that it can be retracted later.
+
+    The operator that owns `store` must expire old entries, by calling `expire` with the watermark.
+    """
 
     def __init__(self, store: KeyedStore, step: Step) -> None:
         self._store = store

@@ -49,7 +49,7 @@ class RepartitionPurger:
         self._thread.start()
 
     def close(self) -> None:
-        """Purge once more and stop, so that short runs purge too."""
+        """Delete the consumed records one last time, and stop. A short run might otherwise never delete any."""
         self._closing.set()
         self._thread.join(_LAST_S)
 

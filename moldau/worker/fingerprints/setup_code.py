@@ -32,7 +32,7 @@ class SetupCode:
         self._importers: dict[SourceFile, list[_Module]] = {}
 
     def traits(self, used: UsedValue) -> Trait:
-        """Return the `Trait` flags, such as MUTATED, of all variables that hold a value."""
+        """Return the combined flags, such as `Trait.MUTATED`, that describe the variables which hold this value."""
         traits = Trait.NONE
         for holder in used.holders:
             if holder not in self._traits:
@@ -58,8 +58,8 @@ class SetupCode:
         """Return whether a block of code runs only at import.
 
         A function runs only at import if all its callers do, so the callers are checked recursively. Each checked
-        function becomes a key in `callers`. The value says where its arguments come from, for example from the clock.
-        Only calls in other files count for this value.
+        function is added to `callers`, with flags that say where its arguments come from (for example, from the clock).
+        These flags reflect only the calls from other files.
 
         `calls` is 1 for a function that must be used as `f()`, and 2 for `f()()`. An example of the second form is the
         decorator `@rule("name")`.

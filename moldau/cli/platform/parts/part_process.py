@@ -1,8 +1,8 @@
 """Starts, watches and stops the process of one platform part (such as a broker or a service) for `moldau up`.
 
-Each process runs in its own process group, so the terminal's Ctrl-C does not reach it. The group's leader is a guard: a
-shell that kills the group when its pipe from `up` closes. So no process in the group outlives the part or `up`, even
-after kill -9.
+Each process runs in its own process group, so the terminal's Ctrl-C does not reach it. The group's leader is a shell,
+called the guard, which reads a pipe from `moldau up`. When that pipe closes, the guard kills the group. So no process
+in the group outlives the part or `moldau up`, even after kill -9.
 """
 
 from __future__ import annotations
@@ -80,7 +80,7 @@ class PartProcess(ChildProcess):
         self._watch(self._notifications.fileno(), self._read_notification)
 
     async def check(self, timeout_s: float) -> CheckResult:
-        """Send the part's settings to its process, and return the result of the process's configuration check.
+        """Send the process its settings, and return the result of its configuration check.
 
         If the process exits or times out, the result reports that as a problem.
         """
@@ -213,7 +213,7 @@ class PartProcess(ChildProcess):
         return data
 
     def _read_notification(self) -> None:
-        """Update the part's readiness and status from all pending sd_notify messages."""
+        """Update the process's readiness and status from all pending sd_notify messages."""
         while notified := self._notifications.receive(0.0):
             self.problem = notified.get(PROBLEM, self.problem)
             self.waiting = notified.get(WAITING, self.waiting)

@@ -1,7 +1,7 @@
 """Tracks the definitions of the captured tables at the current binlog position, and stores them in the offset.
 
-They are needed because the catalog shows only current definitions, and the binlog describes a table only when its rows
-change. Where this state is incomplete, the connector takes an extra snapshot.
+They must be tracked because the catalog shows only current definitions, and the binlog describes a table only when its
+rows change. If the tracked definitions are incomplete, the connector takes an extra snapshot.
 
 The content of records depends on these definitions in only one case: they identify MariaDB's UUID and INET columns,
 which the binlog shows as BINARY.
@@ -24,7 +24,7 @@ _STATE = "moldau_definitions"
 class KnownTable(msgspec.Struct, frozen=True, omit_defaults=True):
     columns: dict[str, ColumnType] = {}
     key: tuple[str, ...] | None = None  # the primary key, or None if it is not known yet
-    is_exact: bool = True  # if false, `columns` is only what earlier records had; the table may differ
+    is_exact: bool = True  # if false, `columns` comes from earlier records, and may not match the table
     is_gone: bool = False
     dropped: tuple[str, ...] = ()  # the names of dropped columns, in lower case
     former_key: tuple[str, ...] | None = None  # the last known key, while `key` is None
@@ -104,7 +104,7 @@ class KnownTables:
 
     @property
     def position(self) -> Position:
-        """The definitions, as an entry that the connector adds to each position that it stores."""
+        """The encoded table definitions, which the connector adds to each source offset that it stores."""
         if self._packed is None:
             self._packed = self._pack()
         return {_STATE: self._packed}

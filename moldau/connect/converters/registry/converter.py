@@ -195,7 +195,8 @@ class _TopicWriter(Converter):
     def encode(self, value: Any, schema: Schema | None) -> bytes | None:
         """Serialize a value.
 
-        If a parsed log line does not fit the configured schema, retry without the fields that the schema lacks.
+        A parsed log line may have fields that the configured schema lacks. If such a value is rejected, it is
+        serialized again without those fields.
         """
         if value is None:
             return None
@@ -235,7 +236,7 @@ class _TopicWriter(Converter):
     def encode_all(self, values: Sequence[Any]) -> Sequence[bytes | None]:
         objects = [value for value in values if type(value) is dict]
         if objects and self._write_as_is is None:
-            self._widen(objects)  # widen once, so that the batch registers at most one new version
+            self._widen(objects)  # add all new fields at once, so that the batch registers at most one version
         return super().encode_all(values)
 
     def _schemaless(self, value: Any) -> Any:
@@ -261,7 +262,7 @@ class _TopicWriter(Converter):
         if registered is None or not inferred_struct.is_inferred(registered):
             registered = inferred_struct.EMPTY
         elif not self._owner.registry.settings.auto_register:
-            self._is_fixed = True  # no wider version can be registered, so new fields go into `other_fields`
+            self._is_fixed = True  # the schema cannot be extended, so new fields go into the map `other_fields`
             self._inferred = registered
             return registered
         self._inferred = inferred_struct.widened(registered, objects, fields_max)
@@ -305,7 +306,7 @@ class _TopicWriter(Converter):
 def _within(
     named: Schema | None, value: Any, schema: Schema | None, omitted: dict[str, Any], prefix: str = ""
 ) -> tuple[Any, Schema | None]:
-    """Return the value and its schema without the fields that the schema `named` lacks.
+    """Remove all fields that the schema `named` lacks from a value and from its schema, and return both.
 
     The removed values are added to `omitted`, by dotted name.
     """

@@ -1,10 +1,11 @@
 """Infers one shared schema for the schemaless objects of a topic, such as parsed log lines.
 
-The schema continues from the subject's latest version and only grows, so each version can read all earlier records. A
-new field is optional, has the type of its first value, and gets a valid name: `http.status` becomes `http_status`.
+Inference starts from the subject's latest schema version and only adds fields, so each version can read all earlier
+records. A new field is optional, has the type of its first value, and gets a valid name: `http.status` becomes
+`http_status`.
 
-Values that do not fit the schema are written as text into the map `other_fields`, under their original names. The limit
-on the number of fields also bounds the number of versions.
+Values that do not fit the schema are written as text into the map `other_fields`, under their original names. The
+number of fields is limited. Each version adds a field, so the number of versions is limited too.
 """
 
 from __future__ import annotations

@@ -20,7 +20,10 @@ from moldau.connect.files.rotations.search_state import ExaminedFiles, SearchedL
 
 
 class UnreadRotations:
-    """Starts to track a log's unread rotated files, after `GenerationLocator` has found the ones that were read."""
+    """Starts to track a log's rotated files that were never read.
+
+    Use it after `GenerationLocator` has found the files that were read.
+    """
 
     def __init__(self, log: SearchedLog, files: ExaminedFiles, locator: GenerationLocator) -> None:
         self._context, self._log, self._files, self._locator = log.context, log, files, locator
@@ -109,8 +112,8 @@ class UnreadRotations:
         with self._files.open(path) as (handle, stat):
             if self._is_copy_of_current(handle, stat):
                 return False
-            # A gzip file may be the compressed form of a tracked file. This is ruled out if it is both newer and
-            # shorter than that file.
+            # A gzip file may be the compressed form of a tracked file. Compare their contents, unless the gzip file is
+            # both newer and shorter than the tracked file.
             for other in self._context.trackers.of(self._log.key) if path.endswith(GZIP) else ():
                 may_be_original = other.stat.size <= stat.size or other.stat.modified_ns >= stat.modified_ns
                 if may_be_original and self._context.trackers.is_copy(handle, stat.size, other):
@@ -119,12 +122,12 @@ class UnreadRotations:
             if any(self._is_older_copy(name, handle, head, stat) for name in self._log.generations):
                 self._context.older_copies[stat.id] = stat
                 return False
-            # Even if the log does not look rotated, it may have been copied, truncated, and given the same first lines
-            # again. This file is then the copy, and has the content that was read last.
+            # A rotation can go unnoticed: the log is copied and truncated, and the same first lines are written again.
+            # In that case this file is the copy, and has the content that was read last.
             return was_rotated or self._context.generations.is_in(self._log.generations[-1], handle)
 
     def _has_unread_original(self) -> bool:
-        """Return whether the log has an unread tracked file whose path the settings do not select."""
+        """Return whether one of the log's tracked files is still unread and does not match the configured paths."""
         return any(file.generation is None and not file.matched for file in self._context.trackers.of(self._log.key))
 
     def _arrived_late(self, path: str, *, after_known: bool) -> bool:

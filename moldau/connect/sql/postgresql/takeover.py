@@ -1,7 +1,8 @@
 """Ends the transaction of a sink task that froze while it was writing, so that its successor does not wait forever.
 
-Server timeouts do not help, because the session may be in the middle of a COPY. Each batch takes a shared advisory lock
-for each of its partitions. The locks block nobody, and only identify the transaction.
+Server timeouts do not help, because the session may be in the middle of a COPY. Instead, a task takes a shared advisory
+lock for each partition in the batch that it writes. These locks block nobody. They only let the successor find the
+transaction.
 """
 
 from __future__ import annotations
@@ -39,7 +40,10 @@ def hold(connection: Connection, schema: str, names: Sequence[str]) -> None:
 def end_holders(
     connection: Connection, transaction: Callable[[], AbstractContextManager[None]], schema: str, names: Sequence[str]
 ) -> None:
-    """Wait for this user's other transactions that have locked these names. End them after `GRACE_S`."""
+    """Wait for other transactions of this database user to release their advisory locks on `names`.
+
+    If a transaction still holds a lock after `GRACE_S`, end its session.
+    """
     ids = _ids(schema, names)
     deadline = time.monotonic() + GRACE_S
     while time.monotonic() < deadline:

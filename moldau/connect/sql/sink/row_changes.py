@@ -99,8 +99,9 @@ def key_of(options: SinkOptions, record: SinkRecord) -> Mapping[str, Any]:
     if mode == "none":
         return {}
     if mode == "kafka":
-        # Use the original topic name, because a transform may route two topics to the same name. A sink with a single
-        # topic uses the routed name instead, because its existing rows already have that name.
+        # Use the original topic name, because a transform may give two topics the same name, and their keys would
+        # collide. A sink that reads only one topic uses the transformed name, because its existing rows already have
+        # that name.
         topic = record.topic if options.reads_one_topic else record.original_topic or record.topic
         return dict(zip(names or KAFKA_COLUMNS, (topic, record.partition, record.offset), strict=True))
     part, which = (record.key, "key") if mode == "record_key" else (record.value, "value")

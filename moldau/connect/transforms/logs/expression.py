@@ -77,8 +77,8 @@ class _LogCompiler(ExpressionCompiler):
                 return applied(operations.item_of, self.compile(node.value), self.compile(node.slice))
             case ast.Name() | ast.Attribute() | ast.Subscript():
                 return self._field(node)
-            # Use Python's truthiness, in which the text "false" is true. `a or b` supplies a default, which must not
-            # replace that text.
+            # Use Python's truthiness here, in which any non-empty text is true. `a or b` gives `a` a default, and that
+            # default must not replace the text "false".
             case ast.BoolOp(op=ast.Or()):
                 return first_with_truth(list(map(self.compile, node.values)), True)
             case ast.BoolOp():

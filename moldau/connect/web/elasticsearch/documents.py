@@ -66,7 +66,8 @@ class Documents:
         self._dots = settings.dot_replacement
         self._time_fields = ("@timestamp", *settings.time_fields)
         self._precise_times = PreciseTimes()
-        self._cached_name = lru_cache(10_000)(self._name)  # bounded, as a router may give each record a topic
+        # Bounded, because a transform may give each record a different topic.
+        self._cached_name = lru_cache(10_000)(self._name)
         self.id_ends: Mapping[str, str] = {}  # by topic: the suffix for document ids that are made from offsets
 
     def use_topic_ids(self, topic_ids: Mapping[str, str]) -> None:

@@ -31,7 +31,8 @@ def prefix_of(image: MetadataImage, group_id: str) -> str:
 def subscription_of(names: Iterable[str], prefix: str) -> frozenset[str]:
     """Return a classic member's topic names with the tenant's prefix added.
 
-    Names that are too long for a topic are dropped, because they might not fit into a record with the prefix.
+    Names that exceed the maximum length of a topic name are dropped. With the prefix added, they might be too long to
+    store in the group's records.
     """
     return frozenset(prefix + name for name in names if len(name) <= NAME_MAX) if prefix else frozenset(names)
 

@@ -82,7 +82,7 @@ class CleanerRound:
 
         if offset_map.latest >= 0:
             for group in group_segments_by_size(segments, job.segment_bytes, job.segment_index_bytes, upto):
-                transactions.kept = []  # `clean` fills it
+                transactions.kept = []  # the function `clean` fills this list
                 replaces = self._rewrite(group, clean, transactions.kept)
                 yield GroupDone([segment.base_offset for segment in group], replaces)
         yield self._done(end_offset, offset_map.count / offset_map.capacity)
@@ -130,9 +130,9 @@ class CleanerRound:
         first_open = self._fill(offset_map, upto)
         if first_open is None:
             return upto, offset_map
-        # A transaction is still open, so build the map again and stop at the segment where the transaction began.
-        # Earlier transactions may continue past that point. That is harmless: they end within this job's segments, so
-        # their outcome is known.
+        # A transaction is still open, so build the map again and stop at the segment where that transaction began.
+        # Earlier transactions may continue past that segment. That is harmless: their markers are in this job's
+        # segments, so it is known whether they committed.
         bases = [segment.base_offset for segment in job.segments]
         upto = max(bases[max(bisect_right(bases, first_open) - 1, 0)], job.first_dirty)
         del offset_map  # free the first map now, because two maps do not fit into memory

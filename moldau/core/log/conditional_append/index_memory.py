@@ -34,7 +34,8 @@ class PageOwner(Protocol):
 class IndexMemory:
     """Accounts for the memory that all stream indexes of a broker use.
 
-    `entries` counts the entries of all memtables. Memtables are flushed early once it reaches half of `entries_max`.
+    `entries` is the total number of entries in all memtables. When that number reaches half of `entries_max`, the
+    memtables are flushed early.
     """
 
     __slots__ = ("_pages", "_pages_max", "_retries", "entries", "entries_max", "may_block", "owners")
@@ -86,7 +87,7 @@ class IndexMemory:
         self.run_retries()
 
     def retry_later(self, retry: Callable[[], None]) -> None:
-        """Call `retry` after the next flush or tick, even if the index that asked has been replaced by then."""
+        """Call `retry` after the next flush or tick, even if the caller's index has been replaced by then."""
         self._retries[retry] = None
 
     def run_retries(self) -> None:

@@ -78,7 +78,7 @@ def load_damage(files: Files, directory: str) -> Damage | None:
 def keep_original(files: Files, path: str) -> None:
     """Save a copy of a damaged segment next to it, before recovery truncates it. A failure is only logged.
 
-    A later repair removes the copy together with the other old files.
+    The copy is removed later, when the partition is repaired.
     """
     target = path + ORIGINAL_SUFFIX
     if files.exists(target):

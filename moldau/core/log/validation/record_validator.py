@@ -59,7 +59,7 @@ class RecordRules(NamedTuple):
     before_ms: int = LONG_MAX
     after_ms: int = LONG_MAX
     append_time: bool = False
-    versioned: bool = False  # the result is a `BatchWithClaims`
+    versioned: bool = False  # whether to attach the records' stream versions, as a `BatchWithClaims`
 
 
 # The usual rules of a topic with conditional append: only the stream versions are checked.

@@ -68,7 +68,8 @@ class LogWriter:
         self._holds: dict[PartitionLog, int] = {}
         self._asked: dict[PartitionLog, Callable[[], None]] = {}  # callbacks to run between two writes
         self._unsynced_max = config.unsynced_bytes_max
-        # Above this number of bytes since the last checkpoint, each write is checked against `scan_bytes_max`.
+        # Writes are checked against `scan_bytes_max` only after this many bytes have been written since the last
+        # checkpoint.
         self._tight = config.scan_bytes_max // 2
         self._batch_bytes = config.checkpoint_batch_bytes
         self._warnings = LogLimiter(logger, interval_ms=_WARN_INTERVAL_MS)
@@ -196,7 +197,7 @@ class LogWriter:
             # A log can be listed twice, for example after `make_file` and an append. Skip it the second time, because a
             # second entry in `elsewhere` would overwrite the first.
             if log.writes.in_flight is not None or log.deleted or log.writer is not self or log in elsewhere:
-                continue  # the log is marked dirty again after its running write, or by its new writer
+                continue  # the log is scheduled again when its running write ends, or by its new writer
             if (exposed > self._tight or durable.unsynced_bytes > self._unsynced_max) and self._has_to_wait(
                 log, exposed
             ):

@@ -6,8 +6,8 @@ After a clean shutdown, its replicas remain eligible leaders (KIP-966). After a 
 if its directory still exists and its topic syncs each record to disk before acknowledging it.
 
 A second process with the same broker id is rejected while the first has a valid session. But it is accepted if it uses
-a log directory of the first process: directories are locked, so the first process must have exited. A delayed request
-from an older process also names these directories, but is still rejected.
+a log directory of the first process: directories are locked, so the first process must have exited. This exception does
+not apply to a delayed request from a process that has already been replaced.
 """
 
 from __future__ import annotations
@@ -203,8 +203,10 @@ def _in_sync_before_outage(
 
     After an outage of the whole cluster, the controller removes replicas from the ISR one by one. With
     min.insync.replicas=1, only the last replica normally stays eligible as leader, because it could have committed
-    records alone. But if none of these brokers sent a heartbeat to this controller before restarting, they were all
-    down already. Nothing was committed in between, so all their logs are complete.
+    records alone.
+
+    That cannot have happened if all ISR members were already down when this controller became active. All their logs
+    are then complete. A broker was already down if it sent this controller no heartbeat before it restarted.
     """
     old_image, heard = takeover
     old_topic = old_image.topics_by_id.get(topic.id)
@@ -226,7 +228,7 @@ def _in_sync_before_outage(
 
 
 def registration_record(image: MetadataImage, request: BrokerRegistrationRequest, offset: int) -> RegisterBrokerRecord:
-    """Return a broker's registration record. Its `offset` becomes the epoch of a new process."""
+    """Return a broker's registration record. A newly started broker gets the record's `offset` as its epoch."""
     record = RegisterBrokerRecord(
         broker_id=request.broker_id,
         incarnation_id=request.incarnation_id,

@@ -116,8 +116,8 @@ class TenantTopicPolicy:
     ) -> Refusal | None:
         """Check a `local.retention.*` of -2 against a tenant's bounds. -2 means "the same as `retention.*`".
 
-        If the value is out of bounds and the topic sets it explicitly, return an error. If it is only the default, put
-        the nearest bound into `settings`.
+        If the resulting retention is out of bounds, there are two cases. If the topic sets -2 explicitly, return an
+        error. If -2 is only the default, put the nearest bound into `settings`.
         """
         for total in ("retention.bytes", "retention.ms") if is_tiered(settings) else ():
             key = f"local.{total}"

@@ -86,8 +86,9 @@ class ConditionalLog:
     ) -> None:
         """Wrap the log and start loading its stream index.
 
-        `at_once` loads as much as possible before returning, which suits startup. `has_time` tells whether any loading
-        fits into this loop iteration. `standby` is the index that this broker built as a follower.
+        With `at_once`, as much as possible is loaded before this call returns, which suits startup. `has_time` says
+        whether this iteration of the event loop has time left for loading. `standby` is the index that this broker
+        built as a follower.
         """
         self._log = partition_log
         self._in_background = in_background
@@ -171,7 +172,8 @@ class ConditionalLog:
         keeper = self._keeper
         if not keeper.closed:
             return self._refusal
-        # Do not reload if the log has another index store by now, which means that this broker no longer leads it.
+        # Do not reload if another index has been registered for the log. This broker is then no longer the partition's
+        # leader.
         if keeper.reloadable and not self._log.offline and self._log not in keeper.memory.owners:
             self._begin_loading()
         return self._refusal or _LOADING

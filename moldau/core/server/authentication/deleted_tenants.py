@@ -14,7 +14,8 @@ from moldau.security.tenants.logins import deleted_tenant_problem
 def leftover_problem(ctx: ClientIdentity, principal: str) -> str:
     """Return a reason to reject the principal if its tenant was deleted, and "" otherwise.
 
-    An existing SCRAM user is accepted. Deleting a tenant deletes its SCRAM users, so this user must be new.
+    A principal that exists as a SCRAM user is accepted. A tenant's SCRAM users are deleted with the tenant, so this
+    user must have been created afterwards.
     """
     problem = deleted_tenant_problem(ctx.image.tenants, ctx.services.config.deleted_tenants, principal)
     return "" if not problem or scram.exists(ctx.image, principal.partition(":")[2]) else problem

@@ -30,7 +30,8 @@ from moldau.security.sasl.oauthbearer import ValidatedToken
 
 log = logging.getLogger("moldau.server")
 
-WAITING_MAX = 1000  # Limits the tokens that are being checked or wait for a key, because anyone can send tokens.
+# The most tokens that may be in validation or waiting for a key. A limit is needed, because anyone can send tokens.
+WAITING_MAX = 1000
 SIGNATURES = "moldau.security.jwt.signatures"
 
 ValidationOutcome = ValidatedToken | InvalidToken

@@ -30,9 +30,9 @@ MoveEvent: TypeAlias = Literal["started", "done", "cancelled"]
 
 LOOKAHEAD = 200  # planned moves that are examined in one tick
 STALL_MS = 300_000
-# An evacuation moves all replicas off a broker, and cancels other moves to make room. Moves with these goals are
-# exempt, and do not count against its limits. Cancelling them would waste the copied data, and could leave a partition
-# on a full disk until it may be moved again.
+# An evacuation moves all replicas off a broker, and cancels other moves so that it can start sooner. Moves with these
+# goals are not cancelled, and do not count against the evacuation's concurrency limits. Cancelling them would waste the
+# copied data, and could leave a partition on a full disk for a while.
 KEPT_WHILE_HEALING = (Goal.FACTOR, Goal.DISK)
 
 
@@ -85,8 +85,8 @@ class Moves:
     def cancel_hopeless(self, states: Mapping[int, BrokerState]) -> None:
         """Cancel moves to a broker that is gone, so that they can be planned again.
 
-        A move may also add another replica that is already in sync. Such a move is not cancelled, and only loses the
-        broker that is gone. Cancelling it would remove the in-sync replica, which may be the leader.
+        A move is not cancelled if another of its new replicas is already in sync, because that replica may be the
+        leader by now. Instead, the missing broker is removed from the move's target.
         """
         cancelled, shortened = [], []
         for place, state in list(self._partitions()):
@@ -181,8 +181,8 @@ class Moves:
     ) -> bool:
         """Return whether the target disks still have room for a move. They may have filled up since planning.
 
-        Moves for the goals up to `Goal.RACKS` are not checked. They are planned again in each interval, so their plan
-        is recent.
+        Moves that empty a broker, fix a replication factor or spread replicas over racks are not checked. They are
+        planned again in each interval, so their plan is recent.
         """
         if move.goal <= Goal.RACKS or not move.adding:
             return True

@@ -39,7 +39,7 @@ class ControllerLocator(NamedTuple):
 
 @dataclass(eq=False, repr=False, slots=True)
 class NodeToControllerChannel:
-    """Sends requests for one purpose to the active controller. Their responses arrive in order.
+    """Sends requests to the active controller, and receives the responses in order.
 
     `later(delay_ms, callback)` schedules a call.
     """

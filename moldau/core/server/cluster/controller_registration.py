@@ -50,8 +50,8 @@ class ControllerRegistrationManager:
     def _again(self) -> None:
         """Register again if the metadata still lacks this controller.
 
-        Even after a successful registration, this check runs with a delay, because the metadata arrives after the
-        response.
+        This method is called with a delay even after a successful registration, because the updated metadata arrives
+        later than the response.
         """
         self.in_flight = False
         self._register()

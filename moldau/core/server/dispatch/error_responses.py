@@ -1,8 +1,8 @@
 """Builds a response that rejects a whole request, for any API and version.
 
-It works from the message declarations, so new APIs need no code here. The error goes into the outermost `error_code`
-field of the version. If that field is inside a list, such as topics or groups, the list gets an entry for each
-requested item.
+The response is derived from the message declarations, so new APIs need no code here. The error goes into the outermost
+`error_code` field that this API version has. If that field is inside a list, such as topics or groups, the list gets an
+entry for each requested item.
 
 Forwarding, the audit log and fault injection use this to reject a request before its handler runs.
 """
@@ -112,8 +112,10 @@ def _entries(field: FieldSpec, asked: Any, version: int, why: Refusal) -> list[A
 def _requested_items(asked: Any, wanted: str, version: int) -> list[tuple[Any, bool]] | None:
     """Find a request's items of one kind, such as topics. Return None if it has no such list.
 
-    Each item is paired with a flag that says whether it is a struct. `wanted` is empty if the response's entries have
-    no key field. They then correspond to the request's items by position, so lists of any kind match.
+    Each item is paired with a flag that says whether it is a struct.
+
+    `wanted` names the kind. It is empty if the response's entries have no identifying field, and are matched to the
+    request's items only by position. In that case, a list of any kind is accepted.
     """
     items: list[tuple[Any, bool]] | None = None
     inside: list[Any] = []

@@ -120,8 +120,12 @@ class ShareGroupStates:
     ) -> Pending[Results | Refusal]:
         """Change a group's state at the share coordinators, and return the result for each partition.
 
-        `begin` records the intent in the group and returns the requests. After these have run, the partitions' leaders
-        get `notice`, and `end` records the outcome in the group.
+        The change has four steps:
+
+        1. `begin` records the intent in the group, and returns the requests.
+        2. The requests are sent to the share coordinators.
+        3. The partitions' leaders are sent a notification of the kind `notice`.
+        4. `end` records the outcome in the group.
         """
         if group_id in self._busy:
             return completed(_BUSY)

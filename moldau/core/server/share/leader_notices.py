@@ -49,7 +49,10 @@ class LeaderNotices:
         when_complete(gather_pending(responses), lambda _: then())
 
     def receive(self, request: summary.ReadShareGroupStateSummaryRequest) -> None:
-        """Act on a notice: drop the cached share state if it has changed, and otherwise load it."""
+        """Handle another broker's notice about a share group's stored state.
+
+        If the notice says that the state has changed, drop the cached copy. For any other notice, load the state.
+        """
         for topic in request.topics:
             hosted = self.replicas.by_id.get(topic.topic_id, [])
             for part in topic.partitions:

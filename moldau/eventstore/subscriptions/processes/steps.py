@@ -1,11 +1,14 @@
 """Runs the steps of a process manager, so that each takes effect once despite redeliveries and competing hosts.
 
-A "process" here is one instance of the manager's workflow, such as one order. A step handles one event or timeout,
-called its trigger. Commands are not stored. Handlers are pure, so a host that finds an unfinished step derives its
-commands again, and finishes that step before it starts another.
+A "process" here is one instance of the manager's workflow, such as one order. A "host" is a running program that
+executes the manager. A step handles one event or timeout, called its trigger.
 
-A state is rebuilt by running the current handlers on all earlier triggers, without sending commands. This happens when
-a person's data was erased, other fields are marked as personal, or the stored state no longer fits its type.
+Commands are not stored. Handlers are pure, so a host that finds an unfinished step calls the handler again to get the
+same commands. It finishes that step before it starts another.
+
+A state is rebuilt by running the current handlers on all earlier triggers, without sending commands. This happens in
+three cases: a person's data was erased, the set of personal fields has changed, or the stored state no longer fits its
+type.
 
 If events or commands were lost, the process returns to its last valid step, and repeats the later steps whose triggers
 still exist.
@@ -58,10 +61,10 @@ logger = logging.getLogger("moldau.eventstore")
 
 # The name of an internal timeout that makes a process repeat its undone steps, even if no event arrives.
 REPAIR = "moldau.repair"
-_CHECKED_BYTES_MAX = 2000  # larger states skip the slow exact comparison
+_CHECKED_BYTES_MAX = 2000  # larger states are not checked for changes from encoding, which is slow
 _AT_ONCE = Timeout(datetime.fromtimestamp(0, UTC), 0, "")
 
-# Called with a process id, and its timeouts that were set and that were removed.
+# Called with a process id, the timeouts that the process has set, and the timeouts that it has removed.
 Schedule = Callable[[str, Mapping[str, Timeout], Mapping[str, Timeout]], Awaitable[None]]
 
 
@@ -173,8 +176,8 @@ class ProcessSteps:
     async def shrink(self, id: str) -> None:
         """Replace the stored steps of a finished workflow instance with a single marker.
 
-        The steps are kept if the state has personal values. They are needed to rebuild it when a person's data is
-        erased.
+        The steps are kept if the state has personal values. When a person's data is erased, the state must be rebuilt
+        from those steps.
         """
         last, version, *_ = head = await self.records.head(id)
         if last is None or head.is_shrunk or not (last.done and last.finished) or await self._history.loss(last):
@@ -244,8 +247,8 @@ class ProcessSteps:
     async def _fired_before(self, id: str, head: Head, trigger: Trigger, event: Revealed | None) -> Trigger | None:
         """Return a timeout that looks pending but had really fired before `event`, or None.
 
-        A data loss can remove the record that a timeout has fired, while the stored results of its commands survive.
-        Such a timeout must fire again before the event is handled, because the event could cancel it.
+        After a data loss, the step that handled a timeout may be gone, although the commands that it sent have taken
+        effect. Such a timeout must fire again before the event is handled, because the event could cancel it.
         """
         if not self.is_recovering or event is None or head.step is None or not head.step.done:
             return None
@@ -415,9 +418,9 @@ class ProcessSteps:
             if isinstance(outcome, Exception):
                 if not self.rules.handles(sent, outcome):
                     raise outcome
-                # Append the rejection to the step first, and only then record the command as handled. Another host
-                # might mistake that second record for a success. But it cannot store its wrong result, because the
-                # first append has changed the stream's version.
+                # Store the rejection in the workflow's stream before marking the command as handled. Another host could
+                # see that the command was handled, and wrongly assume that it succeeded. But that host cannot store its
+                # result, because this append has changed the stream's version.
                 reason = (type(outcome).__name__, "" if self.sender.is_private else printable(str(outcome)))
                 step = structs.replace(step, rejections={**step.rejections, key: reason})
                 version = await self.records.append(process.id, step, version)
@@ -480,8 +483,8 @@ class ProcessSteps:
                     raise
                 rejections = dict(earlier.rejections)
                 if len(rejections) == 1 and _is_only_command(earlier, process):
-                    # With one rejection and one command, they must belong together, even if their keys differ. The key
-                    # changes if the stream name came from a personal value that has since been erased.
+                    # The step has only one command, so the rejection must belong to it, even if their keys differ. A
+                    # command's key changes if its stream name came from a personal value that has since been erased.
                     rejections = {next(iter(self._keys(process, earlier)))[0]: rejections.popitem()[1]}
                 for key, sent in self._keys(process, earlier) if rejections else ():
                     if reason := rejections.pop(key, None):

@@ -84,8 +84,9 @@ def _unconvertible(where: str, logical: str, stored: Any, error: Exception) -> N
 def _block(data: bytes, position: int, empty_left: list[int] | None) -> tuple[int, int]:
     """Read the item count of an array's or map's next block, and return it with the new position.
 
-    `empty_left` limits the number of items that are encoded as zero bytes, such as nulls. It is a list with one number,
-    the remaining allowance, from which this block's count is subtracted. Pass None for other items.
+    Some items, such as nulls, take up no bytes, so the size of the data does not limit their count. For such items,
+    `empty_left[0]` says how many more may be read, and this block's count is subtracted from it. Pass None for other
+    items.
     """
     count, position = codec.read_long(data, position)
     if count < 0:
@@ -333,7 +334,8 @@ def _mismatch(writer: AvroType, reader: AvroType, target: str, where: str) -> Li
 def _is_readable(writer: AvroType, reader: AvroType) -> bool:
     """Return whether `reader` can read values of `writer`, without looking at nested types."""
     families = typed_values.family(writer), typed_values.family(reader)
-    # Both are logical types. Their units and sizes may differ, because values are converted by the writer's type.
+    # Both are logical types. Their units and sizes may differ, because a value is always interpreted with the writer's
+    # unit and size.
     if all(families):
         return families[0] == families[1] and (writer.kind == "string") == (reader.kind == "string")
     if isinstance(writer, AvroFixed) and isinstance(reader, AvroFixed):
@@ -357,7 +359,7 @@ def _branch_for(writer: AvroType, reader: AvroUnion) -> AvroType | None:
 
 
 def _is_empty(type_: AvroType, known: dict[int, bool]) -> bool:
-    """Return whether the values of a type are encoded as zero bytes."""
+    """Return whether the values of a type take up no bytes when encoded."""
     if isinstance(type_, AvroRecord):
         if id(type_) not in known:
             known[id(type_)] = False

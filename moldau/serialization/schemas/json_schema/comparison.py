@@ -324,8 +324,8 @@ class _ReaderConstraints:
     def _has_same(self, key: str) -> bool:
         """Return whether the writer satisfies the reader's keyword `key`, or another check covers it."""
         if key == "unevaluatedItems":
-            # If the keyword simply describes the remaining items, `_items` checks it. Otherwise its meaning depends on
-            # the whole schema, which has changed, so report a difference.
+            # In the simple case, `unevaluatedItems` just describes the items after the listed ones, and `_items` checks
+            # it. Otherwise its meaning depends on the whole schema, which has changed, so report a difference.
             return not self.part.ref_hides_siblings and constraints.has_plain_tail(self._schema)
         if key == "contains":
             return self._contains_holds()
@@ -410,8 +410,8 @@ class _ReaderConstraints:
     def _is_covered(self, branches: list[SchemaNode], fitting: int, types: frozenset[str]) -> bool:
         """Return whether another branch of a `oneOf` overlaps the branch at index `fitting`.
 
-        The branches overlap if every value of the other branch also matches `fitting`. It is enough if this holds for
-        one type, such as all strings. Such data matches two branches, which `oneOf` forbids.
+        Another branch overlaps if all its values also match the branch `fitting`. It also overlaps if all its values of
+        one type do, for example all its strings. Such values match two branches, which `oneOf` forbids.
         """
         comparison, reader = self.comparison, branches[fitting]
         _, accepted = comparison.discriminators_of(reader)
@@ -425,9 +425,9 @@ class _ReaderConstraints:
         )
 
     def _parts(self, branch: SchemaNode, types: frozenset[str]) -> Iterator[tuple[SchemaNode, ...]]:
-        """Yield a branch as a whole, and then restricted to each of `types`.
+        """Yield a union's branch, followed by one variant of it for each of `types` that allows only that type.
 
-        A branch with alternatives is not restricted, because the result might allow no value at all.
+        A branch with `anyOf`, `oneOf` or `if` gets no variants, because a variant might allow no value at all.
         """
         yield (branch,)
         leaves = self.comparison.flat([branch]) or []

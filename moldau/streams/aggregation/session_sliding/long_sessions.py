@@ -43,9 +43,10 @@ _decode_snapshot = msgspec.msgpack.Decoder(tuple[bytes, dict[str, Any]]).decode
 
 
 class LongSessions:
-    """Moves a session's values for count_distinct, quantile and collect to separate store entries if they are large.
+    """Stores a session window's collected values as separate entries, once they take up too much space.
 
-    `is_used` is true if the aggregation has such a function. It is also true if a removed column may have had one.
+    The aggregates count_distinct, quantile and collect need these values. `is_used` is true if the aggregation has one
+    of these aggregates, or may have had one in a column that was since removed.
     """
 
     def __init__(self, what: AggregationNode, parts: NumberedParts, store: KeyedStore, layout: ColumnLayout) -> None:
@@ -125,7 +126,7 @@ class LongSessions:
         return frame
 
     def close(self, end: int, values: StoredValues) -> None:
-        """Schedule the values of a closed session for deletion when the retention horizon reaches `end`."""
+        """Schedule the values of a closed session for deletion, once windows that end at `end` have expired."""
         self._store.put(_CLOSED + time_key(end) + values.id, b"")
 
     def delete(self, horizon: int, most: int) -> int:

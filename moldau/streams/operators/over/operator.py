@@ -5,9 +5,9 @@
     "a" + due + group key                   msgpack [the group key, the clock's time]: the group has non-final rows
     "t"                                     the first due time that has not expired
 
-A row is due at its timestamp. With windows, it is due at the last millisecond of its window, and this time also
-identifies the window. In the keys, `due` is 0 if the input has no event time, and `window` is 0 if there are no
-windows. Times are encoded with `time_key`, and group keys with `key_prefix`.
+A row is due (ready to be processed) when the stream time reaches its timestamp. With windows, it is due at the last
+millisecond of its window, and this time also identifies the window. In the keys, `due` is 0 if the input has no event
+time, and `window` is 0 if there are no windows. Times are encoded with `time_key`, and group keys with `key_prefix`.
 """
 
 from __future__ import annotations
@@ -140,7 +140,7 @@ class OverOperator:
     def _take_pending(self, before: int, most_rows: int) -> dict[tuple[int, bytes], list[RowChange]]:
         """Remove about `most_rows` pending changes that are due, and return them by window and group.
 
-        A group's changes with the same due time are never split, so that no result reflects only some of them.
+        All changes with the same group and due time are taken together, so that no result reflects only some of them.
         """
         changes, prefix = defaultdict(list), b""
         for count, (key, data) in enumerate(self._store.range(_PENDING, _PENDING + time_key(before))):

@@ -4,7 +4,7 @@
     its value       a `Row` in msgpack
 
 The tiebreak consists of timestamp, partition and offset. A retraction must get the same key as the row that it
-retracts. So if one of the three could differ between them, it is left out of the key.
+retracts. So the key leaves out any of these three values that could differ between a row and its retraction.
 """
 
 from __future__ import annotations

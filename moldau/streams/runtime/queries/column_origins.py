@@ -62,8 +62,8 @@ def table_origins(graph: ProgramGraph, table: Step) -> dict[str, ColumnOrigin]:
 def column_origin(graph: ProgramGraph, table: Step, field: str) -> ColumnOrigin:
     """Trace one field of a table, or its RECORD_KEY, back to the fields of the input topics.
 
-    A field cannot be traced through a `map` function, unless the function is marked with `keeps_fields`. That promises
-    that the function never copies one field's value into another existing field.
+    A `map` function could compute a field from anything, so tracing normally ends there. The exception is a function
+    that is marked with `keeps_fields`. Such a function never copies one field's value into another existing field.
     """
     origin, pending, seen = ColumnOrigin(), [(table, field)], set[tuple[Step, str]]()
     while pending:
@@ -151,8 +151,8 @@ def _input_fields(step: Step, name: str, inputs: list[ValueType]) -> Iterable[st
     known = [field for value in inputs for field in value.schema]
     if name in known or (len(inputs) == 1 and inputs[0].schema.is_open):
         return [name]
-    # No input field has this name. A join may have added a prefix to an input field. Or the field replaces an input
-    # field, as an item replaces its list in `explode`.
+    # No input field has this name, so look for a renamed field. A join may have added a prefix to its name. Or it may
+    # have been replaced: `explode`, for example, replaces a list field with a field for one item.
     renamed = [field for field in known if name.endswith(field) or (len(inputs) == 1 and not _has(step.value, field))]
     return renamed if renamed and not step.value.schema.is_open else [_ANYTHING]
 

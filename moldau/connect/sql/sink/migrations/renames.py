@@ -38,11 +38,10 @@ def steps_in(record: SinkRecord, header: bytes) -> list[Step]:
 
 
 def shown_steps(record: SinkRecord, steps: Sequence[Step], *, is_envelope: bool) -> Sequence[Step]:
-    """Return the migration steps that apply to a record.
+    """Return those column renames and drops in `steps` that apply to a record.
 
-    Every dropped column applies. A rename applies only if the record has a field with the column's final name.
-
-    A name can be missing because a transform has removed the field or restored its old name.
+    A drop always applies. A rename applies only if the record has a field with the column's final name. That field can
+    be missing if a transform has removed it or restored its old name.
     """
     row = record.value
     if is_envelope and isinstance(row, dict):
@@ -141,8 +140,8 @@ class Renamer:
     def _steps_after(self, record: SinkRecord, header: bytes | None) -> list[Step]:
         """Return the table's renames and drops that are missing from the record's header.
 
-        From the record's own topic, these are the steps after the last one in the header. From other topics that write
-        to the same table, only renames are included.
+        Several topics may write to the table. A change that came from the record's own topic is included if it is later
+        than the last change in the header. A change that came from another topic is included only if it is a rename.
         """
         listed = steps_in(record, header) if header else []
         topic, known, pairs = record.origin.topic, set(map(identity, listed)), {(step.old, step.new) for step in listed}

@@ -3,7 +3,7 @@
 There are two possible causes. The records may be from before the source added the column; the target then stores its
 default where the source may have NULL. Or the column may exist only in the target; the default is then intended.
 
-A later record that has the field would reveal the first cause. This task may never see such a record, so it warns at
+The cause becomes clear only if a later record has the column. This task may never see such a record, so it warns at
 once.
 """
 

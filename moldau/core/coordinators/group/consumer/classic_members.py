@@ -60,7 +60,7 @@ def check_instance(group: ConsumerGroup, member_id: str, instance_id: str | None
 def join(
     group: ConsumerGroup, request: JoinParams, member_id: str, rules: HeartbeatContext
 ) -> ConsumerGroupDraft | ErrorCode:
-    """Apply a classic member's JoinGroup to a draft of the group. Return the draft or an error.
+    """Apply a classic member's JoinGroup to a working copy of the group. Return that copy or an error.
 
     The caller has checked that the group supports the member's protocols.
     """

@@ -1,4 +1,4 @@
-"""Maps the APIs of classic and KIP-848 groups, and of their offsets, for tenants.
+"""Adds and removes a tenant's name prefix in the APIs for classic and KIP-848 groups and their offsets.
 
 Consumer protocol bytes and regular expressions pass unchanged, so their topic names lack the tenant's prefix. The
 coordinator takes that into account: see `moldau.core.coordinators.group.tenant_topics`.
@@ -45,7 +45,8 @@ def _stored_subscription(scope: TenantScope, name: str, _holder: Any) -> str:
 def _own_group_text(scope: TenantScope, text: str, row: Any) -> str:
     """Remove the tenant's prefix from an error message about a group.
 
-    The usual method, `own_text`, works word by word. It can fail for a group id, which may contain any character.
+    The usual method, `own_text`, looks for the prefix in each word. That can fail for a group id, which may contain any
+    character.
     """
     if text.startswith(f"Group {row.group_id} "):
         return text.replace(scope.tenant.prefix, "", 1)

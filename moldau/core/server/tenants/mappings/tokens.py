@@ -1,6 +1,6 @@
-"""Maps the delegation token APIs for tenants.
+"""Adds and removes a tenant's name prefix in the delegation token APIs.
 
-Owners, renewers and requesters are mapped as users of the tenant. Token ids are random, so they are not mapped.
+The prefix applies to the user names of owners, renewers and requesters. Token ids are random, so they need no prefix.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from moldau.core.server.tenants.scope import TenantScope
 TYPES = "principal_type owner_principal_type token_requester_principal_type"
 
 OWNER = unless_empty(USER)  # an empty owner name means that the requester owns the token
-# An operator may request a token for a tenant's user. The token is listed, without the operator's name.
+# An operator may request a token for a tenant's user. The tenant then sees the token, but not the operator's name.
 REQUESTER = FieldKind(USER.inward, lambda scope, name, _: scope.tenant.own_user(name) or "")
 
 

@@ -1,8 +1,8 @@
-"""Maps FindCoordinator and the transaction APIs for tenants.
+"""Adds and removes a tenant's name prefix in FindCoordinator and the transaction APIs.
 
-Producer ids need no mapping. A coordinator accepts a producer id only together with its transactional id, and all other
-producer state belongs to a partition. Using another tenant's producer id therefore affects only the sender's own
-topics.
+Producer ids are passed on unchanged. A coordinator accepts a producer id only together with its transactional id, and
+all other producer state belongs to a partition. Using another tenant's producer id therefore affects only the sender's
+own topics.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ from moldau.core.server.tenants.scope import TenantScope
 
 
 def _reject_empty_id(_scope: TenantScope, request: InitProducerIdRequest, serve: Serve) -> Any:
-    """Reject an empty transactional id. With the tenant's prefix, the id would no longer be empty."""
+    """Reject an empty transactional id. The handler cannot, because it sees the id with the tenant's prefix."""
     if request.transactional_id == "":
         return InitProducerIdResponse(error_code=ErrorCode.INVALID_REQUEST, producer_epoch=-1)
     return serve(request)
 
 
 def _reject_empty_group(_scope: TenantScope, request: TxnOffsetCommitRequest, serve: Serve) -> Any:
-    """Reject an empty group id. With the tenant's prefix, the id would no longer be empty."""
+    """Reject an empty group id. The handler cannot, because it sees the id with the tenant's prefix."""
     if request.group_id:
         return serve(request)
     answer = TxnOffsetCommitResponse()

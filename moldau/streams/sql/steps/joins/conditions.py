@@ -94,8 +94,8 @@ def _common_type(left: exp.Expr, right: exp.Expr, translation: Translation) -> D
         common = translation.type_of(filled("coalesce(a, b)", a=left, b=right))
     except SqlError:
         return None
-    # The common type comes from coalesce, which drops decimal places if it would need more than 38 digits. A comparison
-    # does not drop them, so such a type cannot be used.
+    # The common type is the result type of SQL's coalesce(). If that type would need more than 38 digits, coalesce()
+    # drops decimal places. A comparison keeps all places, so it must not use such a rounded type.
     is_rounded = common.id == "decimal" and any(field_type(kind).scale > field_type(common).scale for kind in kinds)
     return None if is_rounded or "tuple" in type_ids(common) else common  # sqlglot cannot cast to a tuple
 
@@ -115,7 +115,8 @@ def join_keys(equalities: Sequence[Comparison], translation: Translation) -> tup
 def _key(value: exp.Expr, operator: str, translation: Translation) -> Expr:
     """Compile one side of an equality to a part of a DSL join key.
 
-    The value is wrapped in a list if nulls must match each other, or if it is a float, which the DSL rejects as a key.
+    The value is wrapped in a list in two cases: if nulls must match each other, and if the value is a float. The DSL
+    does not accept a plain float as a key.
     """
     value = translation.scalars.equality_key(value, translation.types)
     if operator == NULL_SAFE:
