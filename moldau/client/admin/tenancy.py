@@ -17,9 +17,11 @@ from moldau.security.tenants.tenant import NAME_SEPARATOR
 def own_tenant(brokers: BrokerPool) -> str:
     """Return the tenant of the logged-in user, or an empty string if the user has none.
 
-    The list of tenants alone is not enough. A tenant's user sees exactly one tenant in it, and so does the
-    administrator of a cluster with one tenant. The function therefore asks for that tenant's id. The user belongs to
-    the tenant if access is denied, or if the tenant's id equals the cluster id that the broker reports to this user.
+    A tenant's user sees exactly one tenant in the list of tenants, but so does the administrator of a cluster with one
+    tenant. To tell them apart, this function asks for that tenant's id. The user belongs to the tenant in two cases:
+
+    - The request is denied.
+    - The id equals the cluster id, because the broker shows a tenant's users their tenant's id as the cluster id.
 
     Raise Unreachable or LoginFailed if the broker cannot be asked.
     """

@@ -82,7 +82,8 @@ class GroupConsumer(Consumer):
     def _stop_reading(self) -> bool:
         """Pause all partitions and unsubscribe. Return whether this succeeded.
 
-        After a failure, polling is unsafe: it could return a record, whose offset would be stored and committed.
+        If this fails, the caller must not poll. A poll could return a record that nobody processes, and its offset
+        would still be committed.
         """
         with suppress(KafkaException):
             self.pause(self.assignment())

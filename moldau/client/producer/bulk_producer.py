@@ -212,12 +212,13 @@ class BulkProducer:
                     raise_for_error(part.error_code, part.error_message)
 
     def _drain(self) -> bool:
-        """Collect outstanding responses, and return whether no Produce request can still arrive at a broker.
+        """Wait for the outstanding Produce responses, and return whether all of them have arrived.
 
-        The caller may abort the transaction only if the result is True. A batch that arrives after the abort marker
-        could leave a hanging transaction, or become part of the next one. If the result is False, the transaction is
-        aborted later, by its timeout or by the next producer with this id. Both bump the epoch, so that late batches
-        are rejected.
+        The caller may abort the transaction only if the result is True. Otherwise a batch could reach a broker after
+        the abort marker. That batch could leave a hanging transaction, or become part of the next transaction.
+
+        After False, the transaction is aborted later, by its timeout or by the next producer with this id. Both bump
+        the epoch, so that late batches are rejected.
         """
         for address, sent in self._sent.items():
             while sent:

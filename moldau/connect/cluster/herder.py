@@ -166,8 +166,8 @@ class ClusterHerder:
     def _validated_name(self, given: Mapping[str, str]) -> str:
         """Validate a connector's settings and return its name.
 
-        Also read the status topic. It shows the names that are taken by connectors which a worker runs from a local
-        file.
+        Also refresh the state from the status topic. Connectors that a worker runs from a local file appear there, and
+        their names cannot be reused.
         """
         name = validate_config(given, self._settings).name
         self._read()

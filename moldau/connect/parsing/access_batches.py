@@ -86,7 +86,7 @@ def _columns(texts: Sequence[str]) -> list[list[Any]] | None:
 
     Return None if any text has several lines.
     """
-    # Joining the texts a second time to search for a line feed is several times faster than counting line feeds.
+    # This extra join is several times faster than counting the line feeds in `whole`, which is built below.
     if b"\n" in b"".join(texts.utf8) if isinstance(texts, Texts) else "\n" in "".join(texts):
         return None
     whole = b"\n".join([*texts.utf8, b""]).decode() if isinstance(texts, Texts) else "\n".join([*texts, ""])

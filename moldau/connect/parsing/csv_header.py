@@ -203,7 +203,8 @@ def _fits(header: _Row, row: _Row) -> bool:
 def _row_width(header: _Row, rows: Sequence[_Row]) -> int:
     """Return the number of cells that data rows have, which may differ from the header by a trailing delimiter.
 
-    A single row with an extra empty cell is not enough evidence, because it may have an unquoted delimiter in a cell.
+    An extra empty cell counts as a trailing delimiter only if several rows have it. In a single row, it may come from
+    an unquoted delimiter inside a value.
     """
     widths = {len(row.cells) if _fits(header, row) else 0 for row in rows}
     is_agreed = len(widths) == 1 and 0 not in widths and (len(rows) > 1 or not header.cells[-1])

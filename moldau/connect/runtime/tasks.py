@@ -79,7 +79,8 @@ class TopicHeld(MoldauError):
 class WorkerTask:
     """A thread that runs a connector's task and restarts it after failures, with its state and counters.
 
-    The function `run` receives this object, checks `stopping` and `is_paused`, and reports its progress to it.
+    The task's work is done by the function `run`, which is called with this object. That function must check `stopping`
+    and `is_paused`, and report its progress through this object's methods.
     """
 
     def __init__(
@@ -190,9 +191,9 @@ class WorkerTask:
     def working(self, state: TaskState = TaskState.RUNNING) -> None:
         """Set the state of a task that works again, and clear its error. Stop the task if it was reassigned.
 
-        A source calls this after it has initialized its transactional producer, and before it writes. A worker that was
-        frozen may get this far with a task that now belongs to another worker, so the assignment is checked here. If
-        the task is reassigned after this check, its producer is fenced (KIP-618).
+        A source calls this after it has initialized its transactional producer, and before it writes. The assignment is
+        checked here because the task may have moved to another worker while this worker was frozen. If the task moves
+        after this check, its producer is fenced (KIP-618).
         """
         if state is TaskState.RUNNING and not self._keeps_running():
             return
@@ -265,7 +266,8 @@ class WorkerTask:
             except (ClientsOutdated, TopicHeld):
                 continue
             except (Exception, SystemExit) as error:  # noqa: BLE001 - a connector may raise anything
-                # Read the flag now. If a stop is requested later, during the backoff, the task may still run once more.
+                # Read the flag before the backoff. A stop that is requested during the backoff still allows one last
+                # run, to write the records that the source has received.
                 was_stopping = self.stopping.is_requested
                 self.fatal_error = fatal_error(error, self.redacted(error, summary))
                 is_final = isinstance(error, ConnectorTaskFailed | ConfigError) or is_authorization_error(error)
@@ -288,8 +290,8 @@ class WorkerTask:
     def redacted(self, error: BaseException, describe: Callable[[BaseException], str]) -> str:
         """Return `describe(error)` with secrets hidden.
 
-        For BadSettings, only the known secret values are hidden. A search by pattern would also hide the word "missing"
-        in `password: missing`.
+        For BadSettings, only the known secret values are hidden. Hiding everything that looks like a secret would also
+        hide the word "missing" in the message `password: missing`.
         """
         text = describe(error)
         return self.redactor.without_known(text) if isinstance(error, BadSettings) else self.redactor(text)

@@ -139,9 +139,9 @@ class Backlog:
     async def skip_held(self, stored: StoredEvent) -> None:
         """Record that an event is skipped because its type is unknown, after it has waited behind a parked event.
 
-        A subscription will later catch up on this type only in the event's own stream. In other streams, another
-        version of the program may already have handled it. A process manager catches up in all streams, because it
-        ignores repeated events.
+        A later version of the program that knows the type gets the skipped events. For a subscription, this covers only
+        the event's own stream, because another version may already have handled the type in other streams. For a
+        process manager, it covers all streams, because a process manager ignores repeated events.
         """
         skipped = Skipped(stored.offset, self._run.parts.codec.type_of(stored))
         if not self._covers(skipped):
@@ -194,7 +194,8 @@ class Backlog:
     async def note_held(self, delivery: Delivery) -> None:
         """Record which process (workflow instance) an event belongs to while it waits behind a parked event.
 
-        At most `buffer` entries are stored. A replay finds further events by computing their process id again.
+        The option `buffer` limits the number of stored entries. For an event without an entry, a replay computes the
+        process id again.
         """
         if self._run.process_id is not None and len(self._table) < self._run.options.buffer:
             await self._store({_held_key(delivery): Held(delivery.lane, delivery.stored.offset)})

@@ -18,8 +18,8 @@ from moldau.security.tenants.tenant import USER_SEPARATOR, Tenant, tenant_of_pri
 def login_problem(tenants: Mapping[str, Tenant], principal: str, named: str | None) -> str:
     """Return why a login is rejected because of its tenant, or "" if it is accepted.
 
-    `named` is the tenant in the client's token or certificate, or "" if there is none. It is None if the listener takes
-    the tenant from the user name alone.
+    `named` is the tenant in the client's token or certificate. It is "" if the token or certificate names no tenant,
+    and None if the listener is not configured to look for a tenant there.
     """
     tenant = tenant_of_principal(tenants, principal)
     if named and tenant is None:

@@ -19,7 +19,7 @@ class QueryableOperator(ABC):
         return []
 
     def closed_before(self) -> int | None:
-        """Return the time that separates the windows: all windows that start before it have closed.
+        """Return a time such that all windows that start before it have closed.
 
         Return None if the input has always been idle.
         """

@@ -44,8 +44,8 @@ def require_inputs(cluster: Admin, plan: ExecutionPlan) -> None:
 def prepare_topics(cluster: Admin, plan: ExecutionPlan, deleted: Collection[str] = ()) -> dict[str, int]:
     """Create missing internal topics, and return the partition count of each topic that the program reads.
 
-    Brokers may still list the topics in `deleted`, which were just removed. Raise MissingSourceTopic if an input is
-    missing, KeysMoved or StateMismatch if partition counts do not fit, and KafkaException if a request fails.
+    `deleted` names topics that were just deleted, but that brokers may still list. Raise MissingSourceTopic if an input
+    is missing, KeysMoved or StateMismatch if partition counts do not fit, and KafkaException if a request fails.
     """
 
     def ensure(topic: str, partitions: int, configs: dict[str, str]) -> int:

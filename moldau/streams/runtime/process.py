@@ -62,9 +62,11 @@ def run(
 ) -> bool:
     """Run a program until it stops, and return whether a signal has stopped it. This implements `App.run`.
 
-    `attach` is `App.attach`. With `--processes`, the first process gets the `pool` of its children, and each child gets
-    a link to its `parent`. `observe` is called with the function that reports the program's state. Raise OSError if the
-    `http` address cannot be bound.
+    `attach` is `App.attach`. `observe` is called once, with a function that returns the program's status. Raise OSError
+    if the `http` address cannot be bound.
+
+    With `--processes`, the first process passes `pool`, which manages its child processes. Each child passes `parent`,
+    its link to the first process.
     """
     keep_freed_memory()  # otherwise, mapping memory again for each batch takes a sixth of the CPU time
     reduce_gc_frequency()

@@ -50,8 +50,8 @@ def _rocksdb() -> tuple[Any, Any]:
 class DiskStore:
     """A temporary RocksDB database for spilled state.
 
-    `failed` converts RocksDB's untyped errors into the error to raise. `copied` is an optional directory, created by
-    `link`, with the initial contents.
+    `failed` converts RocksDB's untyped errors into the error to raise. `copied` optionally names a directory with the
+    initial contents, as written by the method `link`.
 
     `get_many` and `scan` may be called by any thread. After `close` they raise StoreClosed.
     """

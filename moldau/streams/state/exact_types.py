@@ -66,9 +66,11 @@ _BUILT_IN: dict[str, type] = {cls.__name__: cls for cls in (*_PLAIN, *_COLLECTIO
 class ExactTypes:
     """Creates and applies the patches that restore the exact types of a decoded value.
 
-    `owner` names the step in messages. Classes within the `declared` types are found even if they are not defined at
-    module level. With `is_for_migration`, values are read without their declared types, and a record whose class has
-    lost a field is restored as a dict.
+    `owner` is the name of the program step, for use in messages. Classes that occur in the `declared` types can be
+    restored even if they are not defined at module level.
+
+    Set `is_for_migration` if the values are decoded without their declared types. A stored record is then restored as a
+    dict if its class no longer has one of the stored fields.
     """
 
     def __init__(self, owner: str, declared: Iterable[Any], *, is_for_migration: bool = False) -> None:
@@ -98,7 +100,7 @@ class ExactTypes:
     def patched(self, read: Any, patch: Any) -> Any:
         """Apply a patch to a decoded value. Raise TypeError if it names a class that no longer exists.
 
-        Parts whose declared type has changed since the patch was made keep the new type.
+        If the declared type of a field or item has changed since the patch was made, that field or item is not patched.
         """
         if isinstance(patch, list):
             applies = self._is_for_migration or type(read).__name__ == patch[0]

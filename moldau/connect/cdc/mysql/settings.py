@@ -238,8 +238,8 @@ class BinlogSettings(CaptureSource):
     def added_since(self, packed_lists: Scalar, tables: Sequence[TableId]) -> list[TableId]:
         """Return the tables that were added to the connector's selection since `packed_lists` was stored.
 
-        A new table that the stored lists already match is not returned. It needs no snapshot, because the binlog has
-        all its rows.
+        `packed_lists` holds the earlier include and exclude lists. A newly created table that those lists already match
+        is not returned. It needs no snapshot, because the binlog has all its rows.
         """
         lists = [Patterns(listed) for listed in unpack(packed_lists, list[str | None])]
         databases, names = Selection(*lists[:2]), Selection(*lists[2:])

@@ -160,8 +160,8 @@ class LineReader:
     def _begins(self, tracker: TrackedFile, handle: int) -> bool:
         """Prepare the first read of a file, and return whether the file can be read now.
 
-        If the file is a complete copy of the file that it replaced, reading resumes at the old position. If it looks
-        like an unfinished copy, it is not read yet.
+        The file may have replaced another file that was already being read. If it is a complete copy of that file,
+        reading resumes at the old position. If it looks like an unfinished copy, it is not read yet.
         """
         if (generation := self._losses.completed_copy(tracker, handle)) is not None:
             for holder in self._context.trackers.holders(tracker.key, generation):
@@ -249,8 +249,9 @@ class LineReader:
                 return b""
             skipped = 2 * width if after == crlf else width if after[:width] == crlf[width:] else 0
             is_after_cr = self._files.pread(handle, width, max(0, tracker.offset - width)) == crlf[:width]
-            # Warn if a normal line was split, but not if the line was too long anyway. After a restart, the only sign
-            # of a long line is that the last block was large.
+            # Warn if the writer has continued a line that was already returned. Do not warn about an overlong line,
+            # which is split in any case. After a restart, such a line is recognized only by the large size of the last
+            # block.
             is_short = tracker.position is not None and tracker.offset - tracker.position.start < _READ_BYTES
             if is_short and not (skipped or is_after_cr) and tracker.long_line is None:
                 self._context.notices.split_lines[tracker.path] = True
@@ -280,8 +281,8 @@ class LineReader:
     def _block_at(self, tracker: TrackedFile, handle: int, data: bytes, newline: str = "\n") -> LineBlock:
         """Return a block for `data`, which was just read at the tracker's offset.
 
-        The block's `generation` identifies the file's content. It is still empty for a file's first block. Raise
-        FileNotFoundError if the file was truncated meanwhile.
+        The block's `generation` is the id of the file's content. A file's first block has no id yet, because `_advance`
+        assigns it. Raise FileNotFoundError if the file was truncated meanwhile.
         """
         if (tracker.position is not None or tracker.searched_head) and not self._is_intact(tracker, handle):
             raise FileNotFoundError(tracker.path)  # `data` may have been written after the truncation

@@ -81,8 +81,8 @@ class DirectoryListings:
     def around(self, path: str, *, wide: bool) -> list[DirectoryListing]:
         """Return the listings of a file's folder and its subfolders.
 
-        With `wide`, also include the parent folder, the sibling folders, and the folders that `archives` lists for this
-        file name.
+        With `wide`, also include the parent folder and the sibling folders. Also include archive folders, which hold
+        rotated files such as `app.log.1` but no `app.log`.
         """
         folder, name = os.path.split(path)
         folders = [folder, *self.of(folder).folders[:_MAX_FOLDERS]]
@@ -102,7 +102,10 @@ class DirectoryListings:
         return any(self.rotations_around(key, wide=wide))
 
     def is_named_for(self, path: str, key: str) -> bool:
-        """Return whether a file is named like a rotation of a log, and its folder has no other log of that name."""
+        """Return whether `path` is named like a rotated file of the log `key`, such as `app.log.1` for `app.log`.
+
+        Return False if `path` is in another folder that has its own `app.log`.
+        """
         folder = os.path.dirname(path)
         log = os.path.join(folder, os.path.basename(key))
         return (log == key or log not in self.of(folder).files) and is_usual_rotation(path, (log,))

@@ -83,8 +83,8 @@ def find_repeats(
     """
     names = list(generations.by_key.get(key, ()))
     repeats, outdated, original = list[str](), list[str](), None
-    # Use the modification time of the file that was read last, not the time of that read. A task that was killed while
-    # catching up has not read the newer files, although they already existed.
+    # Compare with the modification time of the file that was read last, not with the time of that read. If the task was
+    # killed while it lagged behind, files that were written before that read may still be unread.
     if holder is not None:
         since_ns = stats[holder].modified_ns
     by_age = sorted(stats, key=lambda path: stats[path].modified_ns)

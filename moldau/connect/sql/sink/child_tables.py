@@ -33,7 +33,7 @@ class Children(NamedTuple):
 
     has_copies: bool
     has_own: bool  # whether a child has rows but is not a copy of a captured table
-    lose_gone_rows: bool  # whether a new snapshot would remove the stale rows from all children that are copies
+    lose_gone_rows: bool  # whether a new snapshot would delete stale rows from every captured child table
 
 
 class ChildTables:

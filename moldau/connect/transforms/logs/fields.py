@@ -243,7 +243,8 @@ class RenameFields(Transform):
         doc="Whether to overwrite a field that already has the new name. With false, the record is rejected. But "
         "a parsed field of a log record is renamed to NAME_ instead.",
     )
-    # This makes the transform chain note which records are log records, because renaming their fields can hide that.
+    # A log record may be unrecognizable once its fields are renamed. This flag makes the transform chain remember
+    # beforehand which records are log records.
     masks_copies = True
 
     def prepare(self) -> None:

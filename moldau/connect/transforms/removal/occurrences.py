@@ -57,7 +57,7 @@ class SearchedText:
     def _decode(self, escapes: re.Pattern[str]) -> bool:
         """Decode one more level of `escapes`, and add the result to the texts to search.
 
-        Return False if there are none.
+        Return False if the text has no such escapes.
         """
         encoded = self._forms[-1]
         if escapes.search(encoded.text) is None:

@@ -87,9 +87,9 @@ class DeadLetterPolicy(NamedTuple):
         `name` is the topic's name as the group's tenant sees it. The messages use the full name; the tenant's prefix is
         removed later, in responses to the tenant.
 
-        `prefix` is the configured start of all dead-letter topic names. Pass it only when validating a new setting. A
-        stored name may start differently, because deleting a tenant while keeping its topics puts the tenant's name in
-        front.
+        `prefix` is the text with which dead-letter topic names must start. Pass it only when validating a new setting,
+        because a stored setting may no longer start with it. For example, `dlq.jobs` becomes `red.dlq.jobs` if the
+        tenant `red` is deleted and its topics are kept.
         """
         tenant = owner_of(self.image.tenants, group_id)
         stored = name if tenant is None else tenant.prefix + name

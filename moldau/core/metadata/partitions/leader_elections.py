@@ -103,10 +103,10 @@ def count_unclean(image: MetadataImage, records: Iterable[MetadataRecord]) -> in
             topic = image.topics_by_id.get(record.topic_id)
             if topic is not None:  # the topic is None if these records also create it
                 before = topic.partitions[record.partition_id]
-                # An unclean election normally sets the state RECOVERING, so that is what is counted. The state is not
-                # set if the partition was already recovering, or restarts empty in a new directory. In these two cases,
-                # count a leader from outside the ISR and the ELR. That test does not work in general: it would also
-                # count a leader that was chosen by comparing the replicas' logs.
+                # An unclean election is normally recognized because its record sets the state RECOVERING. The record
+                # does not do so if the partition was already recovering, or restarts empty in a new directory. Only in
+                # these two cases, check whether the leader is from outside the ISR and the ELR. In other cases, such a
+                # leader may have been chosen safely, by comparing the replicas' logs.
                 again = before.recovery_state == LeaderRecoveryState.RECOVERING or record.directories is not None
                 marked = record.leader_recovery_state == LeaderRecoveryState.RECOVERING
                 count += marked or (again and record.leader not in (*before.isr, *before.eligible))

@@ -132,8 +132,9 @@ class ClusterMembership:
     def _predecessor(self) -> int:
         """Return the broker epoch of this node's previous process, which has died, or -1.
 
-        The epoch is returned only if that process is still unfenced and in an ISR with other brokers. It is known to be
-        dead if it used one of our log directories, because we now hold their locks.
+        The epoch is returned only if the previous process is still unfenced, and shares an ISR with other brokers. It
+        must also have used one of this process's log directories. That proves that it is dead, because this process now
+        holds the directory's lock.
         """
         image = self._controller.image
         known = image.brokers.get(self._configs.broker.node_id)

@@ -55,7 +55,7 @@ def in_any_unit(name: str, settings: Mapping[str, str]) -> dict[str, str]:
 
 
 def compare(static: Mapping[int, Mapping[str, str]], hiding: Collection[int] = ()) -> dict[str, NodesByValue]:
-    """Group the nodes by their value, for each shared setting that at least one node sets.
+    """Return `{setting: {value: node ids}}` for each shared setting that at least one node sets.
 
     `static` holds the settings by node id. `hiding` lists the nodes whose per-listener settings are unknown.
     """

@@ -4,8 +4,8 @@ A record inserts or deletes a row's value for the time span `[TIME, UNTIL)`. An 
 from t on, and inserts the new one. The span of an out-of-order version ends at the next version. Stateless steps treat
 these records like any other changes, and the result does not depend on the order of the senders.
 
-The first byte of a value in a `Span` is its rank. The rank is BACKDATED if the span extends a row to times before its
-own timestamp, and otherwise ACTUAL.
+The first byte of a value in a `Span` is called its rank, and is normally ACTUAL. It is BACKDATED if the row is treated
+as valid before its own timestamp.
 
 Besides the keys of `RowQueue` and `RowTimelines`, a store has this key:
 
@@ -57,7 +57,7 @@ def spans_of(frame: pl.DataFrame) -> Iterator[Span]:
 
 
 def decoded(context: OperatorContext, input: int, values: Sequence[bytes | None]) -> list[Any]:
-    """Decode stored row versions into rows, ignoring the leading rank byte and the metadata."""
+    """Decode stored row versions into rows, ignoring the flag in the first byte and the metadata."""
     return optional_values(context, input, [value and plain_value(value[1:]) for value in values])
 
 
@@ -80,8 +80,8 @@ class HistoryWarning:
 class SpanWriter:
     """Buffers changes of row versions, and emits them in batches.
 
-    `decode` converts values into rows, and returns None for a value to skip. A value starts with its rank, which is
-    ACTUAL or BACKDATED.
+    `decode` converts values into rows, and returns None for a value to skip. The first byte of each value is a flag:
+    BACKDATED if the row is treated as valid before its own timestamp, and otherwise ACTUAL.
     """
 
     def __init__(self, context: OperatorContext, decode: Callable[[list[Any]], list[Any]]) -> None:

@@ -59,8 +59,8 @@ _RECORD_BYTES = 100  # the estimated overhead per record, in addition to its key
 class ClusterStorage:
     """Reads and writes a program's topics, offsets and manifest in a cluster.
 
-    `admits` fetches schemas, and returns whether they are available. `wait_s` is how long `exclusive` waits for the
-    program's other processes to stop.
+    `admits` is called with schema ids. It tries to fetch those schemas, and returns whether it succeeded. `wait_s` is
+    how long the method `exclusive` waits for the program's other processes to stop.
     """
 
     def __init__(
@@ -138,8 +138,8 @@ class ClusterStorage:
     def _is_own(self, batch: RecordBatch) -> bool:
         """Return whether one of the program's producers has written a batch.
 
-        The manifest topic lists the program's producer ids, but lacks those from before version 0.5 or before a reset.
-        To find those ids, the program's internal topics are read once.
+        The manifest topic lists the program's producer ids. It lacks the ids that were used before Moldau 0.5 or before
+        a reset of the program. To find those ids, the program's internal topics are read once.
         """
         if batch.is_transactional and batch.producer_id not in self.manifests.producers and not self._has_searched:
             self._has_searched, stored = True, self.manifest() or Manifest()

@@ -51,8 +51,9 @@ FROM tree JOIN pg_class c USING (oid) JOIN pg_namespace n ON n.oid = relnamespac
 """
 # A table can be in a publication in several ways, for example by name or through FOR ALL TABLES. This query returns an
 # identifier for each way. The identifier changes if the table is removed and added again, or if its row filter or
-# column list changes. If the connector has replaced FOR ALL TABLES by a list, the listed tables also keep the
-# identifier from FOR ALL TABLES.
+# column list changes.
+# The connector itself may replace FOR ALL TABLES by a list of tables. That must not look like a removal, so the listed
+# tables keep their identifier from FOR ALL TABLES.
 _MEMBERSHIPS = """
 WITH RECURSIVE above(root, oid, links) AS (
     SELECT oid, oid, '' FROM pg_class WHERE oid = ANY(%(oids)s::oid[])

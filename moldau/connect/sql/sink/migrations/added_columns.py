@@ -98,8 +98,8 @@ class AddedColumns:
 def _is_after_drop(row: SinkRecord, field: str) -> bool:
     """Return whether the row's header says that the source had already dropped or renamed the field.
 
-    Without the header, a dropped field could look like a field that is not added yet. Offsets tell the two apart only
-    if an earlier event in the same partition had the field.
+    A row can lack a field because the field was dropped, or because it was not added yet. Without the header, a drop is
+    recognized only if an earlier event in the same partition had the field.
     """
     header = dict(row.headers).get(RENAMES)
     return header is not None and any(step.old == field for step in steps_in(row, header))
