@@ -42,9 +42,9 @@ _QUIET = {"log_level": "0"}
 # timeout, may never return. These settings keep the brokers and retry them every second, as the Java client does.
 _TRANSACTIONAL = {"metadata.recovery.strategy": "none", "reconnect.backoff.max.ms": 1000}
 
-# Consumers refresh their metadata often. When librdkafka forgets the brokers, it also drops any pending metadata
-# request. A consumer that needs the response to join its group then waits for the next periodic refresh, which by
-# default takes five minutes.
+# Make consumers refresh their metadata often. When no broker responds, librdkafka forgets all brokers and drops any
+# pending metadata request. A consumer may need that metadata to join its group. It then waits for the next periodic
+# refresh, which by default comes after five minutes.
 _CONSUMER = {"topic.metadata.refresh.interval.ms": 10_000}
 
 # Settings that only have a different name in librdkafka: Java's name -> librdkafka's name.
@@ -300,8 +300,8 @@ def properties_text(path: str | None) -> str:
 def follow_settings_file(path: str, earlier: Mapping[str, str] | None = None) -> None:
     """Reload the inline certificates of a client's properties file whenever the file is replaced.
 
-    An unusable file is ignored here, because the code that reads its settings reports the error. `earlier` is passed to
-    `follow_inline_pem`.
+    An unusable file is ignored here, because the code that reads its settings reports the error. `earlier` has the
+    certificates that another process has read from the file, which may be outdated by now.
     """
 
     def read() -> dict[str, str]:

@@ -1,4 +1,4 @@
-"""Defines the marker fields with which the OTLP sink rebuilds a log record that the OTLP listener received.
+"""Defines extra fields ("markers") that the OTLP listener adds, so that the OTLP sink can rebuild a log record.
 
 The listener flattens each record, which loses information. For example, the field `resource.type` could be an attribute
 of the record or of its resource. One marker therefore lists the record's ambiguous attributes. Others say which strings
@@ -44,7 +44,7 @@ def take_record_attributes(fields: dict[str, Any]) -> dict[str, Any]:
 
 
 def body_as_text(body: bytes) -> tuple[str, str]:
-    """Decode a binary log body reversibly, and return the text with its value for `BODY_FORMAT`."""
+    """Decode a binary log body without loss. Return the text, and the name of the format that was used."""
     with suppress(UnicodeDecodeError):
         return body.decode(), _UTF_8
     return _ESCAPE.sub(rb"\\x5cx\1", body).decode(errors="backslashreplace"), _ESCAPED
@@ -68,9 +68,10 @@ def paths_of_bytes(value: Any, path: str = "") -> Iterator[str]:
 
 
 def with_bytes(fields: dict[str, Any]) -> dict[str, Any]:
-    """Return the fields with the base64 strings that `BYTES_PATHS` lists decoded to bytes.
+    """Convert the values that were originally bytes from base64 back to bytes, and return the fields.
 
-    The list itself is dropped. A value that is no longer valid base64, as after masking, stays a string.
+    The field `otlp_bytes` lists the paths of these values, and is itself removed. A value that is no longer valid
+    base64, for example because it was masked, stays a string.
     """
     listed = fields.get(BYTES_PATHS)
     if type(listed) is not list or not all(type(path) is str for path in listed):

@@ -1,7 +1,7 @@
 """Handles the header `moldau.texts`, which preserves database values that Debezium's types cannot hold.
 
-The header is a JSON object. For each affected field, it has the substitute value in the record and the database's own
-text:
+The header is a JSON object. It maps each affected field to a pair: the substitute that the record carries, and the
+database's text for the real value.
 
     {"term": [2629800000000, "P1M"], "amount": [null, "NaN"], "grid": [null, "{{1,2},{3,4}}"]}
 """

@@ -68,8 +68,9 @@ def readable_errors(
 ) -> list[PipelineError]:
     """Return the errors, hiding each message that `caller` is not allowed to read.
 
-    A message may quote a record, so the caller needs READ on that record's topic, or on all `inputs` if the record is
-    unknown. The caller also needs READ on the `joined` topics, because a join adds their fields to a record.
+    A message may quote a record, so the caller needs READ on that record's topic. If the record is unknown, the caller
+    needs READ on all topics in `inputs`. READ is also needed on the `joined` topics, because a join adds their fields
+    to a record.
     """
     if not errors:
         return errors
@@ -97,12 +98,13 @@ class LastFailure(Generic[R]):
         self._file = LastReportFile(port)
         self.report: R = self._file.read(kind) or kind()
         self._error = next((error for error in self.report.errors if error.fatal), None)
-        self._has_failed = False  # keeps a late status request from deleting this process's failure report
+        self._has_failed = False  # once true, a status request no longer deletes the stored failure report
 
     def added_to(self, report: R, is_past: Callable[[RecordPosition | None], bool]) -> R:
         """Return the report, marked as FAILED with the previous process's error.
 
-        Once `is_past` says that the failing record was processed, the error is forgotten and the report is unchanged.
+        `is_past` returns whether the record that caused the error has now been processed. If so, forget the error and
+        return the report unchanged.
         """
         if (error := self._error) is None:
             return report

@@ -192,7 +192,7 @@ def _config_overrides(
 ) -> dict[str, str | None]:
     """Return a topic's config overrides after `topic alter`.
 
-    The broker may not have seen the change yet, so the change is applied here to the configs that it reports.
+    The broker may still report the old configs, so this function applies the change to them itself.
     """
     known = {entry.name: entry.value for entry in cluster.topic_configs(name) if entry.own}
     return {key: value for key, value in {**known, **setting}.items() if key not in removing}

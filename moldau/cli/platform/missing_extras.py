@@ -1,6 +1,7 @@
 """Finds all package extras that a platform needs but that are not installed.
 
-A part's own check stops at the first missing package, so the user would otherwise discover them one at a time.
+Each service of the platform reports only its first missing package. Without this module, the user would discover them
+one at a time.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ def extras_hint(specs: Iterable[PartSpec], problems: Sequence[str]) -> str | Non
 
 
 def _needed(spec: PartSpec) -> Iterator[str]:
-    """Yield the package extras that a part of the platform needs, judging by its kind and settings."""
+    """Yield the package extras that one service of the platform needs, judging by its kind and settings."""
     if spec.kind in _BY_KIND and not (spec.once and spec.kind is PartKind.CONSOLE):
         yield _BY_KIND[spec.kind]
     if spec.kind is PartKind.STREAMS and "sql" in spec.values:

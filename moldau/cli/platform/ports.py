@@ -1,4 +1,4 @@
-"""Chooses the ports of a platform's servers before any starts, so that each can be told the others' addresses."""
+"""Chooses the ports of all servers of a platform in advance, so that they can be told each other's addresses."""
 
 from __future__ import annotations
 
@@ -35,8 +35,8 @@ class PortReservations:
     def reserve(self, owner: str, host: str, port: int | None, default: int = 0, following: int = 0) -> int:
         """Reserve a port for `owner` and return it. Raise PortUnavailable if that is not possible.
 
-        Port 0 selects any free port. None selects `default` if it is free, and otherwise any free port. In both cases,
-        the next `following` ports are reserved too.
+        If `port` is 0, any free port is used. If it is None, `default` is tried first. In these two cases, `following`
+        is the number of consecutive ports to reserve after the chosen port.
         """
         key = (owner, host, port)
         if key not in self._ports:

@@ -76,7 +76,7 @@ class QuickstartBroker:
 
     async def _start(self) -> None:
         """Start the broker, retrying for a few seconds while its directory is locked or its port is taken."""
-        self._log_path.touch()  # create the log now, because the pipeline may look for it before the broker writes
+        self._log_path.touch()  # create the log now, because the demo reads it as its input
         began_s, has_announced = time.monotonic(), False
         while not (process := await self._try_start()).is_ready:
             waited_s = time.monotonic() - began_s

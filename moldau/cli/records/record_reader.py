@@ -39,7 +39,8 @@ from moldau.core.base.errors import MoldauError
 _BATCH = 10_000
 _POLL_S = 0.2
 _LOOKUP_S = 2.0
-# How often topic ids are checked. It is shorter than librdkafka's pause before it fetches from a recreated topic.
+# How often topic ids are checked, to detect a recreated topic. librdkafka pauses before it fetches from such a topic,
+# and this interval is shorter than that pause.
 _TOPIC_IDS_S = 0.2
 # Errors that the client recovers from. max.poll.interval.ms is exceeded when a pager blocks the output.
 _RECOVERABLE = COORDINATOR_NOT_READY | {KafkaError._MAX_POLL_EXCEEDED}
@@ -68,17 +69,18 @@ class CliConsumer:
         self._group = group
         self._keeps_partitions = rebalances_incrementally(connection.settings)
         self._left = count
-        self.prepare: Callable[[Message], None] | None = None  # called with each record before `keep` sees it
+        self.prepare: Callable[[Message], None] | None = None  # called with each record before it is filtered
         self.keep: RecordFilter | None = None  # the record filter; offsets of dropped records are committed too
         self.on_replaced: Callable[[str], None] = lambda _: None  # called with a topic that was recreated
         self._topic_ids: TopicIdWatch | None = None
-        # The offsets at which a replacement consumer starts. With a group, they apply only to its first assignment.
+        # If the consumer is replaced, the new consumer starts at these offsets. In a group, they apply only to its
+        # first assignment.
         self._nexts: dict[Key, int] = {}
         self._warnings = ClientErrorPrinter()
         self._trouble = FailureWatch(connection)
         self._stop = stop
         self._ends: dict[Key, int] = {}
-        # Partitions that have not reached their end; None until the group has assigned ours.
+        # The partitions that have not been read to their end. None while waiting for the group's assignment.
         self._open: set[Key] | None = None
         # From the last batch: its records before filtering, and the partition ends that it reached.
         self._read: Sequence[Message] = ()
@@ -157,7 +159,7 @@ class CliConsumer:
         """Raise CliError if --group names a share group."""
         if self._group is None or not can_log_in(self._connection.settings):
             return
-        # Ignore errors here, because the consumer explains an outage or a missing right better.
+        # Ignore errors here. If the cluster is down or a permission is missing, the consumer gives a clearer error.
         with suppress(MoldauError), BrokerPool(self._connection.with_timeout_at_most(_LOOKUP_S)) as brokers:
             if find_share_group(brokers, self._group):
                 raise CliError(f"{self._group} is a share group", hint="use --share-group, or choose another name")
@@ -165,7 +167,7 @@ class CliConsumer:
     def _watch_topic_ids(self) -> None:
         """Start watching the topics' ids, to notice when a topic is deleted and recreated.
 
-        This needs a second client. It is skipped with --exit if no records are decoded, because such a read is short.
+        Watching needs a second client. A read with --exit is short, so it is watched only if it decodes records.
         """
         if not self._stop or self.prepare is not None:
             # Read without the watch if the second client fails, for example at a connection limit.
@@ -262,7 +264,8 @@ class CliConsumer:
     def _high_watermarks(self, keys: Sequence[Key]) -> Mapping[Key, int]:
         """Return the partitions' high watermarks, or {} if they cannot be read.
 
-        Call this before reading the last stable offsets, so that new records do not look like an open transaction.
+        Call this before reading the last stable offsets. In the opposite order, a record that arrives in between would
+        put the high watermark above the last stable offset, which looks like an open transaction.
         """
         with suppress(MoldauError, KafkaException):
             return Admin(self._connection.with_timeout_at_most(_LOOKUP_S)).offsets(keys, latest=True)
@@ -345,8 +348,8 @@ class CliConsumer:
     def _on_revoke(self, _consumer: Consumer, partitions: list[TopicPartition]) -> None:
         revoked = {(at.topic, at.partition) for at in partitions}
         self._revoked |= revoked
-        # An eager rebalance revokes all partitions. Use None (not assigned yet), because with an empty set --exit would
-        # stop before the new assignment arrives.
+        # An eager rebalance revokes all partitions. In that case use None, which means "not assigned yet". An empty set
+        # would mean "all partitions are finished", and --exit would stop too early.
         self._open = (self._open or set()) - revoked if self._keeps_partitions else None
 
     def _records(self, messages: Sequence[Message]) -> list[Message]:

@@ -1,7 +1,7 @@
 """Prepares the topic into which `moldau produce` restores the output of `moldau log records`.
 
-Records keep their partitions and timestamps where the topic allows that, and a warning says where it does not. A
-missing topic is created with the partition count, replication factor and settings of the backup.
+Records keep their partitions and timestamps if the topic allows that. Otherwise a warning is printed. A missing topic
+is created with the partition count, replication factor and settings of the backup.
 
 Each input line has the field `restore`, with the partition count of the backed-up topic. In the first line, it also has
 the topic's settings and replication factor.
@@ -94,7 +94,7 @@ def _restored_configs(first: RecordOrigin) -> dict[str, str]:
 
 
 class RestoreTarget:
-    """The topic that a restore writes to. Creating this object warns where the topic differs from the backup.
+    """The topic into which a backup is restored. The constructor warns if the topic differs from the backup.
 
     `existed` means that the topic existed before this command. `is_automatic` means that the broker has just created it
     with default settings.
@@ -175,7 +175,10 @@ class RestoreTarget:
         return partition, origin.timestamp
 
     def finish(self) -> None:
-        """Apply the backup's limits on timestamps to the topic. Call this when all records are acknowledged."""
+        """Set the backed-up topic's limits on record timestamps.
+
+        Call this when all records are acknowledged, because the limits could reject the restored records.
+        """
         if not self._last_configs:
             return
         try:

@@ -41,7 +41,7 @@ role_options = option_group(*(repeated_option(flag, key, metavar="NAME", help=te
 
 
 def grant_from(kind: str | None, options: dict[str, Any]) -> dict[str, Any]:
-    """Remove the values of `role_options` from `options`, and return them as a grant."""
+    """Remove the role's options, such as --topic, from `options`. Return them as a description of the role."""
     by_key = {"name" if key == "program" else key: options.pop(key) for _, key, _ in _OPTIONS}
     return {"role": kind, **{key: values for key, values in by_key.items() if values}}
 

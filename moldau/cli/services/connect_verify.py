@@ -108,8 +108,8 @@ def verify(
     if report.result is Result.DIFFERENT:
         steps = verification.repair(settings.client.get("bootstrap.servers"))
         for platform in platforms_in(Path.cwd()):
-            # Remove -b from the suggested commands. Without it, they use both the address and the login of the running
-            # platform.
+            # Remove -b from the suggested commands. They then find the running platform themselves, and use its login
+            # as well as its address.
             if Path(platform.file).name == DEFAULT_FILE:
                 steps = steps.replace(f" -b {platform.addresses['bootstrap']} ", " ")
         message(f"hint: {steps}")

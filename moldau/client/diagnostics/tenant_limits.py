@@ -48,7 +48,7 @@ def limit_note(connection: Connection, error_text: str) -> str:
 
     The result is empty if no limit applies, or if `error_text` already names the limit.
 
-    It asks the cluster only for the errors that limits cause, and never raises.
+    The cluster is queried only if a limit can cause this kind of error. This function never raises.
     """
     words = error_text.lower().replace("_", " ")
     suspects = list(dict.fromkeys(limit for part, limits in _SUSPECTS.items() if part in words for limit in limits))
@@ -88,9 +88,9 @@ def unapplied_limit(tenant: TenantDescription) -> str:
 def _reached(tenant: TenantDescription, suspects: Sequence[str], *, by_rejections: bool) -> list[str]:
     """Return a message for each limit in `suspects` that the tenant has reached.
 
-    If no limit is reached and `by_rejections` is set, return messages for the limits that have rejected requests. A
-    limit can reject requests while the usage looks lower: the reported usage may be out of date, or a new topic may
-    need more partitions than remain.
+    A limit can reject requests even though the usage is below it. For example, the reported usage may be out of date,
+    or a new topic may need more partitions than remain. With `by_rejections`, the limits that have rejected requests
+    are therefore reported if no limit is reached.
     """
     full, rejecting = [], []
     for setting in suspects:

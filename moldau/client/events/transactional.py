@@ -37,7 +37,7 @@ _FIRST_PAUSE_S, _LONGEST_PAUSE_S = 0.002, 0.2
 
 R = TypeVar("R")
 
-# A check that gets the connection before each Produce request. It raises to stop the request from being sent.
+# A function that is called with the connection before each Produce request. If it raises, the request is not sent.
 Admit = Callable[[AsyncBrokerConnection], Awaitable[None]]
 
 
@@ -48,8 +48,9 @@ class ProducerFenced(KafkaError):
 class TransactionalProducer:
     """An asyncio producer that runs one transaction at a time.
 
-    After `init`, appends to different partitions may be concurrent. `topic` must be open, and supplies the leaders. The
-    producer has its own connections, so that its requests never queue behind a read that waits for its transaction.
+    After `init`, appends to different partitions may be concurrent. `topic` must be open, because the partition leaders
+    are looked up there. The producer does not share the connections of `topic`: a read on them may be waiting for this
+    transaction to end, and would block the producer's requests.
 
     The coordinator aborts a transaction after `timeout_ms`, which also limits each request. Calls retry transient
     errors, and then raise Unreachable, LoginFailed, ProducerFenced or KafkaError.
@@ -97,8 +98,9 @@ class TransactionalProducer:
     async def append(self, partition: int, batch: bytes, topic: AsyncTopic | None = None) -> int:
         """Write a batch in the current transaction with acks=all, and return its base offset.
 
-        The batch must not have a producer id yet. `topic` selects another open topic, for which the `admit` check is
-        skipped. After any error, the caller must abort the transaction.
+        The batch must not have a producer id yet. Pass an open `topic` to write there instead of to the producer's own
+        topic. The constructor's `admit` callback is then not called. After any error, the caller must abort the
+        transaction.
         """
         if not self.is_ready and not self._partitions:
             await self.init()
@@ -121,7 +123,7 @@ class TransactionalProducer:
     async def commit(self) -> None:
         """Commit the transaction. Its markers are written shortly afterwards.
 
-        After any error the outcome is unknown, because a retry can be fenced although the first attempt succeeded.
+        After any error, the outcome is unknown. Even ProducerFenced may come from a retry of a commit that succeeded.
         """
         self._require_usable()
         await self._end(self._connection.timeout_s, commit=True)

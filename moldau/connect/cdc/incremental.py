@@ -38,8 +38,7 @@ _STATE = "moldau_incremental"
 _TABLES = "moldau_tables"
 _MASKS = "moldau_masks"
 _COLUMN_LISTS = "moldau_column_lists"
-# The number of chunks is part of this text, so that the text keeps changing while the snapshot advances. Otherwise the
-# snapshot would be reported as stuck.
+# A snapshot is reported as stuck if this status text stays the same. It includes the number of chunks for that reason.
 _WAITING = "the snapshot of %s waits for the server's open transactions, a lock, or earlier changes (chunks read: %d)"
 
 Key = list[Any]  # a row's key, as JSON values that can be used as query parameters
@@ -57,7 +56,7 @@ class TableScan(msgspec.Struct, omit_defaults=True):
     # True if only the connector asked for this scan. False if a user has also requested a snapshot of the table.
     is_repeated: bool = False
     is_new: bool = False  # the table was not captured before
-    # The start of the scan has not been reported to `connector.history` yet. Offsets of earlier releases lack this
+    # True until the start of the scan is recorded, so that sinks can be told. Offsets of earlier releases lack this
     # field.
     is_unannounced: bool = False
     # The scan reads only one row, just to have a record that carries headers. The headers tell sinks about new columns,
@@ -113,7 +112,7 @@ class IncrementalSnapshot:
     """Keeps the queue of tables to read, and holds each chunk back until the stream has caught up with it."""
 
     def __init__(self, connector: CaptureSource, reader: ChunkReader, position: Position | None) -> None:
-        """Restore the queue from the stored position. Warn if the masks have changed since the last run."""
+        """Restore the queue of tables from the stored position. Warn if the column masking settings have changed."""
         self._connector = connector
         self._reader = reader
         stored = position or {}
@@ -142,7 +141,7 @@ class IncrementalSnapshot:
 
     @property
     def position(self) -> Position:
-        """The state of the snapshots, as entries that the connector adds to each position that it stores."""
+        """The state of the snapshots. The connector adds these entries to every source offset that it stores."""
         position = {**self._history.position, **self._placement.position}
         if self._packed_tables is not None:
             position[_TABLES] = self._packed_tables
@@ -174,7 +173,8 @@ class IncrementalSnapshot:
     ) -> None:
         """Read a table again if the settings now include a column that was excluded in the last run.
 
-        `earlier` returns the names of a table's columns at the stored position.
+        `earlier` is a function that returns the column names that a table had when the connector last stored its
+        offset.
         """
         if self._former_column_lists in (None, self._column_lists):
             return

@@ -54,7 +54,7 @@ class _Job:
 
 
 class Leader:
-    """Divides, fences and assigns tasks while this worker is the oldest in the cluster.
+    """Does the leader's work while this worker is the cluster's oldest: creates, fences and assigns tasks.
 
     Only one thread may call `update`, which never blocks.
     """
@@ -230,9 +230,10 @@ class Leader:
         self._write(lambda state: [] if name in state.connectors else [fencing_record(name, 0)], name)
 
     def _await_release(self, name: str, commit_offset: int) -> None:
-        """Wait, up to a deadline, until the connector's tasks from before `commit_offset` have stopped.
+        """Wait, up to a deadline, until the connector's old tasks have stopped.
 
-        A task that stops before it is fenced commits its work, which avoids duplicates when transactions are off.
+        `commit_offset` is the offset of the new task configuration in the config topic. Waiting lets the old tasks
+        commit their work before they are fenced. That avoids duplicates when transactions are off.
         """
         deadline = time.monotonic() + self._context.settings.stop_ms / 1000 + _RELEASE_MARGIN_S
         self._context.statuses.read_to_end()

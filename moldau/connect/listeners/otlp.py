@@ -1,7 +1,8 @@
 """Implements `OtlpSource`, which receives OpenTelemetry logs over HTTP, in protobuf or JSON.
 
 Each log record becomes one value with its attributes as fields. The fields of its resource and scope get the prefixes
-`resource.` and `scope.`. The markers in `moldau.connect.otlp_fields` let the OTLP sink restore the original record.
+`resource.` and `scope.`. Extra fields, defined in `moldau.connect.otlp_fields`, let the OTLP sink restore the original
+record.
 """
 
 from __future__ import annotations

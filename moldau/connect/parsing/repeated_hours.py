@@ -7,8 +7,8 @@ The first matching rule decides which occurrence a log line means:
 3. If the second occurrence is within a minute of now, and the line is not part of a backlog, the second is used.
 4. The first is used until the times from the same file or sender jump back by more than five minutes.
 
-The last rule is a guess that needs ordered lines, so it causes a warning. The file source stores that rule's state in
-its offsets.
+The last rule is a guess that is right only if the lines are in order, so using it logs a warning. To continue after a
+restart, the file source stores the last chosen time in its offsets.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _GUESSED = (
 
 
 class RepeatedMinute(int):
-    """The first instant of a local minute that comes again `shift_ms` later."""
+    """The epoch time of a local minute that occurs twice. The second occurrence is `shift_ms` later."""
 
     shift_ms: int
 
@@ -47,7 +47,8 @@ class _Previous(NamedTuple):
 class RepeatedHours:
     """Chooses between the two meanings of a local time at the end of summer time.
 
-    The caller sets `line` to a line's context before it parses the line. If `line` is None, the earlier time is chosen.
+    Before parsing a log line, the caller sets `line` to say where and when the line was read. If `line` is None, the
+    earlier time is chosen.
     """
 
     def __init__(self) -> None:
@@ -117,8 +118,9 @@ def _is_second(first_ms: int, second_ms: int, read_ms: int, previous: _Previous 
     """Return whether an ambiguous local time means its second occurrence, judging by clock and line order."""
     if _is_before_second(first_ms, second_ms, read_ms):
         return False
-    # A line that matches the clock was probably just written. It could also be an hour old and part of a backlog. A
-    # backlog is read without pauses, so require a pause before the line.
+    # If the second occurrence is close to now, the line was probably just written. But it could also be an hour-old
+    # line from a backlog. A backlog is read without pauses, so trust the clock only if there was a pause before the
+    # line.
     if abs(read_ms - second_ms) <= _LIVE_MS and (previous is None or read_ms - previous.read_ms >= _PAUSE_MS):
         return True
     return previous is not None and first_ms < previous.time_ms - _DISORDER_MS <= second_ms

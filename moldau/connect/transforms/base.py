@@ -79,7 +79,7 @@ class NamedField(NamedTuple):
 class _Configured:
     """The base of transforms and predicates, which parses their declared settings."""
 
-    named_fields: Sequence[NamedField] = ()  # the chain warns about fields that occur in no record
+    named_fields: Sequence[NamedField] = ()  # a warning is logged if one of these fields occurs in no record
 
     def __init__(self, settings: Mapping[str, str]) -> None:
         """Parse the declared settings, and raise BadSettings if any is invalid."""
@@ -126,15 +126,17 @@ class Transform(_Configured, ABC):
     # every value in the same way, and changes nothing else. See `json_columns`.
     reshape: Callable[[dict[str, Any], str], dict[str, Any]] | None = None
     removes_data = False  # whether it drops, masks or redacts fields
-    # Whether it drops or routes records. If a long line was split into several records, one decision covers them all.
+    # Whether it drops or routes records. If a long line was split into several records, all of them are treated alike.
     filters = False
-    takes_repeated_rows = True  # False if a row that a snapshot sends again would become a duplicate event
+    # False if a row that is sent again by a snapshot would look like a second event after this transform.
+    takes_repeated_rows = True
     named_columns: Sequence[str] = ()  # the database columns that are mentioned in its settings
     keeps_values = False  # whether each column of a captured row keeps its name and value
     # Whether it produces parsed log lines. If a sink cannot store a field of such a line, it omits the field and goes
     # on.
     parses = False
-    # Whether it also masks a removed value where other fields repeat it. Such a transform needs `gets_log_records`.
+    # Whether it also searches the other fields for a removed value, and masks it there. `gets_log_records` must be set
+    # for such a transform.
     masks_copies = False
     removed_by_name: Collection[str] = ()  # the fields that it drops or masks
     old_and_new_names: Sequence[tuple[str, str]] = ()  # a pair for each field that it renames
@@ -145,8 +147,8 @@ class Transform(_Configured, ABC):
     parsed_fields: Collection[str] = ()  # the fields whose text it parses into other fields
     inputs: Mapping[str, Collection[str]] = {}  # the fields that each added field is computed from
 
-    # Set by the chain, after `prepare`.
-    later_fields: Collection[str] = ()  # the names that the steps after it use
+    # The following attributes describe the other transforms (steps) of the connector. They are set after `prepare`.
+    later_fields: Collection[str] = ()  # the field names that later steps use
     later_removed: Collection[str] = ()  # the fields that later steps drop or mask
     earlier_added: Collection[str] = ()  # the fields that the steps before it set by name
     earlier_parsed: Collection[str] = ()  # the fields that earlier steps parse
@@ -154,19 +156,22 @@ class Transform(_Configured, ABC):
     changes_removed: Collection[str] = ()  # the `changed_fields` that a later step removes
     earlier_values: Mapping[int, Sequence[tuple[str, Any]]] = {}  # fields' values before they changed, by record id()
     former_names: Mapping[str, str] = {}  # the original name of each parsed field that an earlier step renames
-    gets_log_records = False  # whether the current records began as parsed log lines, before earlier steps
+    gets_log_records = False  # whether the current records were parsed log lines before any step changed them
 
     def __init__(self, settings: Mapping[str, str], *, on_key: bool = False) -> None:
         super().__init__(settings)
         self.on_key = on_key  # whether its type ends with $Key
         self.counts: Counter[str] = Counter()  # exported as the task's counters `transforms.NAME.COUNTER`
-        self.masked_keys: set[str] = set()  # the record keys of a log source that were masked in this batch, as masked
-        self.redacted_keys: dict[str, str] = {}  # maps this batch's other redacted keys to their new form
+        self.masked_keys: set[str] = set()  # the results of masking a log source's record keys in this batch
+        self.redacted_keys: dict[str, str] = {}  # other keys that were redacted in this batch: old -> new
         self._log_limiter = LogLimiter(logger)
         self.prepare()
 
     def _report_loss(self, what: str) -> None:
-        """Count and log a loss of data that Kafka Connect's Java transform has too. `what` must not quote a record."""
+        """Count and log that the transform has lost data, in a case where Kafka Connect loses it too.
+
+        `what` describes the loss, and must not quote a record.
+        """
         self.counts["lossy_results"] += 1
         self._warn_of_loss(what)
 

@@ -1,9 +1,10 @@
 """Masks, removes, renames and inserts fields of JSON objects without decoding their values.
 
-The transforms run once, on an object of placeholders. The result shows where each column of the batch goes.
+The transforms run only once per batch, on an object that has a placeholder for each field. The positions of the
+placeholders in the result show how to rearrange the real objects.
 
-A removed value may also occur elsewhere in its row, for example in a log message. The few rows where this is possible
-are listed, so that the transforms can process them as ordinary records.
+A removed value may also occur elsewhere in its object, for example in a log message. The few objects where this is
+possible are reported to the caller, which transforms them one by one.
 """
 
 from __future__ import annotations
@@ -37,7 +38,10 @@ class Column:
 
 
 class Reshaped(NamedTuple):
-    """The transformed JSON of a batch. `suspects` are the indexes of rows that must be redone as records."""
+    """The transformed JSON of a batch.
+
+    `suspects` are the indexes of the rows that may still contain a removed value. They must be transformed one by one.
+    """
 
     utf8: list[bytes]
     suspects: list[int]

@@ -33,7 +33,7 @@ class RenamedFields:
     def check(self, record: Record) -> None:
         """Check a transform's input record for a column that the transform knows only by its old name.
 
-        If there is one, raise TransformFailed if the transform removes data, and otherwise log a warning.
+        For such a column, a transform that masks or removes data raises TransformFailed. Others log a warning.
         """
         step = self._step
         if not self._names or (header := dict(record.headers).get(RENAMES_HEADER)) is None:

@@ -35,8 +35,8 @@ _ZEROS = 1 << 20
 # fcntl's struct flock: a write lock on the whole file.
 _WHOLE_FILE = struct.pack("hhqqi4x", fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
 
-# The POSIX locks that this process holds. They are used only on systems without open file description (OFD) locks, and
-# are tracked because closing any descriptor of a file releases its lock.
+# The POSIX locks that this process holds. They are used only on systems without open file description (OFD) locks. A
+# file in this dict must not be opened again, because closing the second descriptor would release the lock.
 _process_locks: dict[tuple[int, int], int] = {}  # handles by device and inode
 
 
@@ -46,7 +46,8 @@ class Files(Protocol):
     def open_append(self, path: str) -> int:
         """Open a file for reading and appending. A missing file is created with mode 0644.
 
-        These handles stay open for a long time, so the call fails with EMFILE when few descriptors are left.
+        These handles stay open for a long time, and could use up the descriptors that connections need. The call
+        therefore fails with EMFILE when only a few descriptors are left.
         """
 
     def open_read(self, path: str) -> int: ...
@@ -140,9 +141,9 @@ class OsFiles:
 
     @property
     def makes_room(self) -> bool:
-        """Whether logs may bypass `writev` to write into preallocated space.
+        """Whether logs may preallocate their files, and write into that space without calling `writev`.
 
-        Bypassing is not allowed if a subclass overrides `writev`.
+        This is false if a subclass overrides `writev`, because the subclass would miss those writes.
         """
         return type(self).writev is OsFiles.writev
 
@@ -433,7 +434,10 @@ def _lock_against_jvms(handle: int) -> None:
 
 
 def _refuse_second_lock(path: str) -> None:
-    """Raise if this process holds a POSIX lock on `path`. Opening and closing the file would release that lock."""
+    """Raise if this process already holds a POSIX lock on `path`.
+
+    Call this before opening the file, because closing a second descriptor would release the existing lock.
+    """
     if not _process_locks:
         return
     try:

@@ -40,8 +40,8 @@ def choose_sync_method(
 ) -> SyncMethod:
     """Choose between fdatasync and syncfs. The configured method `asked` is followed only where it is safe.
 
-    `file_system` is the file system's type, or empty if unknown. `kernel_reports` says whether syncfs fails when a page
-    is lost.
+    `file_system` is the file system's type, or empty if unknown. `kernel_reports` says whether syncfs returns an error
+    when a page could not be written.
     """
     if asked == "fdatasync":
         return SyncMethod(NEVER, f"{SETTING} says so")

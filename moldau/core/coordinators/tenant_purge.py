@@ -18,8 +18,8 @@ from moldau.core.coordinators.pending_results import when_complete
 from moldau.core.coordinators.transaction.coordinator import TransactionCoordinator
 from moldau.security.tenants.tenant import Tenant
 
-# The pause between two deletion attempts. It doubles while there is nothing to delete, because a tenant stays marked
-# for deletion if `moldau tenant delete` is interrupted.
+# The pause between two deletion attempts. It doubles while there is nothing to delete. That state can last
+# indefinitely, because an interrupted `moldau tenant delete` leaves the tenant marked for deletion.
 PAUSE_MIN_MS, PAUSE_MAX_MS = 50, 3000
 GROUPS_AT_ONCE = 200
 

@@ -10,7 +10,8 @@ A record whose key starts with `moldau.receipt.PARTITION:` is a receipt. It stor
 without changing the version of any other stream. The key names a partition, so that the receipt can be written in the
 same batch as the events that it belongs to.
 
-A record with DELETED_VERSION marks its stream as deleted. It may follow any version, and every later append conflicts.
+A record with DELETED_VERSION marks its stream as deleted. It is accepted whatever the stream's current version is.
+Every later append to the stream fails with a conflict.
 """
 
 from __future__ import annotations
@@ -39,13 +40,16 @@ def receipt_name(partition: int, id: str, stream: str = "") -> str:
 
 
 def id_in_receipt(name: str) -> str:
-    """Return the id that `receipt_name` was given, or "" for any other name."""
+    """Return the command or transaction id in a key that `receipt_name` has built, or "" for any other key."""
     length, _, rest = name.removeprefix(RECEIPT_PREFIX).partition(":")[2].partition(":")
     return rest[: int(length)] if name.startswith(RECEIPT_PREFIX) and length.isdecimal() else ""
 
 
 def partition_of_stream(key: bytes, partitions: int) -> int:
-    """Return the partition of an event stream. A receipt's key names its partition; other keys are hashed."""
+    """Return the partition of an event stream.
+
+    The key is hashed, unless it starts with `moldau.receipt.PARTITION:` and thus contains its partition.
+    """
     if key.startswith(_RECEIPT_PREFIX):
         digits = key[len(_RECEIPT_PREFIX) :].partition(b":")[0]
         if digits.isdigit() and len(digits) <= _PARTITION_DIGITS_MAX:

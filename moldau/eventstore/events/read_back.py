@@ -1,8 +1,8 @@
 """Compares a value with its decoded copy, to reject values that would lose data when they are stored.
 
-There are two levels of strictness. For a tagged struct, decoding may convert a value to its declared type: a `UUID` in
-a `str` field becomes a string. `loss` accepts such conversions. Any other event must equal its decoded copy, which
-`difference` checks.
+There are two checks. `loss` is for tagged msgspec structs. It allows decoding to convert a value to its declared type,
+as when a `UUID` in a `str` field becomes a string. `difference` is for all other events, which must equal their decoded
+copy.
 
 Error messages name classes and fields but never values, which may be personal.
 """
@@ -92,7 +92,7 @@ def _plain_values_getter(kind: Any) -> Callable[[Any], tuple[Any, ...]] | None:
 
 
 def loss(given: Any, read: Any) -> str | None:
-    """Describe the data that `given` loses when it is decoded as `read`, or return None if nothing is lost.
+    """Compare the value `given` with its decoded copy `read`. Describe the lost data, or return None.
 
     Data is lost when an object is decoded as a class with fewer fields, or by a lossy codec.
 
@@ -163,8 +163,8 @@ def _field_pairs(given: Any, read: Any) -> list[tuple[Any, Any]]:
 def _loss_in_set(given: Iterable[Any], read: Iterable[Any]) -> str | None:
     """Describe the data that items lose when they are decoded into a set, or return None.
 
-    The items of a set cannot be paired by position. If an item has no equal item in `read`, it is compared with all
-    candidates. A loss is reported only if every comparison shows one.
+    The items of a set cannot be paired by position. An original item that is missing from `read` is therefore compared
+    with each decoded item that it could have become. A loss is reported only if all these comparisons find a loss.
     """
     twins = {item: item for item in read}
     for item in given:

@@ -16,13 +16,13 @@ from moldau.eventstore.logs.index import StreamIndex
 from moldau.eventstore.logs.log import EventPage
 from moldau.eventstore.reading.loss_check import Pages, has_history
 
-# A reader that is blocked by another client's open transaction polls at this interval, and this many times.
+# How a reader polls while another client's open transaction blocks it: the pause, and the number of attempts.
 BLOCKED_PAUSE_S = 0.02
 BLOCKED_TRIES = 500
 
 logger = logging.getLogger("moldau.eventstore")
 
-# A function that waits for the open transaction at (partition, offset) to end, and returns the page there.
+# A function that waits until the open transaction at (partition, offset) ends, and returns the events from there on.
 WaitPast = Callable[[int, int], Awaitable[EventPage]]
 
 
@@ -44,7 +44,8 @@ class IndexUpdater:
         self._log = log
         self._index = index
         self._locks = [asyncio.Lock() for _ in range(log.partitions)]
-        self._verified: dict[int, int] = {}  # by partition: the value of `log.interruptions` at the last `_verify`
+        # By partition: how many lost connections and leader changes the log had counted at the last `_verify`.
+        self._verified: dict[int, int] = {}
         self._begun = [0] * log.partitions
         # For each partition, the sequence number and the error of the last finished catch-up. Cancelled catch-ups are
         # not recorded.

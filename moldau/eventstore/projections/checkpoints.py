@@ -5,12 +5,12 @@
     moldau_projection_lineage    name | version | revision | lineage          see `lineage.py`
     moldau_projection_parked     name | version | the event's place | ...     see `parked_rows.py`
 
-`topic` holds the topic's id. In `moldau_projections`, the topic and the position end in `/VERSION` for versions above
-1. Moldau releases without support for versions do not recognize this suffix, so they stop instead of writing. They
-check the topic at startup, and the position before each write.
+`topic` holds the topic's id. From version 2 of a view on, `topic` and `position` in `moldau_projections` end in
+`/VERSION`. This suffix protects the view from old Moldau releases that do not support versions. They check `topic` at
+startup and `position` before each write, and stop if they do not recognize the value.
 
-In `moldau_projection_versions`, `tables` is a JSON list of names, with referenced tables first. `position` is set only
-during a build.
+In `moldau_projection_versions`, `tables` is a JSON list of table names. Each table comes after the tables that it
+references. `position` is set only while that version is being built.
 
 Two special values can replace the topic's id. `events-lost` means that the view's version must be rebuilt.
 `see-lineage` means that the version reads several event stores or has parked events. With either value, the position
@@ -87,7 +87,7 @@ Checkpoint = tuple[str, Position]  # the values of the columns `topic` and `posi
 
 
 class Live(NamedTuple):
-    """The version that readers see. `position` is None while its tables are recreated."""
+    """The version of a view that readers see. `position` is None while the view's tables are being recreated."""
 
     version: int
     topic: str

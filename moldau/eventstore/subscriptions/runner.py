@@ -207,7 +207,10 @@ class Subscriber:
         return KafkaGroup(parts.log, parts.topic, group, self.options.stop_timeout, parked.identity, lost)
 
     def _topic_lost(self, topic: str, what: str, *, skip_deleted: bool) -> None:
-        """Raise StoreError because an auxiliary topic was deleted, or only warn with `skip_deleted`."""
+        """Raise StoreError because one of the subscription's own topics was deleted.
+
+        With `skip_deleted`, log a warning instead.
+        """
         text = f"{topic} was deleted since {self.kind} {self.name} last ran, so {what} are lost"
         if not skip_deleted:
             raise StoreError(
@@ -220,7 +223,7 @@ class Subscriber:
     ) -> Registration:
         """Return the subscription's stored registration, creating it with the start offsets on the first run.
 
-        If a topic was recreated since the last run, raise StoreError, or only warn with `skip_deleted`.
+        Raise StoreError if a topic was recreated since the last run. With `skip_deleted`, log a warning instead.
         """
         log, known = parts.log, parking.registrations(parked)
         await known.refresh()
@@ -258,8 +261,9 @@ class Subscriber:
 async def _store_loss(run: RunContext) -> None:
     """Record in the checkpoints that the brokers have lost records, so that a restart detects the loss too.
 
-    If the brokers were restored from a backup, the checkpoints were restored with them, and nothing looks lost. The new
-    checkpoints therefore hold the positions that this run reached before the loss.
+    Restoring the brokers from a backup also restores older checkpoints. These match the restored log, so a restart
+    would notice nothing. This function therefore stores the positions that were reached before the loss, which no
+    longer match the log.
     """
     try:
         for partition, place in run.basis.places.items():
@@ -275,7 +279,7 @@ async def _store_loss(run: RunContext) -> None:
 
 
 class _GroupMember:
-    """A `Member` that keeps a worker running for each of its partitions."""
+    """A member of the subscription's consumer group, which runs a worker for each assigned partition."""
 
     def __init__(self, context: RunContext, factory: HandlingFactory) -> None:
         self._context = context

@@ -1,8 +1,8 @@
 """Runs the function of `Store.atomically` until its transaction commits.
 
-Transactions are optimistic: after a conflict, the function runs again. Only the last run counts, and earlier runs may
-see stale or inconsistent states. The function's exception reaches the caller only if the states that it saw were all
-current at one moment.
+Transactions are optimistic: after a conflict, the function runs again. Only the last run takes effect, and earlier runs
+may see stale or inconsistent stream states. An exception from the function may be caused by such states. It therefore
+reaches the caller only if all states that the function read were current at the same moment.
 
 Each commit includes a *receipt*: an extra record that has the transaction's id. If the broker's response is lost, the
 receipt shows whether the commit succeeded. It also keeps a second transaction with the same id from committing.
@@ -68,7 +68,7 @@ class TransactionRun:
         self._receipt = receipt_name(writer.parts.log.partition_of(id), id) if id else ""
         self._touched: Mapping[str, TouchedStream] = {}
         self._is_consistent = True  # whether the states that the function saw were all current at one moment
-        self._history = 0  # how often the log had lost records before the function was called
+        self._history = 0  # the number of data losses detected in the log before the function was called
 
     async def run(self) -> Committed:
         self._cache.running += 1
@@ -80,12 +80,13 @@ class TransactionRun:
     async def _first_outcome(self) -> Committed | Conflict:
         """Make the first attempt at the transaction.
 
-        If many transactions are running, try cached stream states first. If they are stale, load them and try again.
+        If many transactions are running, use cached stream states to save reads. If that leads to a conflict, load the
+        current states and try once more.
         """
         if self._cache.running < BUSY:
             return await self._earlier() or await self._attempt()
-        # Do not check whether this id has already committed, because the commit would then fail with a conflict anyway.
-        # If the store has personal data, use no cached states, because they could hold erased values.
+        # Skip the lookup of an earlier commit with this id. If there is one, the new commit fails with a conflict. If
+        # the store has personal data, use no cached states, because they could hold erased values.
         outcome = await self._attempt(may_guess=self._parts.privacy is None)
         if isinstance(outcome, Conflict) and self._guessed:
             self._cache.saw(outcome.stream, outcome.actual)
@@ -108,15 +109,16 @@ class TransactionRun:
     async def _attempt(self, *, may_guess: bool = False) -> Committed | Conflict:
         """Call the transaction's function once, and try to commit.
 
-        A write conflict is returned instead of raised, so that a Conflict from the function itself is not retried.
+        A write conflict is returned, and the caller retries. A Conflict that the user's function raises is treated like
+        any other exception.
         """
         try:
             value = await self._call_function(may_guess)
         except Unreachable:
             raise
         except Exception:
-            # Raise the exception only if the function saw valid states. It may have seen the effects of an earlier
-            # commit with the same id, or a mix of old and new states.
+            # The function may have failed only because it saw misleading states: the effects of an earlier commit with
+            # the same id, or a mix of old and new states. Raise its exception only if neither is the case.
             outcome = await self._earlier() or await self._changed_stream()
             if outcome is None:
                 raise
@@ -129,8 +131,8 @@ class TransactionRun:
         try:
             return await self._commit(writes, value)
         except Conflict as conflict:
-            # Check whether the transaction has committed after all. If the caller gave an id, the commit may be from
-            # another call, so do not return what the function returned in this call.
+            # The conflict may mean that this transaction has already committed. If the caller chose the id, another
+            # call may have made that commit. The value that the function has just returned is then discarded.
             earlier = await self._earlier()
             if earlier is None:
                 return conflict

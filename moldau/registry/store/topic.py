@@ -22,7 +22,7 @@ MAX_WAIT_MS = 1000  # How long a fetch waits for records. `close` may block for 
 
 
 class RegistryView(NamedTuple):
-    """The state and its parser. Both are replaced when the topic is read again from the beginning."""
+    """The registry's state and its schema parser. Both are replaced when the schemas topic is read anew."""
 
     state: RegistryState
     parser: SchemaParser

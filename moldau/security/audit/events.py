@@ -26,16 +26,16 @@ class AuditEventType(Enum):
     AUTHENTICATION = "authentication"
     AUTHORIZATION = "authorization"
     ADMINISTRATION = "administration"
-    LIMIT = "limit"  # a tenant's request was rejected by one of its limits
+    LIMIT = "limit"  # a request was rejected because its tenant had reached a limit
     MOVE = "move"  # the balancer moved a replica; logged by the active controller
     OPENED = "opened"  # a file begins
     CLOSED = "closed"  # the broker shut down cleanly
     LOST = "lost"  # events were dropped
-    SUPPRESSED = "suppressed"  # counts the denials and failed logins of an address that were not logged
+    SUPPRESSED = "suppressed"  # counts the denials and failed logins from one address that were left out of the log
 
 
 class AuditEventFactory:
-    """Creates the events of one run of a broker. `run` is random, so that ids are unique."""
+    """Creates a broker's audit events. `run` is a random value that keeps event ids unique across restarts."""
 
     def __init__(self, cluster_id: str, node_id: int, run: str) -> None:
         self._source = f"/clusters/{cluster_id}/brokers/{node_id}"

@@ -52,7 +52,7 @@ class Reloading(Generic[T]):
         self._paths = list(dict.fromkeys(paths))
         self._load = load
         self._lock = threading.Lock()
-        # Take the stamps before loading, so that a change during the load causes a reload.
+        # Note the files' state before loading, so that a change during the load causes a reload.
         self._stamps = file_stamps(self._paths)
         self._value = load()
 

@@ -1,7 +1,7 @@
 """Implements the SQL function `program_table`, which reads a table of a running stream program.
 
-Only configured URLs are contacted, because requests carry the user's credentials. An address that came from a query or
-from a group member could be used to steal them.
+Only configured URLs are contacted, because requests carry the user's credentials. If a query or a group member could
+supply the address, it could steal these credentials.
 """
 
 from __future__ import annotations
@@ -60,7 +60,10 @@ _TYPES = {
 
 
 def find_program_table(addresses: Sequence[PartAddress], run: QueryRun, program: str, name: str) -> ScannedTable:
-    """Find and open a table among the programs at `addresses`. `program` is a name or an address alias."""
+    """Find and open a table among the programs at `addresses`.
+
+    `program` is the program's own name, or the alias that its URL has in `addresses`.
+    """
     tables, problems = list[ProgramTable](), list[str]()
     for alias, url in addresses:
         try:
@@ -102,8 +105,8 @@ def _client(run: QueryRun, url: str) -> PartClient:
 def _window_bounds(sample: list[Row]) -> list[str]:
     """Return the names of the window start and end columns that the sampled rows have.
 
-    A sample is needed because an aggregation's status report omits these two columns. A SQL view has them only if it
-    selects them.
+    The program's description of a table is not enough. For an aggregation, it omits these two columns. For a SQL view,
+    the rows have them only if the view selects them.
     """
     return [name for name in (WINDOW_START, WINDOW_END) if all(name in row for row in sample)]
 

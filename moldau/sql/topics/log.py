@@ -165,7 +165,8 @@ class TopicLog:
         """Return, by partition, the offset from which all records are later than `time_ms`.
 
         Only partitions with LogAppendTime are included, because only their timestamps increase with the offsets. The
-        timestamp type is checked at both ends of the remaining offsets, because the topic's setting may have changed.
+        topic's timestamp type may have changed over time. It is therefore checked in the batches at the returned
+        offset, and again at the end of the query's range.
         """
         firsts = self._offsets(partitions, time_ms + 1).items()
         later = {partition: range(first, self.ranges[partition].stop) for partition, first in firsts if first >= 0}

@@ -54,8 +54,8 @@ Counts = dict[bytes, int]
 class GroupedRows(NamedTuple):
     """The records of a batch, numbered by group, as input for aggregate functions.
 
-    `frame` has the columns GROUP, SIGN (1, or -1 for a retraction) and ARRIVAL, and the fields that the aggregates
-    read. Its ROW column holds indexes into `batch`.
+    `frame` has the fields that the aggregates read, and these columns: GROUP (the group number), SIGN (1, or -1 for a
+    retraction), ROW (the index in `batch`), and the ARRIVAL columns (timestamp, partition and offset).
     """
 
     frame: pl.DataFrame
@@ -173,8 +173,8 @@ def json_decoder(annotation: Any) -> Callable[[bytes], Any]:
 class Elements:
     """Encodes, ranks and decodes the values of first, last, top, bottom, collect, min and max.
 
-    `tiebreak` names the ARRIVAL columns that order values of equal rank. A retraction must have the same values in
-    these columns as the record that it retracts.
+    Values of equal rank are ordered by the columns in `tiebreak`: by default, timestamp, partition and offset. A
+    retraction must have the same values in these columns as the record that it retracts.
     """
 
     def __init__(self, aggregate: Aggregate, value: ValueType, tiebreak: Sequence[str] = ARRIVAL) -> None:
@@ -275,7 +275,7 @@ class Elements:
 def value_counts(arguments: Arguments, rows: GroupedRows, *, as_floats: bool) -> dict[int, Counts]:
     """Return the net count of each value, by group and by the value's sort key.
 
-    `count_distinct` uses the values as they are. `quantile` sets `as_floats`.
+    `as_floats` converts the values to floats first. It is set for `quantile`, but not for `count_distinct`.
     """
     frame = arguments.netted(rows)
     column = arguments.column(frame)

@@ -58,7 +58,10 @@ class AvroProjection:
         return {name: self._column(kind, data, *parts).alias(name) for (name, kind), *parts in columns}
 
     def rows(self, records: RecordColumns) -> list[Any] | None:
-        """Decode records into objects, or return None if the kernels reject them. All fields must be projected."""
+        """Decode records into objects, or return None if the caller has to use the general Avro decoder.
+
+        Use this only if the projection was created for all fields.
+        """
         columns = self.read(records)
         return None if columns is None else list(map(self._reader.cls, *map(_values, columns.values())))
 
@@ -114,6 +117,6 @@ def avro_projection(kind: Any, needed: Iterable[str] | None, writers: WriterType
 
 
 def _column_type(info: mi.Type) -> type:
-    """Return the msgspec type class of a field, ignoring None. Return `object` for other unions."""
+    """Return the msgspec type class of a field. Treat `X | None` as X, and return `object` for other unions."""
     others, _ = shapes.alternatives(info)
     return type(shapes.bare(others[0])) if len(others) == 1 else object

@@ -49,9 +49,9 @@ class SinkWriter:
         self._tombstones: dict[SinkNode, deque[int]] = {}  # the indexes of the input tombstones still to write
 
     def hold_tombstones(self, sinks: Iterable[SinkNode], origins: Sequence[int]) -> None:
-        """Queue the input tombstones at the indexes `origins` for these sinks.
+        """Queue tombstones from the input, to be copied to these sinks. `origins` are their indexes in the input.
 
-        To keep the order, each tombstone is written just before the first output of a later record.
+        Each tombstone is written just before the first result of a later input record. This keeps the input's order.
         """
         self._tombstones = {sink: deque(origins) for sink in sinks}
 
@@ -87,7 +87,7 @@ class SinkWriter:
         return numbered_batch(frame, result, values)
 
     def _route_encoders(self, what: EncodeNode, batch: ColumnBatch) -> list[ValueEncoder]:
-        """Return the encoder for each record of a routed batch."""
+        """Return an encoder for each record, in a batch whose records may go to different topics."""
         if not what.sinks:
             return [self._formats.new_encoder("", what.output.format, batch.value)] * len(batch)
         by_topic = {sink.topic: self._formats.encoder(sink) for sink in what.sinks}
@@ -96,10 +96,10 @@ class SinkWriter:
     def send(
         self, output: SinkNode | RouteNode, batch: ColumnBatch, rejections: DroppedRecords, *, is_table: bool
     ) -> None:
-        """Write each record to the output topic. If the output is a route, the column TARGET has each record's topic.
+        """Write each record to its output topic. If the topic varies by record, it is in the column TARGET.
 
-        With `is_table`, a value that cannot be written is replaced by a tombstone, because the key's earlier value is
-        out of date.
+        With `is_table`, a value that cannot be written is replaced by a tombstone. Otherwise the topic would keep the
+        key's outdated value.
         """
         frame, write = batch.frame, self._writer(output)
         topics: Iterable[str]

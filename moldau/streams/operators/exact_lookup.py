@@ -53,8 +53,8 @@ class ExactLookup(TableLookupOperator):
         self._as_of = to_polars(node.as_of, self._left.schema)
         self._fields = dict.fromkeys(fields_of(node.as_of))
         self._forgotten = self._store.get(_FORGOTTEN) or time_key(UNKNOWN)
-        # Each progress report of the stream is queued with the current end offsets of the table's topics. The report
-        # takes effect, as `_reached`, once the table has been read to these offsets.
+        # When the stream's time advances, the new time is queued here with the current end offsets of the table's
+        # topics. Once the table has been read to these offsets, that time is moved to `_reached`.
         self._reported: deque[tuple[Offsets, TimeProgress]] = deque()
         self._reached = TimeProgress()
 

@@ -4,7 +4,7 @@
     "t" + time             the number of frames with this time
     "n"                    the newest timestamp of any result
 
-All numbers are written by `time_key`. With fixed windows, each frame has the results of one window.
+The times and numbers in keys are encoded with `time_key`. With fixed windows, each frame has the results of one window.
 """
 
 from __future__ import annotations

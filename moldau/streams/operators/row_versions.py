@@ -1,11 +1,12 @@
 """Aggregates records in timestamp order, and emits a group's row once for each time at which it changes.
 
-Its store has the keys of `OrderedBuffer` and `StoredGroups`. A `reduce` uses this key instead of `StoredGroups`:
+Its store holds the entries of an `OrderedBuffer` and of `StoredGroups`. For a `reduce`, the entries of `StoredGroups`
+are replaced by:
 
     "r" + key    the reduced value
 
-This operator duplicates the aggregation of a table, so that the table can be looked up by time. It does not count or
-report dropped records, because the table's own operator gets the same records and does that.
+This operator runs beside a table's normal aggregation, and gets the same records. It exists so that the table can be
+looked up by time. Dropped records are counted and reported only by the normal aggregation.
 """
 
 from __future__ import annotations
@@ -58,14 +59,17 @@ class RowVersions:
         self._aggregator = None if what.reduces else VersionAggregator(node.stored, context, retracts=self._retracts)
         self._groups = None if self._aggregator is None else self._aggregator.groups
         self._expires_ms: int | None = None
-        self._reached = TimeProgress()  # the time progress at the last commit
+        self._reached = TimeProgress()  # how far event time had advanced at the last commit
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
         if (frame := frame.drop_nulls(GROUP_KEY)).height:
             self._buffer.add(sender, frame)
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
-        """Expire old groups, aggregate the records that are ready, and return the output's time progress."""
+        """Expire old groups, and aggregate the records that are ready.
+
+        Return how far the output's event time has advanced.
+        """
         with stored_values(self._node.name):
             if self._what.group.ttl_ms is not None:
                 self._expires_ms = now_ms + self._what.group.ttl_ms
@@ -164,7 +168,10 @@ class VersionAggregator:
             yield key, time, old, groups.result(version.group, batch.new[0])
 
     def _versions(self, frame: pl.DataFrame, values: Any) -> tuple[list[tuple[GroupChange, bytes, int]], GroupedRows]:
-        """Number the records by group and time. Return each version's change, key and time, and the numbered rows."""
+        """Divide records into row versions. Records with the same group and time form one version.
+
+        Return a (change, key, time) for each version, and the records labeled with their version's number.
+        """
         batch = numbered_batch(frame, self._what.of, values)
         frame = batch.with_fields(self._what.columns)
         frame = frame.with_row_index(GROUP).with_columns(pl.first(GROUP).over(GROUP_KEY, SINCE))
@@ -188,7 +195,7 @@ class VersionAggregator:
 def _skip(context: OperatorContext, record: pl.DataFrame, error: Exception) -> None:
     """Skip a failed record silently, or raise if failures are not tolerated.
 
-    The table's main operator gets the same record and reports it.
+    The failure is not reported here, because the table's normal aggregation gets the same record and reports it.
     """
     if not context.is_tolerant(0):
         context.fail(0, reported_row(record, 0), error)

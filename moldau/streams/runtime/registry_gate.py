@@ -1,8 +1,8 @@
 """Pauses a program while the schema registry is unavailable, without blocking its worker.
 
-The registry is needed at the start if the program writes with a schema, and whenever it reads a new schema id. Between
-attempts to fetch a schema, the worker polls its group and commits. So it keeps its partitions, and no transaction times
-out.
+The registry is needed at startup to register the output schemas, and later to fetch each new schema id in the input.
+Between attempts to fetch a schema, the worker polls its group and commits. So it keeps its partitions, and no
+transaction times out.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ class RegistryGate:
     def begin_session(self, topic_ids: Mapping[str, str]) -> None:
         """Forget the cached schemas of the topics whose ids have changed.
 
-        A topic's name may now refer to a topic that another tenant has shared, and whose schemas are different.
+        The same name may now stand for another tenant's shared topic, which has different schemas.
         """
         if self._cache is not None:
             for topic, topic_id in self._topic_ids.items():
@@ -72,7 +72,7 @@ class RegistryGate:
         return not schema_ids or self._attempt(lambda: self.formats.fetch(schema_ids))
 
     def stop_waiting(self) -> None:
-        """Clear the outage, because the schemas were fetched or their records moved to another process."""
+        """Stop waiting for the registry, because the schemas have arrived or this process no longer needs them."""
         self._since_s, self._has_warned, self.problem = None, False, ""
 
     def close(self) -> None:

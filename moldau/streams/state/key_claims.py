@@ -3,7 +3,8 @@
     "r" + key                            msgpack [row key, value, whether hidden rows exist]
     "h" + key_prefix(key) + row key      the value of a hidden row
 
-The row with the greatest row key is visible, so the outcome does not depend on the order in which partitions are read.
+Of the rows that share a key, only the row with the greatest row key is visible. The others are hidden. In this way, the
+outcome does not depend on the order in which partitions are read.
 """
 
 from __future__ import annotations

@@ -65,7 +65,7 @@ class MemoryBudget:
     def remove(self, store: Spillable) -> None:
         """Stop tracking a store.
 
-        Its files are deleted later by `enforce`, because this method runs in rebalance callbacks.
+        This method runs in rebalance callbacks, which must be quick. The store's files are deleted later, by `enforce`.
         """
         self._stores.pop(store, None)
 
@@ -76,7 +76,7 @@ class MemoryBudget:
     def check(self) -> None:
         """Raise the last disk error again, if there was one.
 
-        The first time, the error may have been caught and handled as the failure of a single record.
+        When the error was first raised, it may have been mistaken for the failure of a single record, and skipped.
         """
         if self._failure is not None:
             raise self._failure
@@ -110,8 +110,8 @@ class MemoryBudget:
             self._disks[store] = DiskStore(path, self._failed, copied)
         except SpillFailed as error:
             if copied and not os.path.exists(os.path.join(copied, "CURRENT")):
-                # The snapshot is not corrupt: the partition's previous owner has just replaced it with a newer one. So
-                # there is no need to delete the other snapshots.
+                # The partition's previous owner has just replaced this snapshot with a newer one. Nothing is corrupt,
+                # so avoid `_failed`, which would delete the other snapshots too.
                 shutil.rmtree(copied, ignore_errors=True)
                 self._failure = SpillCorrupt(f"{copied} was replaced while it was restored")
                 raise self._failure from error

@@ -8,8 +8,9 @@
     "e"                             the number of "d" entries, as of the last `prune`
     "p"                             the latest time at which a pruned version was replaced
 
-The flag is 1 for a row, and 0 for a deletion, which has no value. A deletion that is the latest version counts as
-replaced at its own time. Times are encoded with `time_key`.
+The flag is 1 for a row, and 0 for a deletion, which has no value. Only replaced versions are pruned. So that deleted
+keys are pruned too, a key's final deletion counts as replaced at the time of the deletion. Times are encoded with
+`time_key`.
 """
 
 from __future__ import annotations
@@ -29,8 +30,9 @@ _DELETED, _PRESENT = b"\0", b"\1"
 class RowHistory:
     """The versions of each key's row over time, stored under `prefix`.
 
-    With `is_backdated`, a lookup for a time before a key's first row returns that first row. This must not happen for a
-    row that was deleted and created again. Deletions are therefore remembered for as long as the row limit allows.
+    With `is_backdated`, a lookup for a time before a key's first row returns that first row. A row that was created
+    again after a deletion must not be mistaken for a first row. Deletions are therefore kept longer than other
+    versions, until the limit on the number of stored versions is reached.
     """
 
     def __init__(self, store: KeyedStore, prefix: bytes = b"", *, is_backdated: bool = True) -> None:
@@ -41,7 +43,7 @@ class RowHistory:
         self._deleted, self._deleted_count = prefix + b"d", prefix + b"e"
         self._deletions = int(store.get(self._deleted_count) or 0)
         self.pruned_until = int(store.get(self._pruned) or _BEFORE_TIMES)  # the history is complete from this time on
-        self.prunable = int(store.get(self._count) or 0)  # the number of versions in the pruning index
+        self.prunable = int(store.get(self._count) or 0)  # the number of replaced versions that are not pruned yet
 
     def put(self, key: bytes, time: int, value: bytes | None) -> None:
         """Add a version, or replace the one with the same time. None for `value` is a deletion."""
@@ -62,8 +64,8 @@ class RowHistory:
     def put_in_log_order(self, key: bytes, time: int, value: bytes | None) -> None:
         """Add a version to a table whose rows take their time from a field.
 
-        A deletion has no fields, so its time is the record's timestamp, which cannot be compared with a time from a
-        field. So if a deletion and the key's newest row conflict, whichever was added last wins.
+        A deletion has no fields, so it gets its record's timestamp. That timestamp cannot be compared with the rows'
+        times. The order between a deletion and the key's newest row is therefore the order in which they were added.
         """
         latest = self._store.get(self._latest + key)
         if latest is not None and key_time(latest) > time:
@@ -188,7 +190,7 @@ class RowHistory:
         return pruned
 
     def _prune_deletions(self, most: int) -> list[tuple[bytes, int, int]]:
-        """Remove up to `most` deletion markers that were kept past the history period, oldest first."""
+        """Remove up to `most` of the deletions that were kept after other versions of their age, oldest first."""
         if most <= 0:
             return []
         pruned = []
@@ -226,7 +228,7 @@ class RowHistory:
             self._unlist(key, at, version[:8])
 
     def _list(self, key: bytes, at: bytes, replaced: bytes) -> None:
-        """Add a version to the pruning index."""
+        """Add a version to the index from which `prune` picks old versions."""
         self._store.put(self._order + replaced + at + key, b"")
         self.prunable += 1
 

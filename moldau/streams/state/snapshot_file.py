@@ -41,9 +41,9 @@ _BLOCK_BYTES = 8 << 20  # approximate; bounds the memory that writing needs
 class SnapshotFileHeader(msgspec.Struct, frozen=True, omit_defaults=True):
     """Describes the state in a snapshot file.
 
-    `offset` is where to resume reading the changelog. `times` is the changelog's "times" value, or empty. `last_record`
-    is the fingerprint of the record before `offset`. It is empty if that record was removed, or if an older release
-    wrote the file.
+    `offset` is where to resume reading the changelog. `times` is the table's encoded checkpoint (its state other than
+    rows), or empty. `last_record` is a fingerprint of the changelog record before `offset`. The fingerprint is empty if
+    that record was removed, or if an older release wrote the file.
     """
 
     topic: str
@@ -58,7 +58,11 @@ class SnapshotFileHeader(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class PendingSnapshot(NamedTuple):
-    """State that is about to be saved. `frames` may be called on another thread; its rows override `disk`."""
+    """State that is about to be saved.
+
+    `frames` returns the rows in memory, and may be called on another thread. `disk` holds the rows that were spilled to
+    disk. If both have a key, the row from `frames` is used.
+    """
 
     offset: int
     shape: str
@@ -70,7 +74,8 @@ class PendingSnapshot(NamedTuple):
 class LoadedSnapshot(NamedTuple):
     """A snapshot that can be restored.
 
-    `frames` may read the file again at each iteration. `spilled` is the directory with the spilled state, if any.
+    `frames` yields the rows. Each loop over it may read the file again. `spilled` is the directory with the rows that
+    were spilled to disk, if any.
     """
 
     offset: int
@@ -132,7 +137,7 @@ def verify(files: Files, path: str) -> None:
 
 
 def pieces(frames: Iterable[pl.DataFrame]) -> Iterator[pl.DataFrame]:
-    """Regroup rows into frames of about one block each, in any order."""
+    """Split and combine frames, so that each has about _BLOCK_BYTES. The row order may change."""
     small: list[pl.DataFrame] = []
     gathered = 0
     for frame in frames:

@@ -39,7 +39,7 @@ _CACHE_BYTES = 16 << 20
 
 
 class ChunkInfo(msgspec.Struct, array_like=True):
-    """The size and the code and time ranges of a stored chunk.
+    """Describes a stored chunk of rows: its size, its range of codes (integer lookup keys) and its time range.
 
     `level` counts how often its rows were merged with overlapping chunks. `taken` is the number of leading rows that
     were removed.
@@ -83,7 +83,10 @@ class ChunkCache:
 
 
 class SortedRows:
-    """Stores rows in chunks, for lookups by code and time. Frames need the columns CODE, TIME and SEQUENCE."""
+    """Stores rows in chunks, for lookups by code (an integer key) and time.
+
+    Frames need the columns CODE, TIME and SEQUENCE.
+    """
 
     def __init__(self, store: KeyedStore, prefix: bytes, cache: ChunkCache) -> None:
         self._store = store
@@ -99,7 +102,7 @@ class SortedRows:
     def buffered(self) -> Iterator[None]:
         """Keep new chunks in memory until the `with` block ends, and write them then.
 
-        Lookups within the block need not decode these chunks, and chunks that are dropped within it are never written.
+        This saves work: a lookup need not decode these chunks, and a chunk that is dropped early is never written.
         """
         self._is_buffered = True
         yield
@@ -122,7 +125,9 @@ class SortedRows:
             self._merge(overlapping, self.chunks[overlapping[0]].level + 1)
 
     def find(self, codes: Numbers, earliest: Numbers, latest: Numbers) -> tuple[Numbers, pl.DataFrame] | None:
-        """Find the rows that have the code `codes[i]` and a time from `earliest[i]` to `latest[i]`, for any i.
+        """Find the rows for several lookups at once.
+
+        Lookup i matches the rows with the integer key `codes[i]` and a time from `earliest[i]` to `latest[i]`.
 
         `codes` must be sorted.
 
@@ -165,7 +170,8 @@ class SortedRows:
     def closed_since(self, number: int, now_ms: int | None) -> int:
         """Mark a chunk as closed, and return when it was first marked. If `now_ms` is None, mark it as open.
 
-        A join keeps closed chunks for a limited time, only to revise its results.
+        A join marks a chunk as closed when it needs the rows only to correct earlier results. It keeps such a chunk for
+        a limited time.
         """
         info = self.chunks[number]
         if (now_ms is None) != (info.closed_ms == 0):
@@ -280,9 +286,10 @@ class SortedRows:
         return next((tier[:FANOUT] for tier in tiers.values() if len(tier) >= FANOUT), [])
 
     def _overlapping_chunks(self) -> list[int]:
-        """Return FANOUT chunks of one level whose code ranges overlap, or an empty list.
+        """Return FANOUT chunks to merge because their ranges of codes (lookup keys) overlap, or an empty list.
 
-        Chunks with a single code are ignored, because merging them would not speed up lookups.
+        The chunks have the same level, which means that they were merged equally often. Chunks with a single code are
+        ignored, because merging them would not speed up lookups.
         """
         levels: dict[int, list[tuple[int, int, int]]] = {}
         for number, info in self.chunks.items():

@@ -19,8 +19,8 @@ class MySqlSource(BinlogSettings):
 
     @property
     def stop_scope(self) -> str:
-        # A stored fatal error is cleared when this text changes. The error about changes that are missing from the
-        # binlog tells the user to edit these settings, so editing them must clear the error.
+        # The connector remembers a fatal error until this text changes. If changes are missing from the binlog, the
+        # error tells the user to edit these two settings. They are included here so that the edit clears the error.
         return f"{super().stop_scope} {self.requires_replica_updates} {self.packed_lists}"
 
     def start(self, positions: Positions) -> None:

@@ -1,8 +1,8 @@
 """Converts the cells of a captured MySQL table into Debezium's values.
 
-Debezium's types cannot hold some values: a BIGINT UNSIGNED from 2^63, a date with zero parts, or a year below 100. The
-record then has a substitute, and the header `moldau.texts` carries the original text to a SQL sink. A key has only the
-substitute, so two rows may get the same key.
+Debezium's types cannot hold some values: a BIGINT UNSIGNED of 2^63 or more, a date such as 2026-00-00, or a year below
+100. The record then has a substitute, and the header `moldau.texts` carries the original text to a SQL sink. A record
+key has only the substitute, so two different rows may get the same key.
 """
 
 from __future__ import annotations
@@ -98,7 +98,10 @@ class CapturedTable:
         return row
 
     def _replaced(self, row: list[Any], at: int, value: Any) -> list[Any]:
-        """Return the row with a substitute value at index `at`, and keep the original's text for `moldau.texts`."""
+        """Return the row with a substitute value at index `at`.
+
+        The row also remembers the original value as text, for the header `moldau.texts`.
+        """
         text, row[at] = cell_text(self.table.columns[at], row[at]), value
         if text is None:
             return row

@@ -1,4 +1,4 @@
-"""Takes a blocking snapshot: reads tables as of one LSN, while the stream waits at that LSN.
+"""Takes a blocking snapshot: reads tables as of one LSN, while the replication stream is paused at that LSN.
 
 Invariant: the rows read so far, together with their streamed changes, are up to date at the stream's position.
 
@@ -8,7 +8,7 @@ A snapshot ends with its connection. After a crash or a pause, the remaining row
 2. Stream up to L, skipping the changes of rows that are not read yet.
 3. Continue reading after the cursor.
 
-In this way no row is read twice, and each row's changes follow its read without a gap.
+In this way no row is read twice, and every change that is made to a row after it was read is streamed.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ class Snapshot:
         *,
         starts_again: bool = False,
     ) -> None:
-        """Prepare to read the pending tables from their cursors.
+        """Prepare to read the pending tables. A partly read table continues after its last read row.
 
         `starts_again` means that the connector has discarded its earlier offset. A table that looks new may then have
         been captured before, so consumers may already have rows of it.
@@ -85,8 +85,8 @@ class Snapshot:
         [(xid,)] = connection.execute("SELECT txid_snapshot_xmax(txid_current_snapshot())").fetchall()
         self._provenance = Provenance(time.time_ns() // 1000, xid, snapshot="true")
         self._is_first = True
-        # A snapshot normally ends its transaction when DDL waits for its locks, and continues in a new one. That is
-        # consistent only if the changes in between are streamed, so it is turned off without streaming.
+        # If DDL waits for the snapshot's locks, the snapshot normally ends its transaction and continues in a new one.
+        # The changes between the two transactions must then be streamed. Without streaming, the DDL has to wait.
         timeout_ms = self._settings.yield_timeout_ms if context.watch.is_active else 0
         self._locks = LockWatch(context.connection, connection, timeout_ms)
         self._cursors = {entry.table: (entry, self._resumed_order(entry)) for entry in pending if entry.cursor}
@@ -95,9 +95,10 @@ class Snapshot:
         self._batches = self._read_all()
 
     def note_pending(self) -> None:
-        """Update the set of tables whose changes are skipped until their rows are read. Call this after adding tables.
+        """Note which new tables are still unread, so that their streamed changes are skipped.
 
-        Tables with a custom SELECT are left out, because their snapshot may not include the changed rows.
+        Call this after adding pending tables. Changes are not skipped for a table with a custom SELECT, because that
+        query may not return the changed rows.
         """
         select = self._settings.snapshot_select
         self._unread = {entry.table for entry in self._pending if entry.is_new and select(entry.table) is None}
@@ -218,8 +219,8 @@ class Snapshot:
         rows: list[RawRow] = []
         for arrived in self._copy(query):
             rows += arrived
-            # Hold back the last row, which may need the "last" marker. Also hold back the rows with the same sort key,
-            # because a cursor cannot point between them.
+            # Hold back the last row: if no more rows arrive, it must be marked as the table's last. Also hold back the
+            # rows with the same sort key, because a restart could not resume between them.
             end = _last_run(order, rows, places) if is_ordered and arrived else 0
             if not end:
                 yield None
@@ -256,9 +257,9 @@ class Snapshot:
             is_filtered = pending.condition is not None or settings.snapshot_select(table.id) is not None
             opening = settings.history.begin(table.events, source, is_new=is_new, is_filtered=is_filtered)
             records += self._context.finished(opening)
-            # Only a table without a key has opening records, which tell sinks to empty their target tables. The sinks
-            # then have no rows, as for a new table. Marking it as new makes a restart skip the changes of its unread
-            # rows.
+            # For a table without a key, the records so far tell sinks to empty their target tables. Other tables have
+            # no such records. An emptied table is treated as new: after a restart, changes to its unread rows are
+            # skipped.
             pending.is_new |= bool(records)
         return records
 

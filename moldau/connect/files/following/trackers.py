@@ -28,14 +28,14 @@ class TrackedFile:
     header: bytes | None = None
     exhausted: bool = False  # whether all whole lines were read; reset when `stat` changes
     replaces_unread: bool = False  # whether this file is a copy of a deleted file that was never read
-    # Whether, after the file's deletion, a last search was started for a file with the same content.
+    # Whether the last search for a copy of this file was started. That search follows the file's deletion.
     was_copy_sought: bool = False
     birth_us: int | None = None
-    # The earliest time at which the file is known to have had the content that `generation` identifies.
+    # The earliest time at which the file is known to have had its current `generation`.
     began_ms: int = 0
     moved_ms: int = 0  # when it was last renamed or deleted
     long_line: int | None = None  # the start offset of an overlong line that is being returned in pieces
-    searched_head: bytes = b""  # its first bytes at the last rotation search; cleared by the first read
+    searched_head: bytes = b""  # its first bytes when rotated files were last searched for; cleared once it is read
     held_line: LineBlock | None = None  # a copy of the last line, while it waits for a newline
 
     @property
@@ -47,7 +47,9 @@ class TrackedFile:
 
 
 class TrackedFiles:
-    """The followed files, indexed by file id and by key. The key is the path of the log that a file belongs to.
+    """The followed files, indexed by file id and by key.
+
+    The key is the path of a log. For example, `app.log` and its rotated file `app.log.1` have the same key.
 
     At most `most_open` files are open at once. At that limit, the least recently used file is closed.
     """
@@ -79,7 +81,7 @@ class TrackedFiles:
         return list(self.by_key.get(key, {}).values())
 
     def holders(self, key: str, generation: str) -> list[TrackedFile]:
-        """Return the tracked files of the log `key` that have the content which `generation` identifies."""
+        """Return the tracked files of the log `key` that have this `generation` (an id of a file's content)."""
         return [tracker for tracker in self.of(key) if tracker.generation == generation]
 
     def handle(self, tracker: TrackedFile) -> int:
@@ -122,7 +124,7 @@ class TrackedFiles:
         return False
 
     def unread_originals(self, key: str, handle: int) -> list[TrackedFile]:
-        """Return the deleted files of the log `key` that the open file `handle` is a copy of.
+        """Return the deleted files of the log `key` whose content was copied to the open file `handle`.
 
         Only files from which no line was read are considered.
         """

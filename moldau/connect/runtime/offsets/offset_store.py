@@ -3,7 +3,8 @@
     key    ["logs",{"filename":"/var/log/syslog"}]     the connector and the source partition
     value  {"position":4096}                           null deletes the offset
 
-Compaction compares keys as bytes. An existing key is therefore reused exactly, even if another program wrote it.
+Compaction compares keys as bytes, and another program may have formatted the same JSON differently. A new offset is
+therefore written with the exact bytes of the existing key.
 """
 
 from __future__ import annotations

@@ -17,7 +17,10 @@ _SMALLEST_BYTES = 2048
 
 
 class TopicSizeLimit:
-    """Tracks the largest record batch that a source may send. `batch_bytes` is None if the defaults fit."""
+    """Tracks the largest record batch that a source may send.
+
+    `batch_bytes` is that size, or None if no limit below DEFAULT_BYTES is known.
+    """
 
     def __init__(self, config: ConnectorConfig, connection: Connection) -> None:
         self._topic = config.make_source().split_topic

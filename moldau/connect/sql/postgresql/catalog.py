@@ -25,9 +25,9 @@ WITH RECURSIVE family(oid) AS (
         WHERE ev_class = family.oid AND refclassid = 'pg_class'::regclass
     ) AS found(member)
 )"""
-# Finds the transactions that write to a table by their locks. Until a transaction ends, it holds a lock on each table
-# that it has written, and on each sequence that it has used with nextval(). If the column has no sequence of its own, a
-# lock on any sequence counts.
+# Uses locks to find the transactions that write to a table. Until a transaction ends, it holds a lock on each table
+# that it has written, and on each sequence that it has used with nextval(). The query looks for locks on the sequence
+# of the given column. If that column has no sequence, it looks for locks on any sequence.
 _WRITERS = f"""{_FAMILY}, own(oid) AS (
     SELECT sequence FROM pg_attribute, LATERAL (
         SELECT refobjid FROM pg_attrdef JOIN pg_depend ON classid = 'pg_attrdef'::regclass AND objid = pg_attrdef.oid

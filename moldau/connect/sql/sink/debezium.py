@@ -1,6 +1,7 @@
 """The `DebeziumJdbcSink` connector: the SQL sink with the settings and defaults of Debezium's JDBC sink.
 
-Unlike `JdbcSink`, it always applies change events, and skips the deletes and truncates that are not enabled.
+Unlike `JdbcSink`, it always treats Debezium's change events as inserts, updates and deletes. Deletes and truncates are
+skipped unless the settings enable them.
 """
 
 from __future__ import annotations

@@ -87,9 +87,9 @@ class ExtractField(ReadsStructs, DataTransform):
         return data, schema
 
     def _is_flattened(self, fields: Collection[str]) -> bool:
-        """Return whether the path may name a flattened field of a log record.
+        """Return whether a path such as `user.id` may be the literal name of a log record's field.
 
-        For the path `user.id`, this is the case if the log record has no field `user`.
+        This is the case if the log record has no field `user`.
         """
         return self._path[0] not in fields and is_log_value(self, fields)
 

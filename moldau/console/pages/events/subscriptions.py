@@ -43,9 +43,9 @@ def _lag(node: PipelineNode) -> dict[str, Any]:
 def _subscription_lag(offsets: int | None, group: PipelineNode | None, *, is_whole: bool) -> dict[str, Any]:
     """Return a subscription's lag for its table row, using the better of two measurements.
 
-    `offsets` is the lag as a difference of offsets, which is an upper bound. The pipeline node `group` has a count of
-    the unread records, but only for partitions with a committed offset. `is_whole` says whether every non-empty
-    partition has such an offset.
+    `offsets` is the lag as a difference of offsets, which is an upper bound. `group` describes the consumer group, and
+    has a count of the unread records. That count covers only partitions with a committed offset. `is_whole` says
+    whether it covers all non-empty partitions.
     """
     if offsets and group is not None and group.lag is not None and is_whole and group.lag < offsets:
         return _lag(group)

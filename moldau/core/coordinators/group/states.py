@@ -4,7 +4,8 @@
       ^             |   ^                   |               |
       +-------------+   +-------------------+---------------+
 
-A group is Dead after its shard was unloaded; clients also see Dead for a group that does not exist.
+A group is Dead once the coordinator has unloaded its partition of `__consumer_offsets`. Clients also see Dead for a
+group that does not exist.
 
 A KIP-848 group has no transitions of its own: its state follows from its epochs.
 """
@@ -53,6 +54,6 @@ RECORDED = frozenset({ClassicGroupState.EMPTY, ClassicGroupState.STABLE})
 
 
 def check_transition(group_id: str, source: ClassicGroupState, target: ClassicGroupState) -> None:
-    """Raise InvariantBroken for a transition that is not in the table."""
+    """Raise InvariantBroken if a classic group may not go from the state `source` to `target`."""
     if target not in TRANSITIONS[source]:
         raise InvariantBroken(f"group {group_id!r} cannot go from {source.value} to {target.value}")

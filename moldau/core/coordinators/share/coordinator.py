@@ -1,7 +1,8 @@
 """The share coordinator: routes operations to the shard that owns the share-partition, and prunes the shards' logs.
 
-`__share_group_state` is not compacted. To prune, a shard writes a snapshot of each share-partition, or a tombstone if
-its topic is gone. Once those are committed, everything before them is deleted.
+`__share_group_state` is not compacted. To prune its log, a shard writes a snapshot of each share-partition. If the
+share-partition's topic is gone, it writes a tombstone instead. Once these records are committed, all earlier records
+are deleted.
 """
 
 from __future__ import annotations
@@ -40,8 +41,8 @@ class ShareStateLog(ShardLog, Protocol):
     def prune(self, offset: int, replaced_by: int) -> bool:
         """Delete the records below `offset`, and return whether that was done.
 
-        The snapshots that replace these records end at `replaced_by`, and must be on disk first. If they are not, start
-        syncing them and delete nothing.
+        Snapshots later in the log replace these records, and end at the offset `replaced_by`. If the snapshots are not
+        on disk yet, start syncing them and delete nothing.
         """
 
 

@@ -45,7 +45,8 @@ TopicPartition = tuple[str, int]
 class TransactionMetadata:
     """The state of a transactional id. Times are wall-clock milliseconds.
 
-    `last_epoch` is the epoch before the last bump, used to recognise a retry. It is not stored.
+    `last_epoch` is the epoch before the last bump, which is used to recognize a retry. This field is kept only in
+    memory.
     """
 
     producer_id: int

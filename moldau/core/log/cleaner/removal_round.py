@@ -3,8 +3,8 @@
 The stream index tells which segments have new deletion markers, whether the markers are committed, and which segments
 have records of the deleted streams. No other segment is read, apart from small neighbours that are merged.
 
-Every batch keeps its header, even with no record left. So offsets have no gaps between batches, and producers,
-transactions, leader epochs and the index's locations stay as they are.
+Every batch keeps its header, even if all its records are removed. There are therefore no offset gaps between batches.
+Producer state, transactions, leader epochs and the stream index all stay valid.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ def round_for(files: Files, job: CleanerJob, spent: Callable[[int], None]) -> Cl
 
 
 class RemovalRound(CleanerRound):
-    """Removes the records of the streams whose deletion markers are in the job's dirty range."""
+    """Finds deletion markers in the uncleaned part of a log, and removes the records of those streams."""
 
     def run(self) -> Iterator[CleanerReport]:
         """Rewrite the segments that have events of deleted streams, and yield the reports for the broker."""

@@ -1,15 +1,18 @@
 """Loads the stream index of a partition, and keeps it on disk as a few sorted files, called runs.
 
-Each replica derives the index from its own log. A full memtable is flushed to a new run. A run is merged with all newer
-runs once their total size reaches its own, so the number of runs grows logarithmically. Loading opens the runs and
-replays the log after the last run. The inputs of a merge are deleted only after its result is durable. Entries that are
-lost in a crash are replayed from the log.
+Each replica derives the index from its own log. New entries collect in memory (the memtable), and are flushed to a new
+run when the memtable is full. A run is merged with all newer runs once they are together as large as that run. The
+number of runs therefore grows logarithmically. The inputs of a merge are deleted only after its result is durable.
+
+Loading opens the runs, and replays the part of the log that they do not cover. This also recovers any entries that were
+lost in a crash.
 
 A stream keeps its version, or stays deleted, even after all its records have been trimmed from the log. This
 information then exists only in the index, so a replica stores its index before it trims the log. If that write fails,
 the replica trims anyway, to make room on the disk.
 
-On a tiered topic, the index also covers the remote records. `remote_source` supplies what a replica lacks.
+On a tiered topic, the index also covers the remote records. The module `remote_source` downloads the data that a
+replica does not have locally.
 """
 
 from __future__ import annotations
@@ -50,9 +53,9 @@ FLUSH_RECORDS = 32_768
 FLUSH_BYTES = 8 * MIB
 
 SLICE_BYTES = 32 * KIB  # how much of the log is replayed without a pause
-RECORD_BYTES = 64  # a record counts as at least this size, because compression does not speed up a replay
+RECORD_BYTES = 64  # the least that a record counts towards SLICE_BYTES, however well it is compressed
 RETRY_MS = 1_000  # the pause before a failed write of a run is retried
-# After a failed merge, wait RETRY_MS for every so many entries, because retries may fill the disk.
+# Retrying a large merge may fill the disk, so the pause grows with its size: RETRY_MS per this many entries.
 MERGE_PAUSE_ENTRIES = 100_000
 THREAD_MEMORY_BYTES = MIB  # the size of the private page cache of `read_on_thread`
 
@@ -90,8 +93,8 @@ def is_transient(error: Exception) -> bool:
 class VersionIndexStore:
     """Loads and persists the stream index of one log. Creating a store closes the log's previous store.
 
-    `in_background` runs file operations in order. Once the store is `closed`, the index must not be used. If the store
-    is also `reloadable`, its owner should load a new index.
+    `in_background` is a function that runs file operations on a thread, in order. Once `closed` is true, the index must
+    not be used. If `reloadable` is also true, the owner should load a new index.
     """
 
     def __init__(
@@ -115,11 +118,11 @@ class VersionIndexStore:
         self._flushing = False
         self._merging: set[Run] = set()  # includes the runs in `_failed_merges`
         self._failed_merges: dict[tuple[Run, ...], int] = {}  # the time at which each merge may be retried
-        self._end = 0  # the end offset of the index files and the memtable that is being flushed
+        self._end = 0  # the log offset up to which entries are in index files, or are being flushed
         self._resumed: Mapping[int, int] = {}  # the transactions that were open at the end of the loaded index files
         self._flushed_bytes = log.writes.size
         self._frozen_at = self._recounted_at = 0  # log start offsets at the last flush and the last key recount
-        self._counted = 0  # how many of this index's entries `memory` has counted
+        self._counted = 0  # this index's contribution to the shared total `memory.entries`
         self._now_ms = 0
         self._retry_ms: int | None = None
         if (previous := self.memory.owners.get(log)) is not None:
@@ -163,9 +166,11 @@ class VersionIndexStore:
     def replay_slices(self, upto: int | None = None) -> Iterator[None]:
         """Replay the log into the index, up to its end or to the committed offset `upto`.
 
-        The generator yields every few milliseconds. The caller should pause while `congested` is true, and wait for
-        `on_tick` if `awaits_remote` is true. If `upto` is given, the generator ends instead of waiting for a download.
-        It raises CorruptData or OSError if the log cannot be read.
+        The generator yields every few milliseconds. While `congested` is true, the caller should pause to let a flush
+        finish. If `awaits_remote` is true, a download is needed, and the caller should wait until `on_tick` is called.
+        With `upto`, the generator ends instead of waiting for a download.
+
+        Raise CorruptData or OSError if the log cannot be read.
         """
         while True:
             self.awaits_remote = False
@@ -247,7 +252,7 @@ class VersionIndexStore:
         return first is not None and header[BASE_OFFSET] >= first and bool(header[ATTRIBUTES] & TRANSACTIONAL)
 
     def _settle_replayed(self, upto: int | None) -> None:
-        """Mark replayed entries as final, so that they can be flushed, and start a flush if one is due."""
+        """Mark replayed entries as ready to be written to disk, and start a flush if one is due."""
         # When memory is scarce, do not wait for the high watermark, which may be far behind on a new leader. If
         # uncommitted entries are stored and later truncated, the index only has to be rebuilt.
         certain = upto is not None or self.memory.scarce
@@ -256,7 +261,7 @@ class VersionIndexStore:
 
     @property
     def congested(self) -> bool:
-        """Whether a replay should wait for the flush."""
+        """Whether a replay should pause until the entries in memory have been written to disk."""
         return self._frozen is not None and (self.memory.full or self._index.final >= 2 * FLUSH_ENTRIES)
 
     @property
@@ -265,7 +270,10 @@ class VersionIndexStore:
         return self._retry_ms is not None
 
     def read_on_thread(self, read: Callable[[VersionIndex], None], pool: Executor, then: Callable[[], object]) -> None:
-        """Run `read` on a copy of the stored index, which brings its blocks into the page cache; then call `then`."""
+        """Run the lookup `read` on a thread, to bring the index blocks that it needs into the page cache.
+
+        Call `then` afterwards, which can repeat the lookup on the event loop.
+        """
         memory, files = IndexMemory(THREAD_MEMORY_BYTES), [run.file for run in self.runs]
         stored = VersionIndex(salt=self._log.index_id)
         stored.start_offset = self._log.earliest_offset
@@ -299,7 +307,7 @@ class VersionIndexStore:
     def committed_runs(self, offset: int) -> list[str]:
         """Return the paths of the index files for the cleaner, or an empty list if they are not ready.
 
-        The files must have all entries below `offset`, and may cover only committed records.
+        The files are ready if they have all entries below `offset`, and no entries of uncommitted records.
         """
         if not self._store_below(offset) or self._outdated or self._has_moved:
             return []
@@ -339,7 +347,7 @@ class VersionIndexStore:
             index.final >= FLUSH_ENTRIES
             or index.settled_offset - self._end >= FLUSH_RECORDS
             or self._log.writes.size - self._flushed_bytes >= FLUSH_BYTES
-            # When memory is scarce, flush memtables of at least average size. There is always such a memtable.
+            # When memory is scarce, flush this memtable if it is at least half as large as the average of all logs.
             or (2 * memory.entries >= memory.entries_max and 2 * index.final * len(memory.owners) >= memory.entries)
         ):
             self._freeze()
@@ -400,7 +408,7 @@ class VersionIndexStore:
     def _runs_to_merge(self) -> list[Run]:
         """Return the index files that should be merged next, or an empty list.
 
-        A file is merged with all newer files once their total size reaches its own.
+        A file is merged with all newer files once they are together as large as that file.
         """
         runs = self.runs
         if runs and not self._merging and self._needs_rewrite():

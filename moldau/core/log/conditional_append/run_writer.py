@@ -2,8 +2,8 @@
 
 The entries come from the in-memory index (the memtable), or from several runs that are merged.
 
-A task is a generator. It computes for a millisecond or two on the loop, then yields a file operation for a thread, and
-receives its result or its exception.
+Each write is a generator (a `Task`). The generator computes for a millisecond or two on the loop, and then yields a
+file operation. The caller runs the operation on a thread, and sends the result or exception back to the generator.
 """
 
 from __future__ import annotations
@@ -35,7 +35,10 @@ Task = Generator[Work, Any, None]
 
 
 class RunWriter:
-    """Writes one new file of the stream index. The caller must release `file` once it is set."""
+    """Writes one new file of the stream index.
+
+    The first write opens the file and stores its handle in `file`. The caller must release that handle.
+    """
 
     def __init__(self, files: Files, directory: str, scope: RunScope) -> None:
         self.path = f"{directory}/{stream_run_file(scope.begin, scope.end)}"
@@ -71,8 +74,8 @@ class RunWriter:
         Below the log start offset, only the last entry of each key is kept.
         """
         floor = self._scope.floor.to_bytes(8, "big")
-        # After old records were deleted, the inputs' key counts are inexact. The keys can be counted again only if this
-        # merge covers the index from offset 0.
+        # Each input file stores its number of keys, but that number is out of date once old records are deleted. The
+        # keys can be counted again only if this merge covers the index from offset 0.
         recount = self._scope.begin == 0 and self._scope.floor > 0
         keys = 0 if recount else sum(run.keys for run in runs)
         last_key: set[bytes] = set()
@@ -126,8 +129,8 @@ class RunWriter:
 def _without_trimmed(entries: list[bytes], floor: bytes) -> list[bytes]:
     """Drop the index entries below the offset `floor`, but keep the last entry of each key.
 
-    `entries` is only one slice of a merge, so a key's last entry here may not be its last overall. Keeping such an
-    entry is harmless, because lookups skip it.
+    A merge calls this with one slice of its entries at a time. If a key continues in the next slice, one entry too many
+    may be kept. That is harmless, because lookups skip the entry.
     """
     return [
         entry

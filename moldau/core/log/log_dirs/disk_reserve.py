@@ -1,8 +1,8 @@
 """A file that reserves disk space and is deleted when the disk is full.
 
-Starting a broker and deleting a topic both need to write metadata and checkpoints. On a full disk, these writes use the
-space that deleting the file has freed. Producers would fill that space at once, so their records are rejected until
-there is room to create the file again. The file is never read, so it does not matter what a crash leaves of it.
+Starting a broker and deleting a topic both need to write metadata and checkpoints. On a full disk, the file is deleted
+to make room for these writes. Producers would fill that space at once, so their records are rejected until there is
+room to create the file again. The file is never read, so a crash may safely leave it incomplete.
 """
 
 from __future__ import annotations

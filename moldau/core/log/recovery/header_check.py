@@ -4,7 +4,7 @@ A batch's CRC covers neither field. An offset that is too high makes the log loo
 epoch that is too high prevents replication from finding where the log diverges from the leader's log.
 
 A suspicious log is not truncated, because an offset gap may also be valid: a follower can copy a gap from a compacted
-leader. Instead, the replica is marked as damaged, and is copied again if another replica can lead.
+leader. Instead, the replica is marked as damaged. If another replica can be the leader, the log is copied from there.
 """
 
 from __future__ import annotations
@@ -40,8 +40,8 @@ class HeaderCheck:
     def damage(self, end_offset: int) -> Damage | None:
         """Return the suspected damage in a log that ends at `end_offset`, or None.
 
-        A gap is suspicious only directly before the last batch. If any earlier batch had a corrupt, too high offset,
-        the offsets would fall again at the next batch, and recovery would have stopped there.
+        Only a gap directly before the last batch is suspicious. Recovery itself detects a wrong offset in an earlier
+        batch, because the batch after it then has a lower offset.
         """
         if self._gap_start is not None:
             reason = f"its last batch does not continue at offset {self._gap_start}"

@@ -22,7 +22,10 @@ class LocalRun(NamedTuple):
 
 
 class UploadedRuns(NamedTuple):
-    """The uploaded files of a stream index. `runs` is empty if a file is damaged, or a merge has deleted it."""
+    """The result of uploading the files of a stream index.
+
+    `runs` lists the remote files. It is empty if the upload failed because a local file was damaged or deleted.
+    """
 
     runs: tuple[RemoteRun, ...] = ()
     damaged_path: str = ""
@@ -32,7 +35,9 @@ class UploadedRuns(NamedTuple):
 def upload_runs(
     bucket: Bucket, files: Files, path: str, sources: list[LocalRun], known: list[RemoteRun], piece_bytes: int
 ) -> UploadedRuns:
-    """Upload the index files in `sources` that are not among the `known` remote files, and return the full list.
+    """Upload the index files in `sources`, and return a description of each remote file.
+
+    Files in `known` were uploaded before, and are not uploaded again.
 
     All files are opened first, so that a concurrent merge cannot remove them. May raise RemoteError.
     """

@@ -1,16 +1,16 @@
 """Decides when log files may be synced on the event loop ("inline") instead of on a thread.
 
-A *round* is one pass that syncs a directory's logs. Running it on a thread needs two thread wake-ups. With only one
-producer, these make up a fifth of the latency. The loop therefore syncs inline while the disk is fast and a single
-client sends one request at a time. A second client waits for at most one inline sync, because later rounds use the
-thread again.
+A *round* is one pass that syncs a directory's logs. Running it on a thread needs two thread wake-ups, which make up a
+fifth of a single producer's latency. The loop therefore syncs inline while the disk is fast and a single client sends
+one request at a time. As soon as a second client appears, syncs move back to the thread. That client thus waits for at
+most one inline sync.
 """
 
 from __future__ import annotations
 
 from typing import Protocol
 
-ROUNDS = 32  # consecutive fast single-request rounds before syncing inline
+ROUNDS = 32  # inline syncing starts after this many syncs in a row were fast and served at most one request
 QUICK_MS = 10
 
 
@@ -25,7 +25,7 @@ class InlineSyncPolicy:
 
     def __init__(self, counted: RequestCounter) -> None:
         self._counted = counted
-        self._before = 0  # the request count at the end of the last round
+        self._before = 0  # the request count at the end of the last sync
         self._rounds = 0
         self.other_nodes = True  # in a cluster, never block the loop: other nodes need votes and heartbeats
 

@@ -1,8 +1,9 @@
 """Validates the configs of tiered topics, and tracks which folders in the bucket must be deleted.
 
 Objects are deleted only if the metadata records a deletion. It is not enough that a topic is missing from the metadata,
-because the metadata may have been restored from an older backup. Deleting a tiered topic or disabling its tiering adds
-its folder to DELETIONS. The active controller removes that entry when the objects are gone.
+because the metadata may have been restored from an older backup. When a tiered topic is deleted or its tiering is
+disabled, its folder is added to the metadata entry DELETIONS. The active controller removes the folder from DELETIONS
+once its objects are gone.
 """
 
 from __future__ import annotations
@@ -26,8 +27,8 @@ ENABLE = "remote.storage.enable"
 # cannot access it.
 REMOTE_RESOURCE = 125
 DELETIONS = (REMOTE_RESOURCE, "deletions")  # its keys are the folders to delete
-RESTORED = (REMOTE_RESOURCE, "restored")  # see `server/remote/ownership.py`
-CLAIMED = (REMOTE_RESOURCE, "claimed")  # see `server/remote/ownership.py`
+RESTORED = (REMOTE_RESOURCE, "restored")  # records that the cluster was restored; see `remote/ownership.py`
+CLAIMED = (REMOTE_RESOURCE, "claimed")  # records which remote store is in use; see `remote/ownership.py`
 NAMED = 5  # how many brokers or topics an error message lists
 
 
@@ -47,7 +48,10 @@ def topic_folder(name: str, topic_id: bytes, settings: Mapping[str, str]) -> str
 
 
 def origin(settings: Mapping[str, str]) -> dict[str, str]:
-    """Return the configs that were set when the topic was restored. They survive an AlterConfigs that omits them."""
+    """Return the configs that say where a restored topic came from.
+
+    These configs are kept even if an AlterConfigs request omits them.
+    """
     return {key: settings[key] for key in (RESTORE_ID, RESTORE_EPOCH) if key in settings}
 
 
@@ -92,7 +96,7 @@ def change_problem(image: MetadataImage, name: str, after: Mapping[str, str], de
 def cluster_problem(image: MetadataImage) -> str | None:
     """Return why the cluster cannot have tiered topics, or None if it can.
 
-    Stopped brokers count too, because they can return.
+    Stopped brokers are checked too, because they may be started again.
     """
     lacking = [broker for _, broker in sorted(image.brokers.items()) if REMOTE_STORAGE_VERSION not in broker.features]
     if foreign := [str(broker.id) for broker in lacking if not is_moldau_broker(broker)]:

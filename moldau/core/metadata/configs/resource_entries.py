@@ -15,7 +15,7 @@ from moldau.core.metadata.configs.config_view import (
 )
 from moldau.core.metadata.configs.resource_configs import client_metrics_options, group_options
 
-# Group configs without a broker-level default.
+# These group configs have no broker-level default.
 _UNNAMED_BY_BROKERS = (
     "share.auto.offset.reset",
     "share.isolation.level",

@@ -14,7 +14,8 @@ from moldau.core.log.leader_epoch_cache import UNDEFINED, LeaderEpochCache
 def truncation_offset(epochs: LeaderEpochCache, end_offset: int, leader_epoch: int, leader_end: int) -> int:
     """Return the offset to truncate to, given that `leader_epoch` ends at `leader_end` on the leader.
 
-    If this log lacks that epoch, it is truncated to the end of the previous one, and the follower fetches again.
+    If the follower's log lacks that epoch, return the end of its latest earlier epoch. The follower then fetches again
+    to compare that epoch.
     """
     known, known_end = epochs.end_offset_for(leader_epoch, end_offset)
     if known == UNDEFINED:

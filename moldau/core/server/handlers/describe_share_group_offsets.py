@@ -159,6 +159,7 @@ def _fill_in(part: Part, state: summary.PartitionResult, end_offset: int | None)
         part.error_code, part.error_message = state.error_code, state.error_message
         return
     part.start_offset, part.leader_epoch = state.start_offset, state.leader_epoch
-    # Treat any negative value as unset, as the leader does. A client could store a value that overflows the lag.
+    # Treat any negative value as unset, as the leader does. A client can store a very large negative value, and the lag
+    # would then overflow.
     if end_offset is not None and min(state.start_offset, state.delivery_complete_count) >= 0:
         part.lag = max(0, end_offset - state.start_offset - state.delivery_complete_count)

@@ -33,7 +33,7 @@ EXIT_FAILED = 1
 
 POLL_S = 0.1  # poll interval while interrupting a start
 CONSOLE_STOP_TIMEOUT_S = 5.0
-NOTE_S = 0.5  # how often a broker updates the details that its supervisor needs to fence it after a crash
+NOTE_S = 0.5  # how often the broker's epoch and controller address are checked, and reported to the supervisor
 
 log = logging.getLogger("moldau.server")
 
@@ -41,9 +41,8 @@ log = logging.getLogger("moldau.server")
 def serve(settings: Mapping[str, str], report: Callable[[str], None] | None = None) -> int:
     """Run a broker until SIGTERM or SIGINT and return the exit code. `settings` are strings under Kafka's keys.
 
-    A supervisor passes `report`, which is called instead of printing the `ready` line. Raise ConfigError or
-    StorageError if the broker cannot start; the disk is then unchanged, except that a new directory may have been
-    formatted.
+    If `report` is given, it is called instead of printing the `ready` line. Raise ConfigError or StorageError if the
+    broker cannot start. A failed start may have formatted a new directory, but changes nothing else on disk.
     """
     configs = parse_node_config(settings)
     broker = configs.broker
@@ -69,7 +68,7 @@ def _has_left(config: BrokerConfig) -> bool:
 
 
 def _warn_about_omitted_broker(config: BrokerConfig) -> None:
-    """Warn if brokers of an earlier `--brokers N` run still own partitions."""
+    """Warn if the data of an earlier `--brokers N` run has partitions of a broker that is not being started."""
     from moldau.core.server.config.multi_broker_config import find_omitted_broker
 
     omitted = find_omitted_broker(config, 1)

@@ -92,7 +92,7 @@ class StatePersister:
     def _finish(self, call: _Call, result: Any) -> None:
         """Complete a call, or queue a retry if its error is temporary and its deadline has not passed."""
         code = result.error_code
-        # Retry an "unknown partition" that this broker knows, because the coordinator's metadata may lag behind.
+        # Retry "unknown partition" if this broker knows the partition. The coordinator's metadata may lag behind.
         is_early = code and code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION and self.exists(call.key)
         if (is_early or code in UNAVAILABLE) and self.clock.monotonic_ms() < call.deadline_ms:
             self.retries.append(call)

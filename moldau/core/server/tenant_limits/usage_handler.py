@@ -1,4 +1,4 @@
-"""Responds to another broker's request for the tenants' usage. `exchange` describes the protocol."""
+"""Responds to another broker's request for the tenants' usage. The module `exchange` describes the protocol."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ DENIED = "Reading the usage of tenants needs ClusterAction on the cluster."
 def install_usage_handler(table: DispatchTable, exchange: UsageExchange) -> None:
     """Wrap the DescribeConfigs handler so that it also serves usage reports to other brokers.
 
-    Call this after adding the guards and the audit log. Like replication, a report needs CLUSTER_ACTION and is not
-    audited.
+    Call this after the handlers were wrapped for authorization and auditing, so that usage requests bypass both
+    wrappers. Like replication requests, they need only CLUSTER_ACTION and are not audited.
     """
     describe = table.handler(DESCRIBE_CONFIGS)
 

@@ -60,7 +60,8 @@ def settings_in(response: DescribeConfigsResponse) -> Mapping[str, str]:
 class GuardedTopic(AsyncTopic):
     """A topic client that produces to only one kind of broker.
 
-    `checked` selects between brokers that check stream versions and brokers that do not.
+    If `checked` is true, it produces only to brokers that check stream versions (Moldau). If false, it produces only to
+    brokers that do not (Apache Kafka).
     """
 
     def __init__(self, connection: Connection, name: str, *, checked: bool) -> None:

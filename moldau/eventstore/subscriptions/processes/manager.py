@@ -4,8 +4,8 @@ A process is one instance of a workflow, such as one order. Handling one event o
 called a step. A process gets its events one at a time, in the order of their partition. Events of different partitions
 have no fixed order.
 
-While an event is parked, the timeouts of its process wait. Later events for that process wait too, if they are in the
-same partition.
+An event is parked (set aside) if its handler keeps failing. The timeouts of its process then wait. Later events for
+that process wait too, if they are in the same partition.
 """
 
 from __future__ import annotations

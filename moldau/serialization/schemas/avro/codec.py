@@ -248,7 +248,8 @@ def _kind_of(value: Any) -> str:
 def default_bytes(field: AvroField) -> bytes:
     """Return the Avro binary encoding of a field's default.
 
-    A schema gives a default as its underlying type, such as a number for a date, and does not name the union branch.
+    Defaults are written differently from other JSON values: a date is a number, for example, and a union value has no
+    {"branch": ...} wrapper.
     """
     out = bytearray()
     _write_default(field.type, field.default, out)

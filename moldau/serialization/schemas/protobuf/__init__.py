@@ -44,8 +44,8 @@ class ProtobufSchema:
     def __init__(self, text_: str, references: Sequence[tuple[str, str]] = ()) -> None:
         self._written = _read(text_, NAME)
         self._plain = printer.print_file(self._written)
-        # Serializers disagree on whether a map field has a message index (see `message_paths`). This matters only if a
-        # nested message follows a map, so only then does the stored text say how indexes are counted.
+        # A record identifies its message type by an index. A map field defines a hidden message type, and only some
+        # serializers count it (see `message_paths`). This affects only nested messages that are declared after a map.
         is_affected = has_message_after_map(self._written.message_type)
         self._has_entries = is_affected and not _MAP_FIELD.search(text_)
         is_ambiguous = is_affected and not self._has_entries

@@ -20,8 +20,9 @@ _LABEL_NAMES = {number: name for name, number in LABELS.items()}
 def print_file(file: Any, *, sort: bool = False, extensions: bool = True, entries: bool = False) -> str:
     """Return the `.proto` source text of a file descriptor.
 
-    `sort` orders imports, options, fields and enum values. Messages keep their order, because records name them by
-    index. `extensions=False` omits custom options. `entries` prints a map as a repeated field of its entry message.
+    `sort` orders imports, options, fields and enum values. Messages keep their order, because records refer to them by
+    index. `extensions=False` omits custom options. With `entries`, a map is printed in its expanded form: a repeated
+    field of a key-value message.
     """
     return "\n".join(_ProtoPrinter(file, sort, extensions, entries).lines()) + "\n"
 

@@ -49,8 +49,8 @@ class TableChangelog:
         self._write_many = write_many
         self._inputs = dict(inputs)
         self._format = ChangelogFormat(aggregator)
-        # Store whether early results are sent, so that a change is detected. Otherwise the table could retract early
-        # results that a previous run never sent.
+        # Store whether results of open windows ("early results") are sent, so that a restart notices if this setting
+        # has changed. Otherwise the table could retract early results that the previous run never sent.
         sends_early = retracts and aggregator.what.group.early_ms == 0
         self._grouping = aggregator.grouping + (" with early results" if sends_early else "")
         self._has_shape = False
@@ -91,7 +91,7 @@ class TableChangelog:
         )
 
     def save_checkpoint(self, times: SourceTimes, closings: ClosedWindows, *, has_time: bool) -> None:
-        """Write the checkpoint if it has changed. A table that has had no input keeps its changelog empty."""
+        """Write the table's checkpoint to the changelog if it has changed. Write nothing before the first input."""
         checkpoint = msgspec.msgpack.encode(self.checkpoint(times, closings))
         if checkpoint != self._last_checkpoint and (self._has_shape or times.expected or has_time):
             self._last_checkpoint = checkpoint
@@ -123,7 +123,8 @@ class TableChangelog:
             if shape not in ("", self._aggregator.shape, *self._aggregator.layout.earlier_shapes):
                 raise self._mismatch(f"it holds {shape}, and the program needs {self._aggregator.shape}")
             store.restore(*self._format.decode_changes(last))
-        if self._aggregator.what.reduces:  # Check types only now, because overwritten values may have an old type.
+        # Check types only at the end, because the changelog may have values of an old type that were overwritten later.
+        if self._aggregator.what.reduces:
             for window in store.windows():
                 for rows in store.slices(window):
                     self._aggregator.check(rows)

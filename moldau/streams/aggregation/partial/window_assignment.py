@@ -5,7 +5,8 @@ overlap, a pane is a window and its id is the window's start. A pane of hopping 
 
     number of its last window * overlap + how many earlier windows it belongs to
 
-where window N starts at N * every. A record that is late for some of its windows goes into a pane with fewer windows.
+where window N starts at N * every. If some of a record's windows have closed, it goes into the pane that belongs to
+only its open windows.
 """
 
 from __future__ import annotations
@@ -23,9 +24,9 @@ Mask = npt.NDArray[np.bool_]
 
 
 def assign_panes(window: FixedWindow, grace_ms: int, times: Timestamps, now: Timestamps) -> tuple[Timestamps, Mask]:
-    """Return each record's pane, and whether any of the record's windows is open at its stream time `now`.
+    """Return each record's pane, and whether the record still has an open window.
 
-    A pane holds the records that belong to the same set of windows.
+    A pane holds the records that belong to the same set of windows. `now` has the stream time at each record's arrival.
     """
     if isinstance(window, Hopping):
         last = times // window.every_ms
@@ -40,8 +41,8 @@ def assign_panes(window: FixedWindow, grace_ms: int, times: Timestamps, now: Tim
 def late_records(window: Window | None, delay_ms: int, times: Timestamps, now: Timestamps) -> Mask:
     """Return a mask of the late records.
 
-    A record is late if its last window ended at least `delay_ms` before its stream time `now`. Without windows, the
-    record's timestamp takes the place of the window's end.
+    `now` has the stream time at each record's arrival. A record is late if its last window ended at least `delay_ms`
+    before that time. Without windows, the record's timestamp takes the place of the window's end.
     """
     if isinstance(window, FixedWindow):
         is_late = ~assign_panes(window, delay_ms, times, now)[1]

@@ -1,14 +1,17 @@
 """The operator for session windows.
 
-A session closes and is emitted at its end plus `grace`. To decide whether a record is late, the operator considers a
-session that contains only this record. The record is late if that session would already be closed.
+A session closes and is emitted at its end plus `grace`. A record is late if a session with only this record would
+already be closed.
 
-An on-time record can therefore extend a closed session, for up to one session gap after closing. The old result is then
-retracted at once, and the corrected session is emitted when it closes. With `idle=None`, or if a later step needs final
-results, the operator avoids corrections by closing each session one gap later.
+A record that is not late may still fall into an earlier session that has closed. This can happen for up to one session
+gap after the closing. The old result is then retracted at once, and the corrected session is emitted when it closes.
+
+With `idle=None`, or if a later step needs final results, there are no such corrections. Each session then closes one
+gap later.
 
 Each key has a timeline, the stored list of its sessions. For a new key with a single session, the timeline is not
-created until the end of the commit. In a backfill, most such sessions are closed and deleted by then.
+created until the end of the commit. This saves work in a backfill, where most such sessions are already deleted by
+then.
 """
 
 from __future__ import annotations
@@ -71,7 +74,7 @@ class Sessions(DynamicWindows):
         # next record is added.
         self._prepares_singly = self._group.emits_each and not (self._long.is_used or self._what.calls_functions)
         self._defers_timelines = self._group.early_ms is None and not self._long.is_used
-        self._deferred: dict[bytes, WindowResult] = {}  # open sessions without a timeline, by key
+        self._deferred: dict[bytes, WindowResult] = {}  # by key: open sessions of new keys, not stored yet
         self._deferred_closed: list[WindowResult] = []
 
     def _is_expired(self, times: Timestamps) -> Mask:
@@ -156,10 +159,10 @@ class Sessions(DynamicWindows):
         return bool(start - end < timedelta(milliseconds=self._window.reach_ms))
 
     def _prepare_singly(self, records: SortedRecords) -> Callable[[], None]:
-        """Compute the state of the session after each record. Return a function that stores and emits these versions.
+        """Compute one version of a session per record. Return a function that stores and emits these versions.
 
-        Each session has a list of partial aggregates, which grows with every record. A version is computed by merging
-        the items that the list had at that point.
+        Each record appends its partial aggregate to a list for its session. A record's version is the merge of that
+        list, up to and including the record.
         """
         times, numbers = records.times.tolist(), records.ordered.numbers.tolist()
         parts = self._partial(records, np.ones(len(times), np.bool_))
@@ -169,7 +172,7 @@ class Sessions(DynamicWindows):
             lines[number].group = lines[number].group or records.groups[number]
             self._timelines.unfold(records.keys[number], lines[number], times[at] + 1)
         drafts = [line.entries.copy() for line in lines]
-        pieces: dict[int, list[bytes]] = {}  # by the id of a new session
+        pieces: dict[int, list[bytes]] = {}  # the partial aggregates of each new session, by its id()
         joins: list[_Join] = []
         prefixes = []
         for at in np.argsort(records.ordered.order).tolist():
@@ -220,10 +223,10 @@ class Sessions(DynamicWindows):
                 self._changed(key, line, end)
 
     def _absorb(self, key: bytes, line: Timeline, session: Entry, member: Entry) -> None:
-        """Account for the earlier results of `member`, which is being merged into `session`.
+        """Arrange to retract the emitted result of the session `member`, which is being merged into `session`.
 
-        If `member` was emitted as closed, that result is retracted now. An early result is retracted when `session` is
-        next emitted.
+        If `member` had closed, its result is retracted now. If it was emitted while still open, that result is
+        retracted when `session` is next emitted.
         """
         session.revision = max(session.revision, member.revision + (member.emitted == CLOSED))
         session.replaces += member.replaces
@@ -301,7 +304,10 @@ class Sessions(DynamicWindows):
         return self._long.finish(parts)
 
     def _create_timelines(self) -> None:
-        """Create the stored state of new keys whose only session is still needed at the end of the commit."""
+        """Store the sessions of new keys, which were kept in memory until the end of the commit.
+
+        Sessions that have already expired are skipped.
+        """
         create, horizon = self._timelines.create, self._retention.horizon
         for key, group, start, end, parts, _, _ in self._deferred.values():
             create(key, Timeline([Entry(end, start, parts)], end, group))

@@ -88,7 +88,7 @@ class StoredWindows:
         self._store.put(_CHANGED + group, b"")
 
     def advance(self, progress: TimeProgress, now_ms: int) -> TimeProgress:
-        """Close the windows that are due, save the new window state, and return the results' time progress."""
+        """Close the windows that are due, and save their state. Return how far the output's event time has advanced."""
         progress, closings = self.rules.advance(progress, now_ms), self._closings
         times = _encode(_Times(closings.final_before, closings.expired, closings.cursor))
         if times != self._saved_times:
@@ -155,7 +155,7 @@ class StoredWindows:
         return any(self._store.range(_RETIRED, prefix_end(_RETIRED)))
 
     def delete_retired(self, most_rows: int) -> int:
-        """Delete up to `most_rows` store entries of retired windows, and return the number deleted."""
+        """Delete up to `most_rows` store entries of windows that are marked for deletion. Return their number."""
         count = 0
         for marker, _ in self._store.range(_RETIRED, prefix_end(_RETIRED)):
             window = marker[1:]

@@ -4,8 +4,8 @@ Its `RowTimelines` use this key:
 
     key_prefix(new key) + original key    the row, for the times at which it has the new key
 
-As in `KeyedRows`, the row with the greatest original key wins. The exception is a backdated row, which is treated as
-valid before its own timestamp. It wins only while no other row has the key.
+As in `KeyedRows`, the row with the greatest original key is visible. There is one exception: a row can be backdated,
+which makes it valid before its own timestamp. In that earlier period, it is visible only if no other row has the key.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class KeyedVersions(VersionsOperator):
         return super()._take_piece(max(most, min(self._read_rows, _SHARED_PIECE_MAX)))
 
     def _take(self, frame: pl.DataFrame) -> None:
-        """Store the versions of re-keyed rows, and emit how the winning row of each key changes over time."""
+        """Store the versions of re-keyed rows, and emit how the visible row of each key changes over time."""
         by_key: dict[bytes, dict[bytes, list[Span]]] = defaultdict(lambda: defaultdict(list))
         for key, row_key, span in zip(frame[GROUP_KEY], cells(frame, ROW_KEY, b""), spans_of(frame), strict=True):
             by_key[key][key_prefix(key) + row_key].append(span)

@@ -20,7 +20,7 @@ from moldau.streams.state.row_timelines import BEGINNING, FOREVER, RowTimelines,
 # These optional columns mark a row that already existed before its record was written. If it is the first row of its
 # key, it is valid from the beginning of time.
 SNAPSHOT = "\0snapshot"  # The row comes from a database snapshot.
-STORED = "\0stored"  # The row was in the table before this operator was added. It is used only for new keys.
+STORED = "\0stored"  # The row was in the table before this operator was added. Ignored if its key has a history.
 
 _LAST_TIME = 1 << 61
 
@@ -92,8 +92,8 @@ class TopicVersions(VersionsOperator):
     def _timeline(self, key: bytes, time: int) -> list[Version]:
         """Return the part of a key's history that new versions after `time` can change.
 
-        If backdating is on, a key's oldest row counts as valid from the beginning of time. The result may then start
-        with an extra version for the time before that row's record.
+        With backdating, a key's oldest row also applies to all earlier times. The result may then start with an extra
+        version that covers these times.
         """
         versions = self._history.versions_from(key, time)
         if self._backdating is Backdating.NONE or not versions:

@@ -57,7 +57,8 @@ class EditPolicy:
 class EditGuard:
     """Makes sure that the stored state fits the program before a worker runs tasks, and rebuilds it if asked.
 
-    Other threads may read `progress`. `on_accepted` is called once, when the state fits.
+    Other threads may read `progress`, the progress of a rebuild. `on_accepted` is called once, as soon as the state is
+    known to be compatible.
     """
 
     def __init__(
@@ -74,7 +75,7 @@ class EditGuard:
         self._editor = ProgramEditor(plan)
         self._mode = policy.mode
         self._rebuilds = 0
-        self._is_recorded = False  # whether this session's transactional id was saved in the manifest topic
+        self._is_recorded = False  # whether the worker's current transactional id has been saved in the cluster
         self._storage: ClusterStorage
         self.progress: RestoreProgress | None = None
         self.on_accepted: Callable[[], None] | None = None
@@ -85,10 +86,10 @@ class EditGuard:
         return self._editor.graph.table_outputs
 
     def prepare(self, cluster: Admin, user_loop: UserLoop, delayed: Event) -> bool:
-        """Check the stored state before a session starts, and rebuild it if the mode asks for that.
+        """Check the stored state before the worker joins its group, and rebuild it if the user asked for that.
 
-        A rebuild sets the event `delayed`. Return False if a stop request has interrupted the rebuild. Raise
-        StateMismatch if the state does not fit the program.
+        The event `delayed` is set when a rebuild runs. Return False if a stop request has interrupted the rebuild.
+        Raise StateMismatch if the state does not fit the program.
         """
         resources = self._connect(cluster, user_loop)
         with closing(RestoreDisplay(verb="rebuilding")) as display:
@@ -111,8 +112,8 @@ class EditGuard:
             for path in Path(resources.directory).glob(f"{topic}-*.snapshot"):
                 with suppress(OSError):
                     path.unlink()
-        # Rebuild only in the first session. A later rebuild could overwrite the state of a newer version of the
-        # program.
+        # Rebuild only at startup, and not when the worker reconnects. By then, the state may belong to a newer version
+        # of the program.
         self._mode = OnEdit.STOP
         on_accepted, self.on_accepted = self.on_accepted, None
         if on_accepted is not None:
@@ -137,7 +138,7 @@ class EditGuard:
     def confirm(self) -> None:
         """Raise KafkaError if another process has rebuilt the state since `prepare`.
 
-        Call this after joining the group. The error restarts the session.
+        Call this after joining the group. The error makes the worker reconnect and check the state again.
         """
         manifest = self._storage.manifest()
         if manifest is not None and manifest.rebuilds != self._rebuilds:
@@ -145,7 +146,7 @@ class EditGuard:
 
     @contextmanager
     def explaining(self) -> Iterator[None]:
-        """Fill in the commands that the block's error messages suggest to the user.
+        """Insert suggested commands, such as the command for a rebuild, into errors from the `with` block.
 
         If a step could not use its stored state, also record that fact, so that the next rebuild includes the step.
         """
@@ -161,7 +162,7 @@ class EditGuard:
             raise
 
     def _connect(self, cluster: Admin, user_loop: UserLoop) -> ReplayResources:
-        """Create the storage for a new session, and return the resources that a rebuild would use."""
+        """Connect to the program's stored state, and return the resources that a rebuild would use."""
         options, connection, registry = self._options, self._connection, self._registry
         wait_s, limit = options.rebuild_wait_ms / 1000, SizeLimit.from_settings(connection.settings)
         self._storage = ClusterStorage(self._plan, connection, cluster, self._stopping, registry.admits, wait_s)
@@ -176,9 +177,10 @@ class EditGuard:
         )
 
     def _route_check(self) -> Callable[[str], bool]:
-        """Return a function that checks whether an output topic that is chosen at run time exists.
+        """Return a function that checks whether an output topic exists, for topics that are chosen at run time.
 
-        If a stateful program does not declare these topics, the function also saves each name for later rebuilds.
+        A rebuild of the state must know all output topics. If a stateful program does not declare them, the returned
+        function therefore saves each topic's name.
         """
         targets, graph = RouteTargets(self._connection), self._editor.graph
 

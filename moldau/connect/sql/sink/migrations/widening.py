@@ -1,4 +1,4 @@
-"""Widens a target column, or drops its NOT NULL, when it cannot store a value that its source has.
+"""Widens a target column, or drops its NOT NULL, if it cannot store a value from the source table.
 
 A column that can store all values is left unchanged, even if the source's type is wider. PostgreSQL's enums and arrays
 are not widened.
@@ -40,9 +40,9 @@ _MYSQL_KEY_CHARACTERS, _MYSQL_MAX_SCALE = 768, 30
 
 
 class Widening:
-    """Alters columns to fit captured rows, in the sink's transaction.
+    """Alters target columns so that they can store the source's rows. This runs in the sink's transaction.
 
-    If the settings do not allow the change, the record is rejected.
+    If a record needs an ALTER that the settings do not allow, the record is rejected.
     """
 
     def __init__(self, database: Database, options: SinkOptions, tables: TargetTables, *, may_round: bool) -> None:
@@ -94,7 +94,7 @@ class Widening:
         *,
         is_from_mysql: bool,
     ) -> SqlTable | None:
-        """Alter the first column that cannot store its values in these changes.
+        """Alter the first column that cannot store the values that these changes would write to it.
 
         Return the table's new description, or None if nothing was altered.
         """
@@ -227,8 +227,8 @@ class Widening:
             in_bytes = kind is ColumnKind.TEXT and not getattr(type_, "length", None)
             return max(map(len, map(str.encode, values) if in_bytes else values)) <= length
         if isinstance(type_, sa.REAL) and schema is not None and self._options.evolves and not self._may_round:
-            # Require an exact match. A REAL prints 0.1 correctly, but shows 0.10000000149 once the column is widened to
-            # a double.
+            # Require values that a 32-bit float holds exactly. A REAL column shows 0.1 correctly, but would show
+            # 0.10000000149 if it were later widened to a double.
             return all(value != value or struct.unpack("f", struct.pack("f", value))[0] == value for value in values)
         return True
 
@@ -250,7 +250,7 @@ class Widening:
         wanted = debezium_types.new_column(schema, family, captured=True) if schema else column_type(None, values)
         assert wanted is not None
         wanted_kind = kind_of(wanted)
-        # This includes numbers that arrive as text, as with decimal.handling.mode=string.
+        # The numbers may also arrive as text, as with decimal.handling.mode=string.
         if kind is ColumnKind.DECIMAL and _converts(kind, values):
             return sa.Text() if family == "sqlite" else self._decimal(type_, values, schema)
         is_string = schema is not None and (schema.name is None or (schema.type == "string" and kind in _NUMBERS))

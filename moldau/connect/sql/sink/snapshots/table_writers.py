@@ -11,8 +11,8 @@ create another table. In each row, `partition` is the CRC-32 of the target table
     moldau:rows foreign   0              the table had rows before its first writer
     moldau:rows unknown   0              the table had rows when an upgraded sink first registered
 
-Only topics with change data capture (CDC) records are registered. The tasks of a sink also lock the `moldau:topic` row
-to coordinate their work on the table's snapshot.
+Only topics with change data capture (CDC) records are registered. The `moldau:topic` row also serves as a lock, with
+which a sink's tasks coordinate their work on the table's snapshot.
 """
 
 from __future__ import annotations
@@ -121,9 +121,10 @@ class TableWriters:
         return {text.removeprefix(WRITERS[2]).casefold() for text in texts}
 
     def _older_rows(self, copy: Copy) -> str | None:
-        """Return a marker to store if the target table already has rows, but no registered writer. Otherwise None.
+        """Return a marker to store if the target table has rows but no registered writer. Otherwise return None.
 
-        The marker is _UNKNOWN if this sink may have written the rows before an upgrade, and otherwise _FOREIGN.
+        _UNKNOWN means that an older release of this sink may have written the rows. _FOREIGN means that they come from
+        somewhere else.
         """
         try:
             self._db.quote(copy.table)
@@ -146,7 +147,7 @@ class TableWriters:
 
         Args:
             copy: The table and its topic.
-            is_routed: Whether a router has named the topic, so that several capture connectors may write to it.
+            is_routed: Whether a routing transform chose the topic. Several capture connectors may then write to it.
         """
         number, columns = _number(self._db, copy.table), OFFSETS.c
         select = sa.select(columns.connector, columns.topic)

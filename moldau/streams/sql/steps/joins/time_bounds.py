@@ -29,7 +29,7 @@ _REACH_MAX_MS = 1000 * 365 * _DAY_MS  # a wider bound counts as no bound
 
 
 class _Sum(NamedTuple):
-    """A linear expression: fields with their signs, plus a constant that may be off by `slack_ms`."""
+    """A sum such as `a - b + 5000`, of fields and a constant. The constant may be off by up to `slack_ms`."""
 
     terms: tuple[tuple[str, int], ...] = ()
     constant_ms: Fraction = Fraction(0)
@@ -51,7 +51,7 @@ def window_size(equality: Comparison, left: Relation, right: Relation) -> int | 
 def time_bound(
     conditions: Sequence[exp.Expr], left: Relation, right: Relation, translation: Translation
 ) -> tuple[int, int] | None:
-    """Return the most milliseconds by which a matching right record can precede, and follow, the left record.
+    """Return how far a matching right record can be before and after the left record, in milliseconds.
 
     Return None unless the conditions limit both directions.
     """
@@ -126,7 +126,7 @@ def _constant(value: exp.Expr, translation: Translation) -> _Sum | None:
 
 
 def _leads(sums: Sequence[_Sum], later: Relation, earlier: Relation, translation: Translation) -> Iterator[int]:
-    """Yield upper limits in ms for (timestamp of a `later` record - timestamp of its `earlier` match).
+    """Yield upper limits for how many ms a record of `later` can be newer than its match in `earlier`.
 
     Each of `sums` stands for a join condition of the form `sum <= 0`.
     """
