@@ -161,7 +161,7 @@ class SameKeyRecords(Sequence[SourceRecord]):
 
 
 class EncodedRecords(list[SourceRecord]):
-    """Records whose keys and values are already the bytes that `SourceConnector.converters` would write."""
+    """Records whose keys and values the source has already encoded, exactly as its converters would."""
 
 
 class SourceBatch(msgspec.Struct, frozen=True):

@@ -143,8 +143,8 @@ class SyncStore:
                 "log": log,
             }
         )
-        # With personal data, iterators do not buffer events, because a buffered event would still show its values after
-        # `forget`.
+        # If events have personal data, iterators fetch one event at a time. A buffered event would still show its
+        # personal data after `forget` has erased the key.
         self._chunk = CHUNK if keys is None else 1
         self._recipe.build()  # Build a store once now, only to validate the arguments.
         self._lifecycle = Lifecycle(self._recipe.build)

@@ -32,7 +32,7 @@ class RenamedFields:
         self._warned: set[tuple[type, str]] = set()
 
     def check(self, kind: Any, value: Any, place: str) -> None:
-        """Look for renamed fields by comparing a record's builtin values with its type, `kind`.
+        """Look for renamed fields by comparing a record, decoded as plain dicts and lists, with its type `kind`.
 
         In a collection, only the first element is checked.
         """

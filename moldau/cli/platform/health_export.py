@@ -1,4 +1,4 @@
-"""Publishes the health of each part in the log and as metrics, for `moldau up` and `moldau monitor`."""
+"""Reports the health of a platform's components in the log and as metrics, for `moldau up` and `moldau monitor`."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class HealthExporter:
         self._parts: list[tuple[PipelineNode, PartHealth]] = []
 
     def update(self, graph: PipelineGraph) -> None:
-        """Replace the exported sample, and log each part that has developed a problem or has recovered."""
+        """Export the health in `graph`, and log each component that has developed a problem or has recovered."""
         before = {node.id: health.state for node, health in self._parts if health.is_problem}
         self._parts = [(node, node.health) for node in graph.nodes if node.health]
         for node, health in self._parts:

@@ -94,7 +94,8 @@ async def _run_programs(supervisor: PlatformSupervisor) -> None:
 async def _run_subscriptions(supervisor: PlatformSupervisor) -> None:
     """Run the subscriptions until they have handled all events.
 
-    Handlers may append events, so a subscription runs again if its store has grown since its last run began.
+    Handlers may append events, so a subscription runs again if events were added to its store during or after its last
+    run.
     """
     parts = supervisor.of_kind(PartKind.SUBSCRIPTIONS)
     if not parts:
@@ -145,7 +146,7 @@ async def _run_stage(supervisor: PlatformSupervisor, part: SupervisedPart, reque
 
 
 async def _wait_for_input(supervisor: PlatformSupervisor, part: SupervisedPart, request: StartRequest) -> None:
-    """Wait for the open transactions in a part's input topics, and warn if some remain open.
+    """Wait for the open transactions in a stage's input topics, and warn if some remain open.
 
     A stage reads only up to the last stable offset, so an open transaction could hide the previous stage's output.
     """
@@ -155,7 +156,7 @@ async def _wait_for_input(supervisor: PlatformSupervisor, part: SupervisedPart, 
 
     from moldau.cli.platform.resources import wait_for_transactions
 
-    # Ignore errors here. The part may run as another user, and it reports an outage or a missing right itself.
+    # Ignore errors here. The stage may log in as a user with more rights, and reports its own errors.
     with suppress(MoldauError, KafkaException):
         for topic in await asyncio.to_thread(
             wait_for_transactions, supervisor.platform.connection, part.checked.inputs

@@ -203,8 +203,8 @@ def _connector_file(
 
     if settings.connectors_file == NO_FILE:
         return None
-    # The default file name is derived from `worker`, which includes the path of the worker's settings file. Ignore
-    # pipes, because a pipe has a different path in each run.
+    # The default file name depends on the path of the worker's settings file. Ignore settings that come from a pipe,
+    # because a pipe has a different path in each run.
     worker_files = (name for name in files if os.path.isfile(name) and config_files.read({name: files[name]}).worker)
     worker = {
         "location": os.path.abspath(next(worker_files, ".")),
@@ -212,8 +212,8 @@ def _connector_file(
         "group.id": settings.group,
         "bootstrap.servers": ",".join(sorted(server.strip() for server in connection.bootstrap.split(","))),
     }
-    # Give each tenant its own file, but keep using a file that already exists without the tenant. It may be from a
-    # release before tenants, when `red/alice` was an ordinary user name.
+    # The tenant is normally part of the default file name too. Older releases had no tenants, and left it out. If a
+    # file with that older name exists, keep using it.
     if connection.tenant and not os.path.exists(default_path(worker, os.environ)):
         worker["tenant"] = connection.tenant
     chosen = os.path.expanduser(settings.connectors_file)

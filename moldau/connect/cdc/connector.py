@@ -348,7 +348,8 @@ class CaptureSource(SourceConnector):
     def stop_scope(self) -> str:
         """The database's address.
 
-        It is stored with a fatal error, which then stops the connector only for this database.
+        The address is stored together with a fatal error. That error keeps the connector stopped only as long as the
+        connector uses the same database.
         """
         return f"{self.hostname}:{self.settings.get('database.port')}/{self.settings.get('database.dbname')}"
 
@@ -387,7 +388,10 @@ class CaptureSource(SourceConnector):
 
     @property
     def rereads_cascades(self) -> bool:
-        """Whether to take a new snapshot of a table after a foreign key's cascade, which the database does not log."""
+        """Whether to take a new snapshot of a table after a foreign key has cascaded to it.
+
+        The database does not log the changes that a cascade makes.
+        """
         return False
 
     def reread_obstacle(self, table: TableId) -> str | None:

@@ -49,7 +49,7 @@ def worker_of(member: str) -> str:
 class Membership:
     """Keeps this worker in the cluster's group, and tracks the other members.
 
-    `name` is this process's client id in the group. Names sort by start time, and the first member leads.
+    `name` is this process's client id in the group. Names sort by start time, and the oldest member is the leader.
 
     `topic_group` returns the id of the group that wrote the latest task assignment to the config topic.
     """
@@ -72,8 +72,8 @@ class Membership:
         self._settings = settings
         self._on_change = on_change
         self._topic_group = topic_group
-        # For how long after a DescribeGroups response this worker can be sure that it is a member. This is less than
-        # the session timeout, because the last heartbeat may be one interval older than the response.
+        # After a DescribeGroups response lists this worker, its membership is certain for this long. One heartbeat
+        # interval is subtracted, because the last heartbeat may be that much older than the response.
         self._lease_s = (settings.session_ms - settings.heartbeat_ms) / 1000
         self._member_until_s = -math.inf
         self._describing = threading.Lock()
@@ -140,7 +140,8 @@ class Membership:
     def _check_topic_group(self) -> None:
         """Raise ConfigError if running workers of another group use the same config topic.
 
-        The leaders of two groups would take the tasks from each other forever, and fence the wrong producers.
+        Each group has its own leader. Two leaders would keep reassigning each other's tasks, and would fence the wrong
+        producers.
         """
         other = self._topic_group()
         if other in ("", self._settings.group):

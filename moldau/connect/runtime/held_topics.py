@@ -8,7 +8,8 @@ each is then written alone:
 
     normal -> suspect (written and committed alone) -> held (paused) -> suspect again when its retry is due
 
-Each failure ends the task's run, so no sink instance is used after an exception. This state is kept across runs.
+Each failure ends the task's run, so no sink instance is used after an exception. The suspects and the held topics are
+kept across runs.
 """
 
 from __future__ import annotations
@@ -54,7 +55,8 @@ class HeldTopics:
         """Record a failure that one of these topics has caused.
 
         If there is only one topic, it is paused. Otherwise each topic will be written alone, to find the cause. Return
-        False if that was already planned for all of them, so that the next run would do nothing differently.
+        False if there are several topics and all were already marked to be written alone. The failure then gives no new
+        information.
         """
         is_new = not topics <= self.suspects
         self.suspects |= topics
@@ -74,7 +76,7 @@ class HeldTopics:
         now_s = self._clock()
         self._due_s = min(self._due_s, now_s + self._wait_s)
         if now_s >= self._due_s:
-            self._forget(self._retried)  # the topic that was retried last delivered no records, so stop holding it
+            self._forget(self._retried)  # the last retry found no records to write, so do not pause that topic again
             self._retried, self._due_s = next(iter(self.failures), None), math.inf
 
     def release(self, topic: str) -> None:

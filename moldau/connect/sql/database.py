@@ -79,7 +79,7 @@ class TableTraits(NamedTuple):
     cascades: frozenset[str] = frozenset()
     has_triggers: bool = False
     unwritable: str | None = None  # the reason why sinks cannot write to the table, if there is one
-    loose: frozenset[str] = frozenset()  # see `Database.loose_columns`
+    loose: frozenset[str] = frozenset()  # the text columns that treat spellings such as `a` and `A` as equal
 
     def is_independent(self, keys: Sequence[str]) -> bool:
         """Return whether changes with different keys can be applied in any order."""
@@ -105,7 +105,7 @@ class SqlTable:
         self._folded = {column.casefold(): column for column in columns}
 
     def identities(self, keys: Sequence[str], rows: Iterable[Sequence[Any]]) -> list[Hashable]:
-        """Return a hashable identity for each key in `rows`. Identities are equal if they mean the same row.
+        """Return a hashable value for each key in `rows`. Two values are equal if their keys select the same row.
 
         The values must already be converted for their columns, and the columns must be in `traits.comparable`.
         """
@@ -136,8 +136,8 @@ Column = sa.ColumnElement[Any]
 def unseen_writers() -> frozenset[str]:
     """Return made-up ids of running transactions, for a database that does not show the real ones.
 
-    A new id appears every second and stays for a fixed time. A caller that waits for these transactions therefore waits
-    for that time.
+    Each second gets an id, which is listed for `_UNSEEN_WRITERS_S` seconds. A caller that waits for these
+    "transactions" to end therefore simply waits that long.
     """
     second = int(time.monotonic())
     return frozenset(f"second {start}" for start in range(second - _UNSEEN_WRITERS_S, second + 1))
@@ -456,19 +456,20 @@ class Database(ABC):
 
     @abstractmethod
     def now(self, table: SqlTable, time: Column, column: TypeEngine[Any], delay_ms: int) -> Any:
-        """Return the time up to which rows are safe to read, minus the delay, as an operand for `is_before`."""
+        """Return the time up to which rows are safe to read, less `delay_ms`. Pass the result to `is_before`."""
 
     def written_offset(
         self, table: SqlTable, time: Column, column: TypeEngine[Any], now: datetime, offsets_s: Sequence[int]
     ) -> timedelta:
-        """Guess whether a timestamp column without a zone holds UTC or the server's local time. Return that offset.
+        """Guess the UTC offset of the values in a timestamp column that has no time zone.
 
-        The smaller of the two UTC offsets is chosen, because it neither skips nor delays a row. The larger is chosen
-        only if an existing row would otherwise be in the future. `now` is in UTC.
+        The column holds either UTC or the server's local time. The smaller of these two offsets is assumed, so that no
+        row is skipped. If that would put an existing row in the future, the larger offset is assumed instead. `now` is
+        in UTC.
 
         `offsets_s` has the server's UTC offsets an hour ago, now, and in an hour. They differ around the end of
-        daylight saving time. Recent rows may then still use the old offset. One local hour also occurs twice, and its
-        rows must not be read until that hour occurs for the second time.
+        daylight saving time. Recent rows may then still use the old offset. Also, one local hour is repeated. Rows with
+        a time in that hour must not be read until the repetition.
         """
         written, lowest = timedelta(seconds=max(offsets_s[:2])), timedelta(seconds=min(offsets_s[1:]))
         if not written:
@@ -523,7 +524,7 @@ class Database(ABC):
         return columns in table.traits.unique
 
     def hold(self, names: Sequence[str]) -> None:  # noqa: B027 - optional for dialects
-        """Mark this transaction with these names, so that another task's `take_over` can find and end it."""
+        """Label this transaction with `names`, so that another task's `take_over` can find and end it."""
 
     def take_over(self, names: Sequence[str]) -> None:  # noqa: B027
         """Wait briefly for other transactions that have called `hold` with one of these names, then end them."""
@@ -546,9 +547,9 @@ class Database(ABC):
         return convert(table.kinds[column], values)
 
     def takes_all(self, table: SqlTable, column: str, type_: type) -> bool:
-        """Return whether the column is known to keep every value of this type, so `fitted` can be skipped.
+        """Return whether the column is known to store every value of this type unchanged.
 
-        `type_` is one of the types that `TypedTuples` supports.
+        If so, the values need not be checked with `fitted`. `type_` is one of the types that `TypedTuples` supports.
         """
         del table, column, type_
         return False

@@ -116,7 +116,8 @@ class FunctionTransform(MasksCopies):
         if not isinstance(schema, Schema):
             raise TransformFailed(f"a record's schema must be a Schema or None, not a {type(schema).__name__}")
         if data is None:
-            # Drop the schema of a new null, because JsonConverter writes a tombstone only without a schema.
+            # If the function has set the data to None, drop the schema. JsonConverter writes a tombstone only if there
+            # is no schema.
             return schema if before is None else None
         return self._fitter.fit(schema, data)
 

@@ -79,8 +79,11 @@ class EventDisplay:
         return self._ids(event, _object(event.metadata))[0]
 
     def _ids(self, event: StoredEvent, metadata: dict[str, msgspec.Raw] | None) -> tuple[str, str]:
-        """Return an event's correlation and causation ids, which default to its own id. Masked ids are empty."""
-        # These are copies of other events' ids, so a rule that masks ids hides them too.
+        """Return an event's correlation id and causation id.
+
+        Each defaults to the id of the event itself. A masked id is returned as an empty string.
+        """
+        # Both values are ids of events, so a rule that masks event ids must hide them too.
         if self._hides_id or self._hidden_metadata is not None:
             return "", ""
         event_id, stored = event.id or f"{event.stream}@{event.version}", metadata or {}

@@ -48,7 +48,8 @@ class TopicKinds(NamedTuple):
 def topic_kinds(login: ClusterLogin, topics: Iterable[TopicDescription], empty: Collection[str] = ()) -> TopicKinds:
     """Find out which topics are event topics, and cache the results in the login.
 
-    A topic is omitted if the user lacks the rights to check it, or if it is empty and its configs are inconclusive.
+    A topic is omitted if the user lacks the rights to check it. An empty topic is omitted too, unless its configs show
+    what kind it is.
     """
     known: dict[tuple[str, str], TopicKind] = login.store.setdefault(_KEY, {})
     visible = {topic.name: topic for topic in topics if not topic.internal and "DESCRIBE_CONFIGS" in topic.may}

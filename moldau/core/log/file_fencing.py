@@ -41,10 +41,10 @@ def is_disk_failure(error: BaseException) -> bool:
 
 
 class FencedFiles:
-    """`Files` whose path operations fail after `fence`. Open handles stay usable.
+    """Wraps `Files` so that access can be revoked: after `fence`, every operation that takes a path fails.
 
-    A lock serializes operations with `fence`. It is never held during a sync, so the loop waits for at most one short
-    call.
+    Open handles stay usable. A lock keeps `fence` from running in the middle of an operation. The lock is never held
+    during a sync, so `fence` blocks the event loop for at most one short call.
     """
 
     __slots__ = ("_files", "_lock", "gone")
@@ -62,13 +62,13 @@ class FencedFiles:
     def _reach(
         self, call: Callable[Arguments, Result], *arguments: Arguments.args, **options: Arguments.kwargs
     ) -> Result:
-        """Run a file operation under the lock. Raise FilesGone if the files have been fenced."""
+        """Run a file operation under the lock. Raise FilesGone if `fence` has revoked the access."""
         with self._lock:
             self._check()
             return call(*arguments, **options)
 
     def _check(self) -> None:
-        """Raise FilesGone if the files have been fenced."""
+        """Raise FilesGone if `fence` has revoked the access to the files."""
         if self.gone:
             raise FilesGone(errno.ENOENT, "the files were deleted, moved or truncated meanwhile")
 
@@ -177,9 +177,9 @@ class FencedFiles:
 
 
 class LogFencing:
-    """Provides the `files` that a log's background jobs use.
+    """Gives a log's background jobs file access that can be revoked, for example when the log is deleted.
 
-    `generation` is a counter. A job that was submitted under an earlier value is obsolete.
+    A job is obsolete if the counter `generation` has increased since the job was submitted.
     """
 
     __slots__ = ("_exclusive", "_unfenced", "files", "generation")

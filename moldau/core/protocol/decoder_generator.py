@@ -434,8 +434,8 @@ class DecoderSource:
                 self._write(f"if {count} > 127:")
                 self._write(f"    {self.again}")
         elif self.views or not self.hands_over:
-            # The fast decoder omits this check for a flexible request without records. The count is then small and the
-            # buffer ends with the frame, so reading too many items fails by itself.
+            # The fast decoder omits this check for a flexible request without records. There the count is small, and
+            # the buffer ends where the request ends. A false count therefore soon causes an error anyway.
             self._refuse(f"{need} > end - p + {least}", f"{field.name} has more items than bytes")
         if self.counted:
             self._write(f"left -= {count}")

@@ -38,7 +38,7 @@ _BY_SIZE = attrgetter("size", "id")
 
 class SessionWaiter(Protocol):
     def moved(self, part: SessionPartition) -> None:
-        """React to a possible change in one partition. `part` is no longer registered for notifications."""
+        """React to a possible change in a partition. Call `part.watch` again to be notified of the next change."""
 
     def replaced(self) -> None:
         """End this wait, because a later request of the same session has arrived."""
@@ -49,7 +49,10 @@ class SessionWaiter(Protocol):
 
 @dataclass(slots=True, eq=False)
 class SessionPartition:
-    """One partition of a session: the request for it, and the offsets last sent. A `FetchWaiter`."""
+    """One partition of a fetch session, with its fetch parameters and the offsets that were last sent.
+
+    It implements `FetchWaiter`.
+    """
 
     session: FetchSession
     topic: str
@@ -94,7 +97,7 @@ class FetchSession:
     tenant: str = ""  # the tenant whose share of the cache the session uses, if any
     follower: int = -1  # the follower's broker id, or -1 for a consumer
     follower_epoch: int = -1  # the broker epoch in its last request
-    alone: int = 0  # how many responses in a row were delayed for more records, but got none
+    alone: int = 0  # how many responses in a row waited in vain for more records
     epoch: int = 1  # the epoch that the next request must have
     evictable: bool = False
     timer_due_ms: int = 0  # when its timer fires; 0 if there is none
@@ -151,11 +154,14 @@ class FetchSession:
         )
 
     def invalidate_offsets(self) -> None:
-        """Make the next request process the fetch offsets of all partitions, because the leader's view may be stale."""
+        """Make the next request process all fetch offsets again, because the leader may have recorded stale ones."""
         self.follower_epoch = INVALIDATED_EPOCH
 
     def set_follower_epoch(self, follower_epoch: int) -> None:
-        """Queue all partitions for the next response if the broker epoch changed or the offsets were invalidated."""
+        """Record the follower's broker epoch. If it has changed, queue all partitions for the next response.
+
+        After `invalidate_offsets`, any epoch counts as changed.
+        """
         if follower_epoch != self.follower_epoch:
             self.follower_epoch = follower_epoch
             self.due = dict.fromkeys(self.partitions.values())
@@ -320,7 +326,7 @@ class FetchSessionCache:
         self._use(session, now_ms)
 
     def invalidate_offsets(self, follower: int, topics: list[FetchTopic]) -> None:
-        """Mark the offsets in a follower's sessions as unprocessed, after it fetched `topics` separately.
+        """Make the leader process a follower's session offsets again, after a fetch of `topics` outside the session.
 
         That other request may have been delayed, and so may have given the leader stale offsets. The follower does not
         resend unchanged offsets within a session, so the offsets stored in the session must be processed again.

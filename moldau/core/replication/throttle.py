@@ -53,7 +53,7 @@ class ReplicationThrottle:
         self._rate = rate
 
     def record(self, size: float, now_ms: int) -> None:
-        """Count `size` transferred bytes against the rate. A negative size grants extra bytes."""
+        """Count `size` transferred bytes against the rate. A negative size shortens the wait for the next transfer."""
         if self._rate != LONG_MAX:
             self._free_at_ms = max(self._free_at_ms, now_ms - self._credit_ms) + size * 1000 / max(self._rate, 1)
 

@@ -48,14 +48,17 @@ class NoConfirmedLeader(KafkaError, ReadStalled):
 
 
 class _Answer(NamedTuple):
-    """The pages for the queries answered so far. `blocked` is the error code of the first blocked query."""
+    """The pages for the queries that were answered so far.
+
+    If the next query has to wait, for example for an open transaction, `blocked` has its error code.
+    """
 
     pages: list[StreamPage]
     blocked: int = ErrorCode.NONE
 
 
 class _Call(NamedTuple):
-    """One caller's queued queries. The future's result is None if the leader does not support them."""
+    """One caller's queued queries. The future's result is None if the leader does not support stream queries."""
 
     queries: Sequence[StreamQuery]
     encoded: list[StreamQueryData]
@@ -253,7 +256,7 @@ def _fail(calls: Sequence[_Call], error: Exception) -> None:
 
 
 def _distribute(partition: int, calls: Sequence[_Call], fetched: FetchedStreams | None) -> list[_Call]:
-    """Pass each call its part of a shared response, and return the calls that did not fit into the response."""
+    """Split the response to a combined request among the waiting calls. Return the calls that got no result."""
     events = {} if fetched is None else _events_of(partition, fetched, [q for call in calls for q in call.queries])
     left, start = [], 0
     for call in calls:
@@ -273,7 +276,8 @@ def _distribute(partition: int, calls: Sequence[_Call], fetched: FetchedStreams 
 def _events_of(partition: int, fetched: FetchedStreams, queries: Sequence[StreamQuery]) -> dict[str, list[StoredEvent]]:
     """Return the fetched events of each queried stream, oldest first.
 
-    The batches may also contain other streams and records before the log start offset, which are skipped.
+    The fetched batches may also contain records of other streams, and records before the log start offset. Both are
+    skipped.
     """
     if not fetched.batches:
         return {}
@@ -311,7 +315,7 @@ def _answer(
 def _select(query: StreamQuery, version: int, events: Sequence[StoredEvent]) -> list[StoredEvent]:
     """Return the events that a query asks for, up to the first gap in their versions.
 
-    Events after a gap were fetched only because they are in another query's batches.
+    Several queries share one response. Events after a gap come from batches that were fetched for another query.
     """
     if not events or query.limit <= 0 or version == DELETED_VERSION:
         return []

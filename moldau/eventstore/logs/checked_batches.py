@@ -52,8 +52,8 @@ class CommitPlan(NamedTuple):
     `checks` are sent after `writes`, when all written streams are locked.
 
     The receipt is the record that proves the commit. Its id is `nonce`, which distinguishes this attempt from others
-    with the same transaction id. It comes first in its batch, so that a repeated commit conflicts on the receipt rather
-    than on one of its streams.
+    with the same transaction id. The receipt comes first in its batch. If a commit is repeated, the broker therefore
+    reports a conflict for the receipt, and not for one of the written streams.
     """
 
     receipt: str
@@ -91,8 +91,8 @@ def plan_commit(
     The last item of `writes` is the receipt, the record that proves the commit. `partition_of` is None if the topic has
     one partition.
 
-    Batches are sorted by partition, so that all transactions lock streams in the same order and one of them can finish.
-    The last batch also carries the checks for its partition, because all written streams are locked by then.
+    Batches are sorted by partition, so that all transactions lock streams in the same order and cannot all block each
+    other. The last batch also carries the checks for its partition, because all written streams are locked by then.
     """
     *events, receipt = writes
     nonce = secrets.token_hex(8)

@@ -93,7 +93,7 @@ class StreamPage(NamedTuple):
     start_offset: int
     end_offset: int
     found: IdMatch | None = None
-    history: int = 0  # the value of `EventLog.history`, which counts losses of records
+    history: int = 0  # increases whenever the log is found to have lost records; see `EventLog.history`
 
     @property
     def basis(self) -> object:
@@ -135,7 +135,7 @@ class EventLog(Protocol):
 
     @property
     def history(self) -> int:
-        """A counter that increases when records that this client has read or written turn out to be lost.
+        """A counter that increases whenever the log turns out to have lost records that this client has seen.
 
         If it changes during a write to an existing stream, the write raises HistoryChanged.
         """
@@ -180,7 +180,7 @@ class EventLog(Protocol):
     async def fetch(self, partition: int, offset: int, wait_s: float = 0) -> EventPage:
         """Return a page of events and stored command results from `offset`, with at least one record if any exists.
 
-        Only a handle from `fork` may use `wait_s`.
+        Pass `wait_s` only to a log that `fork` has returned, because a long poll would block other callers.
         """
 
     async def deleted_since(self, partition: int, offset: int) -> Deletions:

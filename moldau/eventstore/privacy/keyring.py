@@ -49,9 +49,10 @@ SUBJECT_RULE = f"a subject must have 1 to {_SUBJECT_BYTES_MAX} bytes and no NUL 
 
 
 def is_subject(text: str) -> bool:
-    """Return whether every supported key database can store `text` as a subject.
+    """Return whether every supported key database can store `text` as a subject, the owner of a key.
 
-    Keys are destroyed in the order of the `forget` calls. A subject that cannot be stored would block all later calls.
+    `forget` calls are applied to the database in order. One subject that the database rejects would therefore block all
+    later calls.
     """
     return 0 < len(text.encode()) <= _SUBJECT_BYTES_MAX and "\0" not in text
 
@@ -81,7 +82,7 @@ class Keyring:
         self._recorded: set[str] = set()  # cached subjects whose key is known to be in the ledger
         self._status: Status | None = None
         self._checked_at = -float("inf")
-        self._bound = False  # whether the ledger has confirmed that this is the right key database
+        self._bound = False  # whether the topic `TOPIC-keys` has confirmed that this is the right key database
 
     async def open(self, log: EventLog) -> None:
         if self._database.in_memory and not isinstance(log, MemoryLog):
@@ -209,8 +210,8 @@ class Keyring:
             row = (await self._call(self._database.rows, [subject])).get(subject)
             if row is None or (row.id != id and row.secret is not None):
                 raise self._missing(subject)
-        # Check first whether the ledger has lost entries. That check compares counts, so adding an entry now could hide
-        # a loss.
+        # The ledger (the topic `TOPIC-keys`) may have lost entries. Check that before adding an entry: the check
+        # compares the numbers of entries, so a new entry could hide a lost one.
         await self.refresh(force=True)
         await self._ledger.record_forgotten(subject)
         await self._call(self._database.destroy, [subject])
@@ -220,7 +221,7 @@ class Keyring:
         return id is not None
 
     async def _bind(self, *, claim: bool = True, replace: bool = False) -> None:
-        """Raise KeyMissing if the ledger names a different key database for this topic.
+        """Raise KeyMissing if the ledger (the topic `TOPIC-keys`) names a different key database.
 
         `claim` registers this database if the ledger names none yet. `replace` overrides an existing registration.
         """
@@ -241,7 +242,10 @@ class Keyring:
         self._bound = True
 
     async def _catch_up(self, status: Status | None) -> Status | None:
-        """Destroy the keys of all subjects that the ledger lists as forgotten, and return the new status."""
+        """Destroy the keys of all subjects that the ledger (the topic `TOPIC-keys`) lists as forgotten.
+
+        Return the new status of the key database.
+        """
         if status is None or status.id != await self._ledger.database_id():
             # The ledger does not name this database, so destroy nothing. The keys may belong to a topic of the same
             # name on another cluster.

@@ -39,10 +39,11 @@ class Pages(Protocol):
 async def has_history(log: Pages, partition: int, offset: int, anchor: Anchor | None) -> bool:
     """Return whether the log still has the records that a reader has read before `offset`.
 
-    `anchor` identifies the reader's last record by its offset and checksum. The log must reach `offset`, and must have
-    no other record between that record and `offset`.
+    `anchor` identifies the reader's last record by its offset and checksum. That record must still be the last one
+    before `offset`, and the log must not end before `offset`.
     """
-    # This request fails while a new leader's high watermark is outdated, which prevents a false alarm.
+    # A new leader's high watermark may be too low at first, which would look like a loss. This request fails until the
+    # high watermark is up to date.
     await log.end(partition)
     first, stop = (offset, offset) if anchor is None else (anchor.offset, max(offset, anchor.offset + 1))
     try:

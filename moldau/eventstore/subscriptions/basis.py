@@ -64,8 +64,8 @@ class Basis:
         self._topic = topic
         self._events = logs[topic]
         self._logs = {short_id(log): (name, log) for name, log in logs.items()}
-        # The newest written record by (topic, partition, counter). The counter increases whenever the log may have lost
-        # records. So a write after a loss gets its own entry, and the lost record is still checked.
+        # The newest written record, by (topic, partition, counter). The counter increases whenever the log may have
+        # lost records. Without it, a write after a loss would replace the lost record's entry, and hide the loss.
         self._written: dict[tuple[str, int, int], Written] = {}
         self._verified = self.epoch
         self._lock = asyncio.Lock()

@@ -23,7 +23,7 @@ class Member(Protocol):
 
 class Group(Protocol):
     poll_s: float  # how often replay requests and timeouts are looked for
-    reset: set[int]  # partitions whose offset was set by hand; `commit` keeps them in this set
+    reset: set[int]  # partitions whose offset was set by hand; `commit` does not remove them from this set
 
     async def join(self, member: Member) -> None: ...
 

@@ -3,8 +3,8 @@
     audit-00000000000000000001.jsonl        named by the sequence of its first line
     audit-00000000000000048213.jsonl
 
-Each file begins with an event that records the previous hash and how the previous file ended. Every start begins a new
-file, so earlier data is never modified: a line torn by a crash stays as it is.
+Each file begins with an event that records the previous hash and how the previous file ended. Every start of the broker
+begins a new file, so earlier data is never modified: a line torn by a crash stays as it is.
 """
 
 from __future__ import annotations

@@ -119,7 +119,7 @@ class _NewestRecords:
         return self._newest_positions(4 * passes)
 
     def _keys(self, scan: Scan) -> Iterator[pa.Table]:
-        """Yield the keys and positions of all records, and note truncates, snapshots and retractions."""
+        """Yield the keys and positions of all records. Also remember truncate events, snapshots and retractions."""
         keyless = 0
         for batch in self._reader.batches(scan):
             has_key = batch.records.keys.is_not_null().to_numpy()

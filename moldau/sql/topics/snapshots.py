@@ -32,8 +32,8 @@ _Tails = Mapping[PartitionKey, TransactionTail]
 class TopicSnapshot:
     """The offset ranges of a topic that a query reads.
 
-    `ranges` lacks the partitions that were offline. `skipped` has the transactions to leave out: their first offsets,
-    by partition and producer id. `may_be_torn` means that the ranges may include only a part of a transaction.
+    `ranges` lacks the partitions that were offline. `skipped` has the first offset of each transaction to leave out, by
+    partition and producer id. `may_be_torn` means that the ranges may include only a part of a transaction.
     """
 
     topic_id: bytes
@@ -83,8 +83,9 @@ class _Partitions:
 
     def snapshots(self) -> dict[str, TopicSnapshot]:
         """Determine the offset range of every partition, and return the snapshots by topic name."""
-        # An end offset below `written` is reported as an open transaction. So list `written` first: if it were listed
-        # last, any new record would have that effect.
+        # List the high watermarks (`written`) before choosing the query's end offsets. An end offset below `written` is
+        # taken as a sign of an open transaction. In the other order, any record that arrived in between would cause a
+        # false report.
         starts, written = self._offsets(EARLIEST), self._offsets(LATEST)
         tails = self._tails()
         self._wait_for_skipped(tails)

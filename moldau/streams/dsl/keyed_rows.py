@@ -32,7 +32,10 @@ class KeyedRowsNode(OperatorNode):
         return "window results by their keys" if self.is_windowed else "a table's rows by their keys"
 
     def awaits_table(self, input: int, step: Step) -> bool:  # noqa: ARG002
-        """Return whether a later step waits for this step's input table, so that its progress must be tracked."""
+        """Return whether a later step waits until this step's input table has caught up.
+
+        If so, the progress of that table must be tracked.
+        """
         return is_awaited(step)
 
     def __str__(self) -> str:

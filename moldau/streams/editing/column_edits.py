@@ -109,7 +109,8 @@ class ColumnEdit:
         become None, and added cells are appended.
         """
         old, stored, wanted = self._old.layout, self._stored_cells(), self._new.layout.cells
-        names, cells = {**self.kept, "": ""}, list[str | None]()  # "" keeps UPDATED, which has no column
+        # The entry "" keeps the cell UPDATED, which belongs to no column.
+        names, cells = {**self.kept, "": ""}, list[str | None]()
         for cell in stored:
             column, separator, part = (cell or "").partition("\0")
             renamed = names[column] + separator + part if column in names else None
@@ -171,9 +172,10 @@ def holders_of_rows(graph: ProgramGraph, edited: Collection[Step]) -> dict[Step,
 
 
 def _misuses_added(step: Step, added: set[str], kept: set[str]) -> bool:
-    """Return whether a later expression would be wrong because an added column lacks the earlier records.
+    """Return whether a later expression would give wrong results after columns are added to an aggregation.
 
-    That is the case if it filters by an `added` column, or combines an `added` column with a `kept` column.
+    An `added` column does not cover the records from before the edit. An expression must therefore not filter by such a
+    column, or combine it with a `kept` column.
     """
     for following in step.next:
         what, columns = following.what, [added, kept]

@@ -23,8 +23,8 @@ _CHUNKS = 2  # read each partition in several chunks, so that a replay commits s
 class MemoryStorage:
     """An in-memory `ProgramStorage`, in which every topic exists and no record expires.
 
-    `log` returns a topic's records by partition. A test can write to output topics itself. `sent` has the partition and
-    offset of each such record.
+    `log` returns a topic's records by partition. `sent` has the partition and offset of each record that the test
+    itself, rather than the program, wrote to an output topic.
     """
 
     partitions: int

@@ -32,7 +32,7 @@ from moldau.streams.state.keyed_store import time_key
 def changed_rows(table: Step, partition: int, rows: Iterable[ColumnBatch], store: ReplayStore) -> Iterator[ColumnBatch]:
     """Compare a table's `rows` with the rows saved in `store`, and yield the inserts, updates and deletes.
 
-    `rows` are then saved in `store`, for the next pass of the rebuild.
+    `rows` then replace the saved rows, so that the next call yields only newer changes.
     """
     prefix, serde = topic_prefix(SEEDED, table.label) + time_key(partition), ValueSerde(table.value)
     this_round = time_key(store.position.rounds)

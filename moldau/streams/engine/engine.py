@@ -94,7 +94,8 @@ class StreamEngine:
         self.join_tables = JoinTables(plan, partitions, TableContext(self.formats, self.memory, write, self._drop))
         self.partitions = partitions
         self.start_offsets: dict[Partition, int] = {}  # streams start at these offsets; tables ignore them
-        # For each task, the committed times before which all its results are written.
+        # For each task, the progress that was committed with its offset: the times up to which it has written all
+        # results.
         self.stored_frontiers: dict[Partition, Frontiers] = {}
         self._tasks: dict[Partition, StreamTask] = {}
         self._flows: dict[Partition, dict[Step, Subtopology]] = {}  # each task's subtopologies, by first step
@@ -106,7 +107,7 @@ class StreamEngine:
         self._sides = self.join_tables.joins
 
     def _tables_in(self, topic: str) -> list[TablePlan]:
-        """Return the aggregations whose state is in the tasks of a topic."""
+        """Return the aggregations whose state is kept by the tasks that read `topic`."""
         return [table for table in self.plan.tables.values() if (table.repartition or table.source) == topic]
 
     def logs(self, topic: str) -> list[str]:
@@ -213,7 +214,10 @@ class StreamEngine:
         self._open_sent(topic, partition, logs)
 
     def _open_sent(self, topic: str, partition: int, logs: Logs) -> None:
-        """Restore the results that a task has sent to later steps, for the changelogs that are in `logs`."""
+        """Restore the results that a task has already sent to later steps, so that it can retract them.
+
+        Only the changelogs in `logs` are restored.
+        """
         for log, plan in self.plan.sent.items():
             if plan.source == topic and log in logs:
                 sent = self.sent[log, partition] = SentResults(plan, (log, partition), self.write, self.memory)

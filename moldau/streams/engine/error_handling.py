@@ -191,8 +191,8 @@ class DroppedRecords:
         self._counted = np.zeros(count, np.bool_)
         self._reported: set[int] = set()
         self._old_values: Places | None = None
-        # The indexes of retractions whose earlier output is read from a store instead of being computed again. Failures
-        # of these records are ignored.
+        # The indexes of retractions whose failures are ignored. The results that they retract are read from a store, so
+        # computing those results again does not have to succeed.
         self.replaced: set[int] = set()
 
     def mark_old_values(self, places: Places) -> None:

@@ -182,7 +182,7 @@ class JoinTable:
     def _put(self, key: bytes, time: int, value: bytes | None) -> None:
         """Store a version of a row, and remember its schema id."""
         self.sample_key = key
-        # Treat a JSON null as a tombstone. Restored records have not been converted yet.
+        # Treat a JSON null as a tombstone. This is needed during a restore, which passes the raw values.
         if value == JSON_NULL and self._is_json:
             value = None
         if self._has_field_times:
@@ -322,7 +322,7 @@ class JoinTables:
         return self.context.formats.schema_ids(topic, records)
 
     def prepare_lookups(self, topic: str) -> None:
-        """Tell the global tables that the stream `topic` is joined with that they have caught up.
+        """Tell each global table that it has caught up, if the table is joined with the stream `topic`.
 
         This matters only for tables that are built from change events.
 

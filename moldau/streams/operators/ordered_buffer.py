@@ -64,7 +64,10 @@ class OrderedBuffer:
         self._origins: Timestamps = np.empty(0, np.int64)  # for each peeked row, the index of its queue in `_peeked`
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
-        """Append rows to their sender's queue. Repartitioned rows start a new queue if their times go backwards."""
+        """Append rows to the queue of the input partition that sent them.
+
+        Repartitioned rows start a new queue if their times go backwards.
+        """
         run = self._runs.get(sender, 0)
         if sender.input in self._interleaved:
             if not frame[STREAM_TIME].is_sorted():
@@ -109,12 +112,12 @@ class OrderedBuffer:
     def expired_before(self, progress: InputProgress) -> int:
         """Return the time before which no more records are expected, so that older state may be deleted.
 
-        An idle input partition delays this time by at most REVISE_FOR.
+        An idle input partition may still deliver old records, so it holds this time back, but by at most REVISE_FOR.
         """
         return min(self.next_time, max(progress.combined.shown, progress.combined.closing - _IDLE_KEEP_MS))
 
     def save(self, progress: InputProgress) -> TimeProgress:
-        """Store the waiting rows, and return the input's progress, limited to the earliest waiting row."""
+        """Store the waiting rows, and return the input's time progress, capped at the earliest waiting row."""
         for queue in self._queues.values():
             queue.save()
         self._queues = {name: queue for name, queue in self._queues.items() if queue}
@@ -154,7 +157,7 @@ class OrderedBuffer:
 
 
 def held_back(progress: TimeProgress, time: int) -> TimeProgress:
-    """Cap time progress at `time`, for an operator that still has output for that time."""
+    """Return `progress` capped at `time`, because the operator still has rows to emit for that time."""
     return TimeProgress(min(progress.shown, time), min(progress.closing, time))
 
 

@@ -26,7 +26,7 @@ _QUIET_S = 5.0  # the interval between checks while no records arrive, or after 
 def keyed_topics(plan: ExecutionPlan) -> list[str]:
     """Return the input topics whose partition count must not change.
 
-    Their records reach a stateful step without being repartitioned.
+    These are the topics whose records reach a stateful step without being repartitioned.
     """
     topics = [table.source for table in plan.tables.values() if not table.repartition]
     for join in plan.joins.values():

@@ -5,9 +5,9 @@
     "w" + time + key    the same for wall-clock timers
     "x" + time + key    the same for the expiry of its state
 
-The "t", "w" and "x" entries are indexes by time. Most records only postpone a timer, so its index entry is not moved at
-once. The entry is corrected when its old time is reached. Each key's state is decoded and encoded once between two
-calls of `save`.
+The "t", "w" and "x" entries are indexes by time. Most records only postpone a timer. To save writes, the timer's index
+entry then keeps its old time, and is moved only when that time is reached. Each key's state is decoded and encoded once
+between two calls of `save`.
 
 Migrations apply to "lost" fields. A stored field is lost if it disappears when the state is decoded with the current
 type and encoded again. Detecting this needs no knowledge of earlier versions of the type. A migrated state is stored
@@ -194,7 +194,8 @@ class ProcessorStates:
         try:
             plain = _patched(data, _decode_plain, self._plain_types)
             stored = self._paths(plain)
-        except (TypeError, msgspec.DecodeError):  # Skip migrations: a dict with records as keys cannot be read untyped.
+        # Skip the migrations. They need the state as plain values, which is impossible if a dict has records as keys.
+        except (TypeError, msgspec.DecodeError):
             return read(), Counter()
         for pattern, function in self._migrations.items():
             lost = stored

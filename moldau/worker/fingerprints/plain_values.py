@@ -19,8 +19,8 @@ from types import EllipsisType
 from typing import Any
 from uuid import UUID
 
-# The earliest time that counts as a clock reading. It has an hour's margin, because a program may read the clock before
-# this module is imported.
+# A value before this time cannot have come from this process's clock. The hour is a margin, because a program may read
+# the clock before this module is imported.
 _EARLIEST_START = time.time() - 3600
 _SCALARS: tuple[Any, ...] = (int, float, complex, str, bytes, bytearray)
 

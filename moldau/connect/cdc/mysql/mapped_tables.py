@@ -65,8 +65,8 @@ class MappedTables:
     def map(self, event: Event, file: str) -> None:
         """Register the table that a TABLE_MAP event describes under its number. May raise Unreadable or ConfigError."""
         number, content = event.body[:6], event.body[8:]
-        # If the code below raises Unreadable and the settings tolerate that, this entry makes the stream skip the
-        # table's rows.
+        # Register the table as not captured first. If the code below raises Unreadable and the settings tolerate that
+        # error, the table's rows are then skipped.
         self.by_number[number] = None, None
         if content not in self._by_content:
             if len(self._by_content) >= _MAPS_MAX:
@@ -75,9 +75,10 @@ class MappedTables:
         self.by_number[number] = self._by_content[content]
 
     def _roles(self, event: Event, place: str) -> _Roles:
-        """Describe the table of a TABLE_MAP event as a captured table and as the parent of foreign keys.
+        """Return two descriptions of the table in a TABLE_MAP event.
 
-        Each of the two results is None if the table does not have that role.
+        The first is for decoding its rows, and is None if the rows are not needed. The second is for detecting
+        cascades, and is None if no known foreign key refers to the table.
         """
         name, keys = table_id(event.body)[0], self._migrations.cascades.keys
         mapped = self._mapped(event, name, place)

@@ -159,9 +159,10 @@ class Server:
         return str(self.control.value(f"SELECT {mariadb if self.is_mariadb else '@@global.gtid_executed'}"))
 
     def unlogged_gtids(self) -> str | None:
-        """Return the replication position of a MariaDB server that does not log replicated changes, or else None.
+        """Return the replication position of a MariaDB replica whose binlog omits the replicated changes.
 
-        MySQL needs no such check, because it counts unlogged GTIDs as purged.
+        Return None for any other server. MySQL needs no such query, because it reports the GTIDs that are missing from
+        its binlog as purged.
         """
         if not (self.is_mariadb and self.omits_replica_updates):
             return None

@@ -77,8 +77,8 @@ def enable_failover(connection: Connection, replication: Connection, settings: P
 def why_lost(slot: Slot | None, lsn: int, *, is_ours: bool) -> str | None:
     """Return why the slot cannot deliver the changes after `lsn`, or None if it can.
 
-    `is_ours` is false if Debezium has stored the offset. Debezium may have confirmed a later LSN to the server than it
-    has stored, so only the slot's restart LSN is checked in that case.
+    `is_ours` is false if Debezium has stored the offset. Debezium may confirm an LSN to the server before storing it.
+    The slot's confirmed LSN then proves nothing, so only its restart LSN is checked.
     """
     if slot is None:
         return "does not exist any more: it was dropped, or this is another server"

@@ -27,11 +27,12 @@ class GenerationLocator:
 
     def __init__(self, log: SearchedLog, files: ExaminedFiles) -> None:
         self._context, self._log, self._files = log.context, log, files
-        # The path of each located generation. It is None if the file is deleted but still open.
+        # The current path of each known file that was found. It is None if the file is deleted but still open.
         self.paths: dict[str, str | None] = {}
-        self.missing: str | None = None  # the last generation, if no file holds it
+        self.missing: str | None = None  # the id of the log's newest known file, if that file was not found
         self._folders: list[DirectoryListing] = []  # the folders that were searched last
-        self._outdated: set[str] = set()  # files that have a generation's content, but are older than the generation
+        # Files that have the same content as a known file, but are too old to be that file.
+        self._outdated: set[str] = set()
         self._ambiguous: set[str] = set()  # files with the same first bytes and length as another file
 
     def run(self, *, may_be_rotated: bool) -> None:
@@ -57,7 +58,7 @@ class GenerationLocator:
     def claim(self, path: str, names: list[str], *, quiet: bool = False) -> None:
         """If the file at `path` has the content of a known file, resume reading at that file's stored position.
 
-        `names` lists the known files (generations) to compare with. Any that were already found are skipped.
+        `names` has the ids of the known files to compare with. A known file whose path was already found is skipped.
         """
         context, stat = self._context, self._files.stats[path]
         wanted = [name for name in reversed(names) if self.paths.get(name) is None]
@@ -126,10 +127,10 @@ class GenerationLocator:
         return next((listing for listing in self._folders if file_id in listing.by_id), None)
 
     def _claim_by_time(self, oldest_first: Iterable[str]) -> None:
-        """Use modification times to match rotated files to the files that were read earlier (generations).
+        """Match rotated files to the log's known files by their modification times.
 
         Content alone is not enough, because several files may have the same lines. Each rotated file is therefore
-        compared with one candidate: the newest generation that existed when the file was last modified.
+        compared with one candidate: the newest known file that already existed when the rotated file was last modified.
         """
         times = self._context.generations.modified_ms
         is_wanted = any(self.paths.get(name) is None for name in self._log.generations if name in times)
@@ -173,8 +174,8 @@ class GenerationLocator:
     def _drop_original(self, name: str, path: str, size: int) -> bool:
         """Switch from a deleted but still open file to its copy at `path`, if possible. Return whether that happened.
 
-        The copy must be longer, or have the original's path, as after rsync. Otherwise the original stays open, because
-        a writer may still append to it.
+        The switch happens only if the copy is longer than the original, or has taken over its path (as after rsync).
+        Otherwise the original stays open, because a writer may still append to it.
         """
         trackers = self._context.trackers
         original = trackers.holders(self._log.key, name)[0]

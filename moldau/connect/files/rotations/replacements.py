@@ -26,7 +26,7 @@ class _Awaited(NamedTuple):
 
 
 class Replacements:
-    """Tracks the replaced logs for which a copy may still arrive at the same path.
+    """Tracks the log files that were replaced, while a longer copy may still arrive at the same path.
 
     Methods that take a descriptor may raise OSError.
     """

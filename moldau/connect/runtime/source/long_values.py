@@ -51,7 +51,8 @@ class LongValues:
         self._split = split
         self._chain = chain
         self._measure = split.measure
-        self._serialized: dict[int, Callable[[int], list[Any]]] = {}  # splitters for user transforms' results, by id()
+        # For each oversized result of a user's transform, by `id()`: a function that splits the result.
+        self._serialized: dict[int, Callable[[int], list[Any]]] = {}
         self._has_changed_struct = False  # whether a user's transform has changed an oversized struct
         self._is_result_split = False  # whether the text being split was produced by a transform
         self._envelope = COMMON.union(split.own)
@@ -60,7 +61,8 @@ class LongValues:
         self._unparsed = [value for value in oversized if type(value) is str]
         self._texts = {content for name, content in fields if name == split.text_field and type(content) is str}
         self._texts.update(self._unparsed)
-        # Transforms may rename a field, so its content is remembered too.
+        # Remember the names and the contents of the fields that were parsed from the lines. The content identifies a
+        # field even after a transform has renamed it.
         self._line_names = {name for name, _ in fields} - self._envelope
         self._line_contents = {_json(content) for name, content in fields if name in self._line_names} - {
             _json(content) for name, content in fields if name in self._envelope and name != split.text_field
@@ -98,9 +100,10 @@ class LongValues:
     def _results_for_pieces(
         self, apply: Apply, before: Record | None, values: list[Any], index: int, most: int
     ) -> list[Any]:
-        """Split the oversized result `values[index]` by calling the transform again on pieces of its input `before`.
+        """Split a transform's oversized result by splitting its input, and transforming each piece separately.
 
-        Each result should have at most `most` bytes. Return an empty list if the transform fails or data would be lost.
+        `before` is the input, and `values[index]` is the oversized result. Each new result should have at most `most`
+        bytes. Return an empty list if the transform fails or data would be lost.
         """
         if before is None:  # the input is not oversized
             return [values[index]]
@@ -116,8 +119,8 @@ class LongValues:
                     break
         except Exception:  # noqa: BLE001 - a user's transform may raise anything
             return []
-        # Reject results that are much smaller than expected. The transform then probably needs a large field that the
-        # pieces lack.
+        # If the new results are much smaller than expected, data was probably lost: the transform needs a large field
+        # that the pieces lack. Reject the results in that case.
         share = min(1, sum(map(self._measure, inputs)) / self._measure(before.value))
         return parts if sum(sizes) >= self._measure(values[index]) * share / 2 else []
 

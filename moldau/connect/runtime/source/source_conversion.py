@@ -148,7 +148,10 @@ class SourceConversion:
         return result
 
     def _log_headers(self, records: Sequence[SourceRecord]) -> _LogHeaders:
-        """Choose the log headers of a batch. It needs none if sinks can recognize log records by their fields."""
+        """Choose the headers that tell sinks that a batch holds log records.
+
+        No headers are needed if sinks can recognize the log records by their fields.
+        """
         if not records or not getattr(self._config.kind, "gives_log_keys", False):
             return _LogHeaders(self.chain.parses)
         first = records[0]  # checking one record is enough, because a source parses all of its lines or none

@@ -139,8 +139,9 @@ class BatchWriter:
 
         An audit table, for example, stores the events themselves.
 
-        With `moldau.envelopes=auto`, events are stored if the field whitelist, or else the table's columns, name fields
-        of the event itself, such as `op`. If the table does not exist yet, the primary key mode decides.
+        With `moldau.envelopes=auto`, events are stored if the field whitelist names fields of the event itself, such as
+        `op`, and no fields of the row. Without a whitelist, the table's columns are examined for such event fields. If
+        the table does not exist yet, the result depends on the primary key mode.
         """
         options, value = self._options, record.value
         if options.envelopes != "auto":
@@ -194,7 +195,7 @@ class BatchWriter:
             self.rows.write(name, pending)
 
     def _without_placeholders(self, record: SinkRecord) -> SinkRecord:
-        """Remove the fields that hold the placeholder for an unchanged value from a flattened record.
+        """Return a flattened change event without the fields that hold the placeholder for an unchanged value.
 
         The ExtractNewRecordState transform leaves such placeholders in the row. If a record has no Debezium schema,
         fields are removed only if at least one of them equals the placeholder's text.
@@ -338,8 +339,8 @@ def _is_keyless(record: SinkRecord) -> bool:
     """Return whether a record is from a captured table without a key."""
     if record.key is not None or (kind := event_kind(record)) is EventKind.METADATA:
         return False
-    # A truncate event never has a key, even if its table has one. It counts as keyless only if it was sent just to
-    # carry the header `moldau.snapshot`.
+    # A truncate event never has a key, so it says nothing about its table's key. The exception is a truncate event that
+    # was sent only to carry the header `moldau.snapshot`, which counts as keyless.
     if kind is EventKind.CHANGE and record.value["op"] == "t":
         return (mark := find_mark(record.headers)) is not None and mark.carrier
     return is_captured(record) or AWAITS_SNAPSHOT in record.headers

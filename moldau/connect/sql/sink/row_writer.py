@@ -127,8 +127,8 @@ class RowWriter:
     def follow(self, name: TableName, records: Sequence[SinkRecord], *, are_envelopes: bool) -> Sequence[SinkRecord]:
         """Apply the source's column renames to the table, and return the records with the current names.
 
-        Call this before writing the records. It also remembers whether they come from a capture connector, and from
-        which kind of database. It can raise NeedsDdl even in a database with transactional DDL.
+        Call this before writing the records. The method also notes whether the records come from a capture connector,
+        and from which kind of database. It can raise NeedsDdl even in a database with transactional DDL.
         """
         if not records:
             return records
@@ -150,7 +150,7 @@ class RowWriter:
 
     @contextmanager
     def as_replica(self, table: SqlTable) -> Iterator[None]:
-        """Prepare to delete captured rows in the block, by turning off foreign keys where that is safe."""
+        """Return a context for deleting rows from a table's copy. Foreign keys are turned off if that is safe."""
         self.errors.enter(table.name)
         self._replica.is_captured = True
         self._replica.enter_for_removal(table)
@@ -317,10 +317,10 @@ class RowWriter:
     def _write_by_source_key(
         self, name: TableName, records: Sequence[SinkRecord], changes: Sequence[RowChange], captured: bool
     ) -> None:
-        """Write captured changes that have the same key fields, and handle a change of the source's key.
+        """Write change events that have the same key fields, even if the source table's primary key was replaced.
 
-        Changes that still have an old primary key are applied one by one. For a new key, raise NeedsMigration to change
-        the table's primary key.
+        Events from before that replacement are applied one by one. If the target table needs the new primary key first,
+        raise NeedsMigration.
         """
         table, keys, primary_keys = self._tables.get(name), tuple(changes[0].key), self.primary_keys
         if table is None or not primary_keys.differs(table, keys, records[-1]):
@@ -583,7 +583,7 @@ class RowWriter:
     ) -> None:
         """Set newly added NOT NULL columns to their defaults in all existing rows.
 
-        The source has done the same, but sends no change events for it.
+        The source database has filled its own rows in the same way, without producing change events.
         """
         for field in fields:
             schema = _first(schemas, field)

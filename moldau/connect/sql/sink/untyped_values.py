@@ -133,8 +133,7 @@ class UntypedValues:
 def _is_flattened(record: SinkRecord) -> bool:
     """Return whether the record is a flattened change event without a types header.
 
-    A record with that header may still lack a schema, if its values did not match the header's types. The result is
-    False for such a record too.
+    Only the presence of the header counts, even if its types did not match the record's values.
     """
     names = {name for name, _ in record.headers}
     return CAPTURE_HEADER in names and TYPES_HEADER not in names and event_kind(record) is None

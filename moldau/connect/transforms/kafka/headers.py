@@ -102,7 +102,7 @@ class HeaderFrom(ReadsStructs):
 
 
 def _literal(text: str) -> Any:
-    """Parse a header literal as Kafka Connect does: text that begins like a time or a number becomes one."""
+    """Parse a header literal as Kafka Connect does. If it begins like a time or a number, it is read as such."""
     if text == "null":
         return None
     first = _DELIMITER.split(text, 1)[0].strip()

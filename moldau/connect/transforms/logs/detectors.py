@@ -1,8 +1,8 @@
 """Finds personal data in text, in linear time: email addresses, card numbers, IP addresses, IBANs and phones.
 
 A detector has two searches. `find` is exact. `hints` is a fast prefilter over many values at once, encoded as UTF-8 or
-MessagePack. Values without a hint are skipped, so `hints` must never miss a value that `find` could match. It must also
-allow for a plus in place of a space.
+MessagePack. Values without a hint are skipped, so `hints` must never miss a value that `find` could match. This
+includes URL-encoded values, in which "+" stands for a space.
 """
 
 from __future__ import annotations
@@ -29,8 +29,8 @@ class Detector(NamedTuple):
     find: Callable[[str], Spans]
     hints: Hints | None = None
     shortest: int = 1  # the minimum length of a match
-    reads_escapes: bool = True  # whether it also searches the decoded forms of a text
-    is_delimited: bool = False  # whether the text around a match decides where it ends
+    reads_escapes: bool = True  # whether a text is also searched with its escapes, such as %40, decoded
+    is_delimited: bool = False  # whether the end of a match depends on the surrounding text
 
 
 def positions(content: bytes, part: bytes) -> Iterator[int]:

@@ -86,7 +86,7 @@ def moves_object(old: str, new: str, later_fields: Collection[str]) -> bool:
     """Return whether renaming `old` to `new` should also rename the flattened subfields of `old`.
 
     The subfields keep their names if `new` is itself a subfield of `old`, as in renaming `user` to `user.name`. They
-    also keep them if a later transform, such as a mask, still uses the old name.
+    also keep their names if a later transform, such as a mask, still refers to `old`.
     """
     return old not in later_fields and not part_names([new, *later_fields], old)
 

@@ -121,7 +121,7 @@ class Sample(LogTransform):
 
         1. The rate at which the record was already sampled, or 1.
         2. The record's hash, or None if the record always passes.
-        3. Whether identical lines get the same hash only because they have no offsets.
+        3. Whether the hash covers only the record's value, so that the caller must tell identical lines apart.
         """
         value = readable(data)
         before = value.get(self._field) if type(value) is dict else None
@@ -318,11 +318,12 @@ class Throttle(_Windowed):
             return True
         if record.offset is not None:
             if record.offset < self._offsets.get((record.topic, record.partition), 0):
-                self._known.clear()  # a sink reads records again, and they must not count twice
+                self._known.clear()  # the sink has gone back to earlier records, which must not count twice
             if len(self._offsets) >= self._most_keys:
                 self._offsets.clear()
             self._offsets[record.topic, record.partition] = record.offset
-        # Each window has its own count, because the times of different files or partitions are far apart.
+        # Keep a count for each window, and not only for the latest. Records from different files or partitions may have
+        # very different times.
         key = identity, time_ms // self._window_ms
         number: int = self._known.get(key, 0) + 1
         self._remember(key, number)

@@ -3,8 +3,8 @@
 New releases of the log parsers can add fields, and that must not stop the sink. A field that a strict mapping lacks is
 therefore left out. A field such as `level` or `time` is left out or renamed if the mapping has another type for it.
 
-The fields are learned from the cluster's errors. That needs no right to read the mapping, and also works through an
-alias.
+The sink learns the rejected fields from Elasticsearch's error messages. It therefore needs no permission to read the
+mapping, and can also write through an index alias.
 """
 
 from __future__ import annotations
@@ -64,8 +64,8 @@ class StrictMappings:
     def learn(self, payload: bytes, action: Action, result: Result) -> bytes | None:
         """Remove or rename the field that the cluster's error names, and return the new payload.
 
-        Return None if that cannot fix the error. A field that a strict mapping lacks is remembered, and is also removed
-        from later documents.
+        Return None if that cannot fix the error. If the error says that a strict mapping lacks the field, the field is
+        also removed from later documents.
         """
         reasons = (cause.reason or "" for cause in result.causes() if cause.type == "strict_dynamic_mapping_exception")
         if (match := next(filter(None, map(_UNKNOWN_FIELD.search, reasons)), None)) is None:
@@ -94,8 +94,8 @@ class StrictMappings:
         """Fix a payload whose log field, such as `level` or `time`, has another type than in the mapping.
 
         The field is removed if it only repeats the record's severity or timestamp. Otherwise it is renamed, for example
-        from `level` to `level_`. If the new name is rejected too, the field is removed. The conflict is not remembered,
-        because other values may fit. Return None if the error is about any other field.
+        from `level` to `level_`. If the new name is rejected too, the field is removed. Later documents are not
+        affected, because their values may have the right type. Return None if the error is about any other field.
         """
         matches = (_CONFLICTING_FIELD.match(cause.reason or "") for cause in result.causes())
         names = (match[2] or match[1] for match in matches if match)

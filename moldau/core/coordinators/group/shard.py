@@ -92,8 +92,8 @@ class GroupShard:
         elif request.group_id in self.shares.by_id:
             out.reply(waiter, JoinResult(error=ErrorCode.INCONSISTENT_GROUP_PROTOCOL, member_id=NO_MEMBER))
         elif group is None:
-            # The group does not exist. `create` has already run, and would have created it for a new member with valid
-            # protocols. So if this member is new, its protocols are invalid.
+            # `create` has already run, and creates the group for any new member with valid protocols. The group does
+            # not exist, so either this member is not new, or its protocols are invalid.
             is_new = request.member_id == NO_MEMBER
             error = ErrorCode.INCONSISTENT_GROUP_PROTOCOL if is_new else ErrorCode.UNKNOWN_MEMBER_ID
             out.reply(waiter, JoinResult(error=error, member_id=request.member_id))

@@ -92,4 +92,4 @@ def _matches(log: PartitionLog, scope: RunScope) -> bool:
         return False
     if scope.end <= log.start_offset or scope.anchor == anchor_at(log, scope.end):
         return True
-    return scope.anchor == int(crc32c(_header_before(log, scope.end)))  # earlier releases computed the anchor this way
+    return scope.anchor == int(crc32c(_header_before(log, scope.end)))  # the checksum of earlier releases

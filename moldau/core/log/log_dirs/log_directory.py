@@ -110,7 +110,8 @@ class LogDirectory:
         self.siblings: Sequence[str] = ()  # the broker's other log directories
         self.unfinished: list[Key] = []  # partitions that were moving here when the last run ended
         self.arriving: set[PartitionLog] = set()  # logs in the last step of moving here
-        self.damaged_copies: dict[tuple[bytes, int], str] = {}  # old files of replicas under repair, by topic id
+        # The paths of the old files of replicas that are being repaired, by topic id and partition.
+        self.damaged_copies: dict[tuple[bytes, int], str] = {}
         self.vanished: dict[Key, int] = {}  # recovery points of partitions whose directory is gone
         self.cordoned = False  # a cordoned directory gets no new partitions
         self.ignores_case = False  # whether file names are case-insensitive, as is the default on macOS
@@ -130,7 +131,8 @@ class LogDirectory:
         self._closing: Pending[bool] | None = None
         self._broker_epoch: int | None = -1
         self.last_broker_epoch = -1  # from the clean-shutdown marker; -1 after a crash
-        self.unconfirmed = False  # a crash may have shortened its logs, and replication has not checked yet
+        # True while a crash may have shortened the logs here, and replication has not checked them yet.
+        self.unconfirmed = False
         self._checkpointed_ms = clock.monotonic_ms()
         self.deleter = FileDeleter(files, clock, workers.files)
         self._retention = RetentionChecker(self._all_logs, call_soon)
@@ -139,7 +141,8 @@ class LogDirectory:
         self._start_waits: list[SavedCallback] = []
         self._has_stale_watermarks = False  # the checkpoint still lists a deleted or moved log
         self._erasing: dict[Key, int] = {}  # how many checkpoint files still list each deleted partition
-        self._newcomers: dict[Key, list[PartitionLog]] = {}  # new logs, paused while their name is in `_erasing`
+        # New logs that are paused, because a checkpoint file still lists a deleted log of the same name.
+        self._newcomers: dict[Key, list[PartitionLog]] = {}
 
     @property
     def id(self) -> bytes:
@@ -265,8 +268,9 @@ class LogDirectory:
         self.checkpoints.logs = self._all_logs
         self.checkpoints.on_idle = self._checkpoint_done
         self.checkpoints.filesystem_handle = self._sync_handle()
-        # Background syncs need more dirty files before they switch from fdatasync to syncfs. No response waits for
-        # them, and syncfs would also flush the logs that are configured to rely on the page cache.
+        # With many dirty files, one syncfs replaces the fdatasync calls. Background syncs use a higher threshold for
+        # this, because no response waits for them. Also, syncfs would flush even the logs that are configured to rely
+        # on the page cache.
         threshold = max(BACKGROUND_FDATASYNC_MAX, self.writer.durable_rounds.syncfs_threshold)
         if self._config.sync_method == "auto":
             self.writer.background_rounds.syncfs_threshold = self.checkpoints.syncfs_threshold = threshold
@@ -631,7 +635,8 @@ class LogDirectory:
         for log in self.logs.values():
             log.producers.remove_expired(now, silence_ms)
             if log.producers.unstable:
-                log.producers.stable(log.committed_offset)  # called to forget ended transactions even if nobody reads
+                # This call drops ended transactions from memory, which otherwise needs a read of the log.
+                log.producers.stable(log.committed_offset)
             if log.flush_ms_due(now):
                 self.writer.background_rounds.request(log)
         self.writer.background_rounds.start()
@@ -687,9 +692,9 @@ class LogDirectory:
     def shut_down(self, broker_epoch: int | None = -1) -> Pending[bool]:
         """Write, sync and checkpoint everything, and finally write the clean-shutdown marker.
 
-        The result is True on success and False if the disk fails. The caller stops appends first, applies a timeout,
-        and calls `close` afterwards. Pass None as `broker_epoch` to skip the checkpoint if the directory is about to be
-        deleted.
+        The result is True on success and False if the disk fails. The caller must stop appends first, limit the wait
+        with a timeout, and call `close` afterwards. If the directory is about to be deleted, pass None as
+        `broker_epoch` to skip the checkpoint.
         """
         if self.offline or self._handle is None:
             return completed(False)

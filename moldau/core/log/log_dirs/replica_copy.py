@@ -49,7 +49,10 @@ class MoveRollbackFailed(StorageError):
 
 
 class CopyRound(NamedTuple):
-    """The files to copy in one round of a move. `gone` lists earlier copies whose originals have been deleted."""
+    """The files to copy in one pass of moving a partition to another log directory.
+
+    `gone` lists the files from earlier passes that must be removed, because their originals were deleted.
+    """
 
     pieces: Sequence[FileRange]
     small: Sequence[SmallFile]
@@ -57,7 +60,10 @@ class CopyRound(NamedTuple):
 
 
 class FinalCopy(NamedTuple):
-    """The last round of a move and the paths to rename. `contents` lists files to write from scratch."""
+    """The work that ends a partition's move: the remaining files to copy, and the directories to rename.
+
+    `contents` lists files to write from scratch.
+    """
 
     rest: CopyRound
     contents: Sequence[tuple[str, bytes]]
@@ -68,7 +74,7 @@ class FinalCopy(NamedTuple):
 
 
 def copy_round(files: Files, what: CopyRound) -> None:
-    """Copy and sync the files of one round of a move. A range that starts at 0 replaces the target file."""
+    """Copy and sync a set of a partition's files. A byte range that starts at 0 replaces the target file."""
     unlink_all(files, what.gone)
     for piece in what.pieces:
         _write(files, piece.path, piece.start, piece)

@@ -30,8 +30,8 @@ Notify = Callable[[BaseException | None], None]
 class CachedChunk(LogReader):
     """A downloaded part of a remote segment, readable like a local log.
 
-    It stays open at least until the current iteration of the event loop ends. Slices and borrowed files stay valid
-    after its eviction.
+    It stays open at least until the current iteration of the event loop ends. File slices and open files that a reader
+    has taken from the chunk stay valid even after the chunk is evicted.
     """
 
     __slots__ = ("aborted", "reads")

@@ -96,7 +96,8 @@ class BrokerTransition(NamedTuple):
 
     They are written in the order `first`, `partitions`, `last`. `first` and `last` change the broker's registration.
 
-    `partitions` can be called again with a later image, and then yields what remains to be done.
+    `partitions` is a function that yields the partition changes for an image. With a later image, it yields only the
+    changes that are still missing.
     """
 
     first: list[MetadataRecord]

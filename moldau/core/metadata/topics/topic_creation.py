@@ -112,7 +112,7 @@ def decide_creation(
 def _partition_count(topic: NewTopic, defaults: TopicDefaults) -> int:
     """Return how many partitions a new topic counts towards the request's limit.
 
-    A negative count is treated as 0, so that it cannot make room for other topics.
+    A negative count is treated as 0. Otherwise it would lower the total, and let other topics exceed the limit.
     """
     if topic.assignments:
         return len(topic.assignments)

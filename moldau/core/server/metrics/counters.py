@@ -61,7 +61,10 @@ def error_fields(message: type[Any]) -> ErrorFields | None:
 
 
 def timing(encode: Callable[[Any], E], times: deque[int], now_ns: Callable[[], int] = time.perf_counter_ns) -> Any:
-    """Wrap the encoder of one response. When the wrapper is called, it adds the time elapsed since now to `times`."""
+    """Start timing a request, and return a wrapper around the encoder of its response.
+
+    The wrapper appends the elapsed nanoseconds to `times`, and then encodes the response.
+    """
     begun = now_ns()
 
     def encode_and_note(answer: Any) -> E:

@@ -109,7 +109,8 @@ class RepeatedProduce(DelayedSingleProduce):
         """
         ctx, endpoint, stop = self._ctx, self._endpoint, end - 3
         account = ctx.account
-        # Measure this request's time for the tenant. An estimate from the slower general path would be too high.
+        # Measure the handling time that is charged to the tenant. An estimate would be too high, because estimates come
+        # from the slower general path.
         began_ns = 0 if account is None else perf_counter_ns()
         read, template, at, pack_response, response_size, response_head = self._layout
         frame_size, api, correlation, common, index, size, more = read(view)

@@ -62,7 +62,7 @@ class ResponseQueue:
         self._on_broken = on_broken
         self._on_completed: Callable[[Any], None] = self._completed
         self._call_soon = call_soon
-        self.due = False  # the head is complete and a send is scheduled
+        self.due = False  # whether the first response is complete, and its sending is scheduled
         # The responses, oldest first. An entry is (Pending, correlation id, endpoint) or (encoded chunks, 0, None). The
         # first entry is always a Pending. If that Pending is done, a send is already scheduled.
         # Only one other class changes this queue: `RepeatedProduce` adds itself when the queue is empty, and later
@@ -194,7 +194,7 @@ class ResponseQueue:
         return ready
 
     def _encode_completed(self) -> None:
-        """Encode and hold responses that completed while an earlier one is still pending."""
+        """Encode the responses that are complete, but must stay queued behind an incomplete response."""
         for at, (answer, correlation, endpoint) in enumerate(self.queue):
             if endpoint is not None and answer.done:
                 self.queue[at] = (self._held(answer.value, correlation, endpoint), 0, None)

@@ -32,7 +32,10 @@ def crash_note(epoch: int, controller: NodeAddress | None) -> str:
 
 
 def fence_crashed_broker(settings: Mapping[str, str], note: str) -> None:
-    """Ask the controller to fence this broker. One attempt is enough: the restarted broker asks too."""
+    """Ask the controller to fence a crashed broker. `note` is the result of `crash_note`.
+
+    A failed request is not retried, because the broker also asks to be fenced after its restart.
+    """
     asyncio.run(_send_fence_request(settings, note))
 
 

@@ -41,7 +41,7 @@ K = TypeVar("K")
 M = TypeVar("M")
 
 QuotaIdentity = tuple[str, str]  # the user's name, and the client id
-MeteredLimit = tuple[float, WindowedRate]  # a limit, and the meter that counts for it
+MeteredLimit = tuple[float, WindowedRate]  # a limit, and the meter that measures the usage against it
 RequestStart = tuple[int, int]  # a request's throttle time so far in ms, and its start time in ns
 QuotaLimit = tuple[float, tuple[str, str | None, str | None]]  # the limit, and the key of its meter
 # One level of quota precedence: the entity to look up, and the user and client id that identify its meter.
@@ -88,7 +88,7 @@ class MutationQuota:
 class ClientMeters:
     """One client's quota meters, cached across its requests.
 
-    Valid while `epoch` matches the quota manager's, and the principal and client id are unchanged.
+    The cache is stale once the quota manager's `epoch`, the principal or the client id changes.
     """
 
     __slots__ = ("_clock", "_meters", "_quotas", "client_id", "epoch", "principal", "quota_identity")
@@ -106,7 +106,8 @@ class ClientMeters:
         """Apply quotas before a request is handled: charge a Produce, or cap the size of a Fetch.
 
         Return the throttle time so far and the start time, or None if no further accounting is needed. `lately_ms` is
-        the time of the broker's last timer tick. It saves a clock call for a client that is far below its limit.
+        the time of the broker's last timer tick. If a client is far below its limit, this approximate time is used
+        instead of reading the clock.
         """
         held_ms = 0
         if type(request) is SingleBatchProduce or type(request) is ProduceRequest:
@@ -256,8 +257,8 @@ class ClientQuotaManager:
     def read(self, who: QuotaIdentity, size: int, held_ms: int, now_ms: int) -> int:
         """Charge a Fetch response and return the throttle time. `held_ms` is the throttle time so far.
 
-        A throttled client's records are neither sent nor charged. An idle client gets its records regardless of their
-        size, so that a batch larger than the quota cannot block it forever.
+        A throttled client's records are neither sent nor charged. The exception is a client that has been idle: it gets
+        its records regardless of their size. Otherwise, a batch larger than the quota would block it forever.
         """
         limit = self.limit(FETCH, *who)
         if limit is None or held_ms:

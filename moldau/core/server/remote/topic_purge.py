@@ -71,8 +71,8 @@ class TopicPurge:
     def _overdue(self, now_ms: int, config: RemoteConfig) -> str:
         """Return a message if the active controller is late in purging a deleted topic, and "" otherwise.
 
-        The controller cannot be relied on to report this: health checks ask only brokers, and it may not have tiered
-        storage configured.
+        The controller may not report the delay itself: health checks ask only brokers, and the controller may not have
+        tiered storage configured.
         """
         seen = self._seen_ms
         self._seen_ms = {folder: seen.get(folder, now_ms) for folder in self._controller.image.config(*DELETIONS)}

@@ -27,7 +27,7 @@ from moldau.core.server.share.persister import UNAVAILABLE, StatePersister
 log = logging.getLogger("moldau.groups")
 
 CHECKS_AT_ONCE = 20
-STATE_EPOCH = 0  # below every group's epoch, so that a concurrent reset of the offsets wins
+STATE_EPOCH = 0  # lower than any group's epoch, so that a concurrent offset reset overrides the recreated state
 
 
 class LostStateCheck:

@@ -21,7 +21,8 @@ TICK_SLACK_MS = 20  # the interval is shortened by this much, so that a slightly
 class TenantLimiter:
     """Holds a usage account for each tenant that has connected to this broker or has data on it.
 
-    `identity` is the node id and a string that differs at each start. `send` is None on a controller-only node.
+    `identity` is the node id and a string that differs at each start. `send` sends a request to another broker, and is
+    None on a controller-only node.
     """
 
     def __init__(

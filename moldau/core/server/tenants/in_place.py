@@ -1,8 +1,8 @@
 """Fast paths that add a tenant's prefix in place, for the small requests that consumers repeat.
 
 They can be used for an API whose responses are not cached, have no error messages, and name only topics from the
-request. If any name needs more than the prefix, such as a shared topic's alias, the whole request goes through the
-general mapping.
+request. Some names cannot be translated by just adding the prefix, such as the alias of a shared topic. A request with
+such a name takes the general, slower path.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def group_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) ->
 def topics_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> None:
     """Install a fast path that adds the tenant's prefix to a request and strips it from the response.
 
-    The request must have `topics` by name, and either `group_id` or `replica_id`.
+    The request must have a list `topics` that identifies topics by name, and a field `group_id` or `replica_id`.
     """
     fields = {field.name: field for field in schema_of(endpoint.api.request).fields}
     topic = (fields["topics"].item or fields["topics"]).struct

@@ -52,8 +52,8 @@ class TypedMessageReader:
         self._linked = linked
         self._loaders: dict[str, Conversion] = dict(_LOADERS)
         self._messages: dict[tuple[int, ...], tuple[Any, Conversion]] = {}
-        # Some message indexes are ambiguous. This maps them to their two possible message types. Each record's data
-        # decides between the two.
+        # A record names its message type by a list of indexes. Some lists can mean two types, which are stored here.
+        # The type is then chosen for each record, by examining its data.
         self._ambiguous: dict[tuple[int, ...], list[Any]] = {}
 
     def __call__(self, data: bytes, start: int) -> Any:
@@ -74,7 +74,10 @@ class TypedMessageReader:
             raise SchemaError(f"the data is not a valid {name}: {excerpt(str(error), 200)}") from None
 
     def _message_at(self, path: tuple[int, ...], data: bytes) -> tuple[Any, Conversion]:
-        """Return the message class and its converter for these indexes. Cache them if they are unambiguous."""
+        """Return the message class and the converter for a record's message indexes, `path`.
+
+        The result is cached if the indexes can mean only one class.
+        """
         candidates = self._ambiguous.get(path) or self._linked.paths.candidates(path)
         descriptor = self._linked.paths.choose(candidates, data)
         load = self._loaders.get(descriptor.full_name) or self._loader(descriptor)

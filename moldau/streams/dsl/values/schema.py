@@ -70,7 +70,7 @@ class ValueType:
 
     @property
     def is_nested(self) -> bool:
-        """Whether any field may be mutable, or may not survive a round trip through a data frame."""
+        """Whether any field may be mutable, or may change when it is stored in a data frame and read back."""
         return self.schema.is_open or bool(self.union) or not all(kind.is_exact for kind in self.schema.values())
 
     @property
@@ -197,8 +197,8 @@ def column_name(field: str, value: ValueType) -> str:
 def struct_type(name: str, fields: Sequence[ValueField], **options: Any) -> ValueType:
     """Generate a Struct class with these fields, and return its `ValueType`.
 
-    The Struct's constructor does not use the fields' defaults. They appear only in the registry schemas that are
-    derived from the Struct, so that adding a field is a compatible change.
+    The fields' defaults appear only in the registry schemas that are derived from the Struct. There they make adding a
+    field a compatible change. The Struct's constructor does not use them.
     """
     stated = {shapes.SCHEMA_DEFAULTS: {field.name: field.default for field in fields}}
     names = {field.name: field.encode_name for field in fields}

@@ -63,7 +63,8 @@ class KeyOrder:
     def has_certain_place(self, key: Key) -> bool:
         """Return whether a key from the binlog can be compared reliably with a cursor.
 
-        Such a key holds decoded text, which in some character sets does not convert back to the same bytes.
+        The binlog's text values are already decoded. In some character sets, encoding them again gives different bytes,
+        which may sort differently.
         """
         return all(_PORTABLE.fullmatch(str(key[index])) for index in self._by_bytes)
 

@@ -255,7 +255,7 @@ class ConsumerGroupManager:
     def classic_heartbeat(
         self, group_id: str, member_id: str, instance_id: str | None, generation: int, now: ClockReading
     ) -> ErrorCode:
-        """Handle a classic member's Heartbeat, and tell it to rejoin if it has to reconcile."""
+        """Handle a classic member's Heartbeat, and tell the member to rejoin if its assignment must be updated."""
         group = self.by_id[group_id]
         error = classic_members.check_member(group, member_id, instance_id, generation)
         if error is not ErrorCode.NONE:

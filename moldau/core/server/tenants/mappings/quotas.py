@@ -1,7 +1,8 @@
-"""Maps the client quota APIs for tenants. `moldau.core.metadata.security.tenant_quotas` has the stored form.
+"""Translates the client quota APIs between the names that a tenant sees and the stored names.
 
 A tenant's quota for a client id is stored with an extra user component, which identifies the tenant. Quota entities are
-therefore mapped as a whole instead of field by field.
+therefore translated as a whole instead of field by field. `moldau.core.metadata.security.tenant_quotas` defines the
+stored form.
 """
 
 from __future__ import annotations
@@ -41,7 +42,11 @@ def _with_entity(entry: Any, names: Names, part: type[Any]) -> Any:
 
 
 def _describe(scope: TenantScope, request: DescribeClientQuotasRequest, serve: Serve) -> Any:
-    """Describe a tenant's quotas: fetch all user quotas, map them, and then apply the client's filter."""
+    """Serve a tenant's DescribeClientQuotas.
+
+    Fetch all user quotas, keep those that belong to the tenant, and convert their names to the form that the tenant
+    sees. Then apply the client's filter.
+    """
     components = [(part.entity_type, part.match_type, part.match) for part in request.components]
     wanted = quota_filter(components, strict=request.strict)
     if isinstance(wanted, Refusal):
