@@ -136,7 +136,8 @@ class ConnectClient(WorkerClient):
     def connectors(self) -> list[ConnectorStatus]:
         """Return the status of every connector, sorted by name."""
         listing = self.ask("GET", "/connectors?expand=status&expand=info")
-        # Some workers ignore `expand`, or support only one at a time. Each connector is then read separately.
+        # Some workers ignore `expand`, or accept only one of its values per request. Each connector is then read
+        # separately.
         if isinstance(listing, list) or not all("status" in entry and "info" in entry for entry in listing.values()):
             return [self.connector(str(name)) for name in sorted(listing)]
         return [_status(listing[name]["status"], listing[name]["info"]) for name in sorted(listing)]

@@ -56,7 +56,7 @@ def exact_number(text: str) -> float | Decimal:
 def number_as_written(text: str) -> float | msgspec.Raw:
     """Parse a JSON number as a float if that keeps its digits, and otherwise return it as raw JSON.
 
-    A Decimal would not work here, because converters write it as bytes.
+    A Decimal is not used, because converters would write it as bytes.
     """
     number = exact_number(text)
     return number if isinstance(number, float) else msgspec.Raw(text.encode())

@@ -27,7 +27,7 @@ from moldau.cli.common.errors import CliError
 
 STATUS = "status"
 
-_LOCK_WAIT_S = 3.0  # how long to wait for the lock, which the parts of a killed `up` may still hold
+_LOCK_WAIT_S = 3.0  # how long to wait for the lock, which the children of a killed `up` may still hold
 _HINT = 'the key state = "DIRECTORY" at the top of the file selects another directory'
 
 
@@ -46,7 +46,7 @@ class StateDirectory:
     def __init__(self, path: Path, log_file_bytes: int) -> None:
         self.path = path
         self.logs = path / "logs"
-        self.locks: tuple[int, ...] = ()  # the lock's descriptor, which each part inherits
+        self.locks: tuple[int, ...] = ()  # the lock's descriptor, which each child process inherits
         self.on_error: Callable[[str], None] = lambda _: None
         self._log_file_bytes = log_file_bytes
         self._is_failing = False
@@ -80,7 +80,10 @@ class StateDirectory:
             self._failed(error)
 
     def log(self, part: str, lines: Sequence[str]) -> None:
-        """Append lines to a part's log file. A write error is reported once, and does not stop the platform."""
+        """Append lines to the log file of the process named `part`.
+
+        A write error is reported once, and does not stop the platform.
+        """
         try:
             if not self.logs.is_dir():  # someone has deleted the directory
                 self._create()

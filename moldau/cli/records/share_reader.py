@@ -94,7 +94,10 @@ class CliShareConsumer:
         self._consumer.close()
 
     def batches(self, between: Callable[[], None]) -> Iterator[list[Message]]:
-        """Yield batches until `count` is reached. Call `accept` after each. `between` may raise to stop the loop."""
+        """Yield batches until the requested number of records is reached. Call `accept` after each batch.
+
+        `between` is called before each poll, and may raise an exception to stop the loop.
+        """
         printed = 0
         while self._count is None or printed < self._count:
             between()
@@ -136,7 +139,7 @@ class CliShareConsumer:
             )
 
     def _check_group(self, cluster: Admin) -> None:
-        """Raise an error if the name cannot be used as a share group, and say if existing records will be skipped.
+        """Raise an error if the name cannot be used for a share group. Print a note if records will be skipped.
 
         In these cases the consumer would otherwise wait without an explanation.
         """

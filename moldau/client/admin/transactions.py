@@ -194,7 +194,8 @@ def abort_hanging(connection: Connection, partition: PartitionKey, start_offset:
     """Abort and return the hanging transaction that starts at an offset of a partition.
 
     Raise NotFound if no open transaction starts there. Raise KafkaError if the coordinator still knows the transaction.
-    Aborting it here would be unsafe, because its producer could still commit the other partitions.
+    Aborting such a transaction in one partition would be unsafe, because its producer could still commit it in the
+    others.
     """
     with BrokerPool(connection) as brokers:
         wanted = partition, start_offset

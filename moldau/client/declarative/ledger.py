@@ -72,10 +72,11 @@ class Ledger:
 
     @cached_property
     def topic(self) -> str:
-        """The topic that stores this set's records.
+        """The topic that records which items this set of files has created.
 
-        Until its own topic exists, a named set uses the shared topic in two cases: version 0.2 stored the set there, or
-        the user has access only to the shared topic. The lookup can raise Unreachable or KafkaException.
+        A named set normally has its own topic. If that topic does not exist yet, the default set's topic is used in two
+        cases: version 0.2 stored the named set there, or the user has access only to the default set's topic. The
+        lookup can raise Unreachable or KafkaException.
         """
         dedicated = topic_of(self._set)
         if dedicated == NAME or self._is_visible(dedicated):

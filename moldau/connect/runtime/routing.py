@@ -11,7 +11,10 @@ from moldau.serialization.changes.snapshot_marks import Deletes
 
 
 class TopicRoutes:
-    """Predicts topic names after a connector's transforms. It applies only transforms that need just the name."""
+    """Predicts topic names after a connector's transforms.
+
+    Only transforms that compute the new name from the old name alone are applied.
+    """
 
     def __init__(self, chain: Chain) -> None:
         self._steps = chain.steps
@@ -19,7 +22,7 @@ class TopicRoutes:
         self._routes: dict[str, str] = {}
 
     def route(self, topic: str) -> str:
-        """Return the name of a topic after the routers."""
+        """Return the name that the connector's transforms give a topic."""
         if topic not in self._routes:
             record = Record(topic, {})
             for step in self._routers:
@@ -29,7 +32,7 @@ class TopicRoutes:
         return self._routes[topic]
 
     def passes_tombstones(self, topic: str) -> bool:
-        """Return whether each step is known to keep the tombstones of a topic."""
+        """Return whether all of the connector's transforms are known to keep a topic's tombstones."""
         record = Record(topic, {})
         for step in self._steps:
             if not deletes_after(step, record.topic, Deletes.TOMBSTONE):

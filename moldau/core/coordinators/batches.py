@@ -130,7 +130,7 @@ def read(data: bytes) -> CoordinatorBatch:
 
 
 def transaction_end(contents: CoordinatorBatch) -> ControlRecordType | None:
-    """Return whether a control batch holds a COMMIT or an ABORT marker, or None if it has neither."""
+    """Return the type of the marker in a control batch, COMMIT or ABORT, or None if it has neither."""
     for key, _ in contents.pairs:
         if len(key) >= _CONTROL_KEY.size:
             _, kind = _CONTROL_KEY.unpack_from(key)

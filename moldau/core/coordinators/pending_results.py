@@ -60,7 +60,7 @@ def gather_pending(answers: Sequence[T | Pending[T]]) -> list[T] | Pending[list[
 
 
 def with_weight(answer: T, entries: int) -> T:
-    """Charge a pending `answer` to the memory budget for a request with this many entries."""
+    """If `answer` is pending, add the memory for `entries` request entries to its estimated size."""
     if isinstance(answer, Pending):
         answer.weight += ENTRY_WEIGHT * entries
     return answer

@@ -85,7 +85,7 @@ class ReceivePool:
         self.small_room = self.shared_view[:SCARCE_BYTES]
         self._free: list[bytearray] = []
         self._common = budget.limit - min(frame_max, budget.limit // 2)
-        self._first: object = None  # the frame that may use the reserved part
+        self._first: object = None  # the frame that may use the budget's reserve
 
     def acquire(self, capacity: int) -> bytearray:
         """Return a buffer of at least `capacity` bytes, with undefined content."""
@@ -266,8 +266,8 @@ class UnhandledBytes:
     def keep(self, rest: memoryview) -> None:
         """Keep unhandled frames for later.
 
-        The bytes are normally copied out of the shared buffer. A view of an earlier copy is kept as it is, as long as
-        it covers more than half of that copy.
+        The bytes are normally copied, because the shared buffer will be overwritten. If `rest` is already a view of
+        such a copy, it is not copied again until it has shrunk to half of that copy.
         """
         if rest:
             whole = rest.obj

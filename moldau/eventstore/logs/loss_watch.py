@@ -19,7 +19,7 @@ logger = logging.getLogger("moldau.eventstore")
 
 
 class LossWatch:
-    """Detects lost records by looking up the newest known batch after each interruption.
+    """Detects lost records by looking up the newest known batch after each broken connection or leader change.
 
     `losses` counts how often that batch was missing. A batch that the log cleaner removed counts too.
     """
@@ -29,7 +29,8 @@ class LossWatch:
         self._topic = topic
         # The newest known batch of each partition: its base offset, and either its timestamp or its bytes.
         self._newest: dict[int, tuple[int, int | bytes]] = {}
-        self._verified: dict[int, int] = {}  # the topic's `interruptions` counter at each partition's last check
+        # For each partition: how many broken connections and leader changes the client had seen at the last check.
+        self._verified: dict[int, int] = {}
         self._checks: dict[int, asyncio.Task[None]] = {}
 
     def is_verified(self, partition: int) -> bool:
@@ -44,13 +45,14 @@ class LossWatch:
     def wrote(self, partition: int, offset: int, batch: bytes) -> None:
         """Remember a written batch as the newest in its partition, if the client has read that partition.
 
-        A client that only writes has no cached states to protect, and may lack the permission to look a batch up.
+        A client that only writes needs no check for lost records, because it has no cached states that could become
+        wrong. It may also lack the read permission that the check needs.
         """
         if partition in self._newest and offset > self._newest[partition][0]:
             self._newest[partition] = offset, batch
 
     async def verify(self, partitions: Iterable[int]) -> None:
-        """Check the partitions for lost records, if there was an interruption since their last check.
+        """Check the partitions for lost records, if a connection broke or a leader changed since the last check.
 
         Call this before each request whose batches are passed to `read` or `wrote`.
         """
@@ -86,7 +88,8 @@ class LossWatch:
 
     async def _has(self, partition: int, offset: int, time_ms: int) -> bool:
         """Return whether the batch with this offset and timestamp still exists, or is before the log start."""
-        # This request fails while a new leader's high watermark is outdated, which prevents a false alarm.
+        # A new leader's high watermark may be too low at first, which would look like a loss. This request fails until
+        # the high watermark is up to date.
         await self._topic.end(partition)
         try:
             batches = (await self._topic.fetch(partition, offset, one_batch=True)).batches

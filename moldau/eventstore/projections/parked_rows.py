@@ -29,7 +29,8 @@ _C = PARKED.c
 class ParkedRows:
     """The failed and waiting ("parked") events of one version of a view.
 
-    Only a running projection adds and removes rows, with the checkpoint locked. Other clients only set `requested`.
+    Only a running projection adds and removes rows, while it holds the lock on its checkpoint. Other clients only set
+    the column `requested`, to ask that an event be replayed or discarded.
     """
 
     def __init__(self, view: str, version: int) -> None:

@@ -35,7 +35,8 @@ class ColumnType:
 
     `name` is a semantic type without its package, such as MicroTimestamp, or a plain type, such as string.
 
-    Debezium's and Kafka Connect's types of the same name have the same unit. A Decimal without `scale` is text.
+    The package is not needed, because Debezium and Kafka Connect use the same unit for types of the same name. If a
+    Decimal has no `scale`, its values are text.
     """
 
     name: str = ""

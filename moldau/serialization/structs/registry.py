@@ -49,12 +49,12 @@ class StructRegistry:
         self._by_topic: dict[str, StructRegistry] = {}
         self._now_s = now_s
         self._schemas: dict[int | str, CachedSchema] = {}
-        # If a record was copied from another topic, its schema may have to be looked up for that topic. Such schemas
-        # are never evicted, because readers cache them by id.
+        # The schemas of records that were copied from other topics, looked up under the original topic's name. They are
+        # never evicted, because readers cache them by id.
         self._of_origins: dict[int | str, CachedSchema] = {}
         self._unknown: dict[int | str, tuple[str, float]] = {}  # for each unknown id: the error message and its time
         self._read_types: set[str] = set()
-        self._is_fetching = False  # true until a `fetch` has completed without an error
+        self._is_fetching = False  # true from the start of a `fetch` until one completes without an error
 
     def of_topic(self, topic: str) -> StructRegistry:
         """Return the StructRegistry for a topic, and create it on first use."""

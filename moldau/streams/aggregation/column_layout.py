@@ -26,7 +26,8 @@ _decode_cells = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 class ColumnLayout(msgspec.Struct, frozen=True, omit_defaults=True):
     """The order of the cells in an aggregation's stored rows.
 
-    The order is the same as in the program until the first edit, which is the addition or removal of a column.
+    The cells are in the same order as the program's columns until the first edit. Here, an edit means adding or
+    removing a column.
 
     Attributes:
         cells: The name of the cell at each position, or None if its column was removed.

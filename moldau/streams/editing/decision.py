@@ -74,8 +74,8 @@ class Decision:
         comparison, lacks_history = self.comparison, isinstance(error, HistoryMissing)
         required = comparison.at_least(Severity.MEANING)
         optional = comparison.at_least(self._severity).keys() - required
-        # An optional rebuild may be skipped if the program has already run with the edited code. Otherwise one old edit
-        # would block every later start with --rebuild.
+        # An optional rebuild may be skipped if the program has already run with the edited code. If it could not be
+        # skipped, one old edit that cannot be rebuilt would make every later start with --rebuild fail.
         has_run = not required and self._mode is not OnEdit.REBUILD_ALL and _has_run(comparison)
         may_omit = has_run or (lacks_history and (required or self._mode is OnEdit.WATCH))
         if not (optional and may_omit):
@@ -127,9 +127,10 @@ def kept_losses(comparison: Comparison) -> str:
 
 
 def after_kept_tables(comparison: Comparison) -> RebuildScope | None:
-    """Return what to rebuild if the state that an edit made unusable is recomputed from other stored tables.
+    """Plan a rebuild that reads only the program's stored tables, and no input topics.
 
-    Return None if the stored tables are not enough for that.
+    The rebuild covers the state that an edit has made unusable. Return None if the stored tables are not enough to
+    compute that state.
     """
     return comparison.from_stored_tables(*comparison.changed(Severity.UNUSABLE))
 
@@ -137,8 +138,8 @@ def after_kept_tables(comparison: Comparison) -> RebuildScope | None:
 def _include_all(comparison: Comparison) -> None:
     """Mark all steps for a rebuild, as `--rebuild-all` requests.
 
-    A step may later be left out if its input records are gone. That is not allowed for steps and outputs that can be
-    computed from stored tables, because they need no input topic.
+    Most steps are optional: they may be left out if their input records are gone. Steps and outputs that can be
+    computed from stored tables are required, because they need no input records.
     """
     graph = comparison.graph
     stages = (step for step in graph.stages if not RebuildScope(graph, [step], (), is_settled=False).reads_topics)

@@ -42,9 +42,10 @@ class _ReplayedTime(StreamTime):
     final: TimeProgress | None = None
 
     def finish(self, quiet_ms: int, frontier: Frontier) -> None:
-        """Freeze the partition's time. `frontier` is the progress at the last commit, and says whether it was idle.
+        """Freeze the partition's time, with the idle state that it had at the program's last commit.
 
-        `quiet_ms` is how long the partition had been without records at that commit.
+        `frontier` is the progress that was stored with that commit. `quiet_ms` is how long the partition had been
+        without records by then.
         """
         idle_ms, self._earlier_quiet_ms = self._source.idle_ms, quiet_ms
         has_idled = idle_ms is not None and quiet_ms >= idle_ms and self.shown != UNKNOWN
@@ -92,7 +93,8 @@ class ReplayEngine(StreamEngine):
         """Make the next commits emit a step's results that are earlier than the stream time `written`.
 
         The step behaves as if its input were idle. It may then emit results that the old program had not written yet.
-        So `since` gives new start times, which replace the times passed to `restrict`.
+        `since` replaces the argument of `restrict`: it gives the stream time from which each listed step receives
+        records.
         """
         frontiers = (flows[step].frontier for flows in self._flows.values() if step in flows)
         # Do not advance a step that has already reached `written`, because records with that timestamp may still have

@@ -1,7 +1,8 @@
 """Collects the records that a replay writes, and finds which of them the output topics lack.
 
-If an output topic holds a table, it needs the changed rows and tombstones for the removed keys. If it holds a stream,
-its existing records stay. A result is then added only if no record has the same key and timestamp.
+If an output topic holds a table, it needs the changed rows and tombstones for the removed keys. If an output topic
+holds a stream, its existing records stay. A replayed result is added only if no existing record has the same key and
+timestamp.
 
 Everything is kept in the `ReplayStore`. Each key there starts with its kind and a topic:
 

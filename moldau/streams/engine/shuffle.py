@@ -240,8 +240,8 @@ class ShuffleWriter:
         is_repeat_due = self._sent_round != self._clock.repeat_round(now_ms)
         if is_repeat_due or progress._replace(closing=0) != sent._replace(closing=0):
             return True
-        # Skipping small changes saves transactions. That does not matter in a test, so a test's clock sends every
-        # change.
+        # Small changes of the progress are normally not sent, which saves transactions. With a test's clock, every
+        # change is sent.
         step_ms = idle_step_ms(progress) if self._clock.follows is ClockMode.NONE else 1
         return abs(progress.closing - sent.closing) >= step_ms
 

@@ -108,14 +108,16 @@ class _Description:
         self.attributes: set[str] = set()
         self.keywords: set[str | None] = set()
         self.functions: set[ast.AST] = set()
-        self.step_function: object = None  # its arguments are passed by position, so its parameter names do not matter
+        # The function that a step calls. It gets its arguments by position, so its parameter names do not matter.
+        self.step_function: object = None
         self.setup = SetupCode(running, self._is_users)
         self._parameters: list[tuple[str, str]] = []  # pairs of ("function(position)", parameter name)
         self._open_variables: set[tuple[Holder, ...]] = set()
         self._packages: set[str] = set()
         self._numbers: dict[int, tuple[int, object]] = {}  # the object is kept so that its id is not reused
         self._pending = deque[tuple[str, Callable[[], str]]]()
-        self._members: list[tuple[str, str, UsedValue]] = []  # (owner, name, value) of members not yet used
+        # The class members whose names have not occurred in the described code so far, as (owner, name, value).
+        self._members: list[tuple[str, str, UsedValue]] = []
         self._argument_types: set[type] = set()
         self._open_collections: set[int] = set()
         self._uses_getattr = False
@@ -393,7 +395,10 @@ class _Description:
         return sorted(members, key=lambda pair: pair[0])
 
     def _is_written(self, name: str, member: Any) -> bool:
-        """Return whether the user wrote a class member. Generated members vary with Python and library versions."""
+        """Return whether a class member was written by the user, and not generated.
+
+        Generated members must not affect a fingerprint, because they vary with Python and library versions.
+        """
         if not _is_special(name) and not is_hook(name):
             is_internal = name in _GENERATED or name[0] == name[-1] == "_"
             return not is_internal and not isinstance(member, Enum | types.MemberDescriptorType)

@@ -110,8 +110,8 @@ class NewFiles:
         """Detect whether a folder receives the rotated files of a log in another folder (logrotate's `olddir`).
 
         For example, `key` is `old/app.log`, which does not exist, although `old/app.log.1` does. If a followed
-        `app.log` elsewhere begins with the content of the newest rotated file, `old` is that log's folder. The contents
-        must be compared, because copytruncate makes its copy before the log shows any sign of a rotation.
+        `app.log` elsewhere begins with the content of the newest rotated file, that log is rotated into `old`. The
+        contents must be compared, because copytruncate makes its copy before the log shows any sign of a rotation.
         """
         context, (folder, name) = self._context, os.path.split(key)
         files, matched, now_ms = listings.of(folder).files, self._finder.matched, context.clock.now_ms
@@ -133,7 +133,7 @@ class NewFiles:
         The earlier file must have had the same name, and must no longer be followed.
         """
         context, generations = self._context, self._context.generations
-        earlier: dict[str, list[str]] = {}  # generations by their file's name
+        earlier: dict[str, list[str]] = {}  # the ids of files that are no longer followed, by file name
         for key, names in generations.by_key.items():
             if key not in self._finder.matched and not context.trackers.of(key):
                 earlier.setdefault(os.path.basename(key), []).append(next(reversed(names)))

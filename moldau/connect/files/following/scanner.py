@@ -33,8 +33,9 @@ class FileScanner:
     """Keeps the set of tracked files up to date with the file system."""
 
     def __init__(self, context: FollowContext, finder: FileFinder, reader: LineReader, losses: Losses) -> None:
-        # The rotated or deleted files that were last checked through their open descriptor. Every scan checks them,
-        # because inotify may not report their changes, and their inode can be reused once they are closed.
+        # The rotated or deleted files that were last checked through their open descriptor instead of a path. Every
+        # scan checks these files, for two reasons: inotify may not report their changes, and another file can reuse the
+        # inode once the descriptor is closed.
         self.detached: set[FileId] = set()
         self._context = context
         self._finder = finder
@@ -42,7 +43,7 @@ class FileScanner:
         self._losses = losses
         self._new_files = NewFiles(context, finder, reader)
         self._orphans = OrphanedRotations(context, finder)
-        self._searched: dict[str, RotationSearch] = {}  # the searches of the current scan, by key
+        self._searched: dict[str, RotationSearch] = {}  # the current scan's searches, by the log's path
         self._gone: dict[str, int] = {}  # for each log that has no file any more: when that was first noticed
         self._look_for_gone_ms = 0
 
@@ -133,7 +134,7 @@ class FileScanner:
         return list(trackers.values())
 
     def _keys_with_history(self, new_paths: list[str], listings: DirectoryListings) -> set[str]:
-        """Return the keys of the logs that may have been rotated unnoticed, and therefore need a search."""
+        """Return the paths of the logs that may have been rotated unnoticed, so that a search is needed."""
         finder, clock, known = self._finder, self._context.clock, self._context.generations.by_key
         # Stored positions may belong to files that are no longer selected, so leave these files out.
         if clock.is_first_scan:

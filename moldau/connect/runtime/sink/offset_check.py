@@ -87,9 +87,10 @@ class SinkHistoryCheck:
                 raise SinkHistoryLost(self._explanation(sink.name, lost))
 
     def check_new_target(self, name: str, places: Sequence[TopicPartition]) -> Iterator[PipelineError]:
-        """Yield an error if the target has no offsets for these partitions although the group has read them.
+        """Yield an error if the sink's group has committed offsets for these partitions, but its target has none.
 
-        The sink does not start over, because it may have taken over its group and target from Kafka Connect.
+        The target may be new, and lack the earlier records. The sink still does not start over, because the same
+        happens when it takes over a group and a target from Kafka Connect.
         """
         with suppress(KafkaException, MoldauError):  # this check only warns, so it must not fail the task
             if any(map(Admin(self._connection).committed(self._group).get, places)):

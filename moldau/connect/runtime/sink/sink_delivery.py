@@ -25,7 +25,7 @@ from moldau.worker.user_code import require_sync
 
 
 class _Batch(NamedTuple):
-    """Records for the sink, their messages, and the offsets after them."""
+    """Converted records for the sink, the Kafka messages that they came from, and the offsets after them."""
 
     records: Sequence[SinkRecord]
     sources: Sequence[Message]
@@ -103,7 +103,7 @@ class SinkDelivery:
         self._uncounted.clear()
 
     def _write_before_failure(self, records: Sequence[SinkRecord], sources: Sequence[Message]) -> None:
-        """Write the records that precede a bad record, before the task fails.
+        """Write the records that precede a bad record, which is about to fail the task.
 
         The target's contents then do not depend on how the records were batched. This is done only for a sink that
         stores its own offsets, because other sinks would write the records again at each restart.

@@ -130,8 +130,9 @@ class SinkOffsetsTable:
             self._db.connection.execute(OFFSETS.insert().values(row))
 
     def rounds(self) -> bool:
-        """Return whether the database may round values to fit a column, because the sink began in a release
-        that did.
+        """Return whether the database may round values to fit a column.
+
+        This is true if the sink first ran in an earlier release, which always allowed rounding.
         """
         rows = sa.select(OFFSETS.c.topic).where(self._is_own, ~_IS_WRITER)
         with self._db.transaction():
@@ -225,8 +226,9 @@ class SinkOffsetsTable:
     def require_current(self, records: Sequence[SinkRecord]) -> None:
         """Raise OffsetsMoved if the records are stale, because this task has since lost and regained their partition.
 
-        Another task may have written these records meanwhile. The usual check in `move` would not notice, because this
-        task has read the stored offset again when it regained the partition.
+        Another task may have written these records meanwhile. `move` detects other writers by comparing the stored
+        offset with the offset that this task last read. That does not work here, because the task read the offset again
+        when it regained the partition.
         """
         for record in records if self._reopened else ():
             if (place := record.origin) in self._reopened and record.offset < self.known[place]:

@@ -30,7 +30,7 @@ def show(context: PageContext) -> Response:
     parts = {name: named.part for name in listing.subjects if (named := topic_of(name)) and named.topic == topic.name}
     of_other_tenant = not context.login.tenant and context.login.other_name(topic.name) != topic.name
     if of_other_tenant:
-        # The list of subjects omits those of tenants, so guess their names.
+        # The registry does not list tenants' subjects, so guess their names.
         parts |= {f"{topic.name}-{part}": part for part in ("key", "value")}
     used = _used_versions(context, topic.name) if "READ" in topic.may else {}
     names = sorted(parts.keys() | used.keys())

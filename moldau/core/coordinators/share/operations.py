@@ -18,7 +18,8 @@ from moldau.core.protocol.messages import write_share_group_state as write
 class StateOperation(NamedTuple):
     """One API of the share coordinator.
 
-    `decide` handles one partition. `fields` returns the response fields, from the state before the operation.
+    `decide` handles one partition. `fields` takes the partition's state from before the operation, and returns the
+    fields of the response.
     """
 
     request: type[Any]

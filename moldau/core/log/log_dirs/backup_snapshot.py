@@ -26,7 +26,7 @@ SLICE = 64  # logs described per loop turn
 class SegmentSnapshot(NamedTuple):
     """One segment at the time of a backup.
 
-    `suffix` is the temporary suffix of the segment's file names while compaction swaps the segment in. `settled` means
+    `suffix` is the temporary suffix, such as `.swap`, that the files of a newly compacted segment have. `settled` means
     that the segment will never be written or truncated again.
     """
 
@@ -128,7 +128,7 @@ class BackupSnapshot:
         ]
 
     def release(self) -> None:
-        """Allow deletions and swaps again."""
+        """Allow files to be deleted, and segments to be replaced by compaction, again."""
         for directory in self._directories:
             directory.deleter.holds -= 1
         self._directories = []

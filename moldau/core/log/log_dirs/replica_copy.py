@@ -100,10 +100,12 @@ def _write(files: Files, path: str, start: int, what: FileRange | bytes) -> None
 
 
 def complete_move(files: Files, what: FinalCopy) -> None:
-    """Complete the copy and rename it to the partition's name.
+    """Finish copying a partition to another log directory, and give the copy the partition's name.
 
-    Raise OSError if the move failed and was undone, and MoveRollbackFailed if it could not be undone. Raise FilesGone
-    if the partition was deleted meanwhile. The caller must then delete all three directories.
+    Raise OSError if the move failed and was undone, and MoveRollbackFailed if it could not be undone.
+
+    Raise FilesGone if the partition was deleted meanwhile. The caller must then delete the directories that the move
+    may have left behind: `what.future`, `what.moved` and `what.new`.
     """
     copy_round(files, what.rest)
     for path, content in what.contents:

@@ -28,7 +28,10 @@ def directory_of(partition: PartitionImage, broker_id: int) -> bytes:
 
 
 def default_directory(image: MetadataImage, broker_id: int) -> bytes:
-    """Return the directory id for a new replica. A broker with several directories chooses later."""
+    """Return the directory id to record for a new replica.
+
+    If the broker has several directories, it chooses one later.
+    """
     broker = image.brokers.get(broker_id)
     return broker.directories[0] if broker is not None and len(broker.directories) == 1 else UNASSIGNED_DIRECTORY
 

@@ -149,7 +149,7 @@ class IntentWriter:
         for request, ends in plan.accepted.items():
             request.sent = ends
         await self._transactions.commit()
-        # Wait for the commit markers, which follow EndTxn, so that read_committed consumers see the events.
+        # Wait until read_committed consumers can see the events. The commit markers are written only after EndTxn.
         with suppress(MoldauError):
             await _all(map(self._streams.catch_up, plan.batches))
         for request, ends in plan.accepted.items():
@@ -193,7 +193,8 @@ class IntentWriter:
     async def _verify_unchanged(self, plan: Plan) -> None:
         """Raise Interrupted if a partition that was only read has grown since the plan was made.
 
-        This runs after the writes. If two transactions each read what the other writes, at least one then notices.
+        This check runs after the transaction's own writes. So if two transactions each read a partition that the other
+        one writes, at least one of them detects the conflict.
         """
         read = [partition for partition in plan.positions if partition not in plan.batches]
         ends = await _all(self._streams.high_watermark(partition, plan.positions[partition]) for partition in read)

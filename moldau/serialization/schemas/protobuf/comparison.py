@@ -155,7 +155,7 @@ def _groups(message: Any) -> dict[int, tuple[int, str]]:
 
 
 def _oneofs(ours: Any, theirs: Any, message: str) -> Iterator[SchemaDifference]:
-    """Yield differences for fields that the reader has merged into a oneof, or removed from one."""
+    """Yield differences for the fields that the reader's schema has merged into a oneof, or removed from one."""
     new, old = _groups(ours), _groups(theirs)
     known = {field.number for field in theirs.field}
     kept = {field.number for field in ours.field}

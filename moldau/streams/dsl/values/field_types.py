@@ -72,7 +72,7 @@ class FieldType:
 
     @property
     def is_exact(self) -> bool:
-        """Whether a column restores values of this type exactly."""
+        """Whether a value of this type is unchanged after it is stored in a data frame and read back."""
         return self.value in _EXACT
 
     @property

@@ -58,7 +58,7 @@ def difference(
         observed: The table now.
         layout: The columns of its latest records.
         is_empty: Tells whether the partition with a given oid has no data pages.
-        has_streamed_rows: Tells whether the stream has delivered all changes of a table whose file was replaced.
+        has_streamed_rows: Tells whether a table's new data file holds only rows that were already replicated.
     """
     new = observed.state
     if new.oid != old.oid:
