@@ -98,8 +98,10 @@ def encode_events(
     """Encode the events of one or more streams as one record batch.
 
     Each write is (stream, expected version, events), and each event is (type, JSON, metadata). `checks` has the
-    versions that other streams must have, and is stored in the last record. Each record gets the append's `id` as a
-    header. In streams whose names start with RECEIPT_PREFIX, that header has `receipt_id` instead.
+    versions that other streams must have, and is stored in the last record.
+
+    Each record gets the append's `id` as a header. A receipt, which is an internal record that stores the result of a
+    write, gets `receipt_id` instead if that is given.
     """
     shared = [_ID + _octets(id.encode())] if id else []
     if trace:

@@ -159,8 +159,8 @@ class HttpClient:
     def request(self, method: str, target: str, body: bytes | None, headers: Mapping[str, str]) -> HttpResponse:
         """Send a request and return the response. Raise HttpFailure if no complete response arrives.
 
-        If the server has closed an idle connection, the request is sent again on another, and may be executed twice. A
-        repeated DELETE would have a different result, so DELETE always uses a new connection.
+        If the server has closed an idle connection, the request is sent again on another connection. The server may
+        then execute it twice. A repeated DELETE would have a different result, so DELETE always uses a new connection.
         """
         while True:
             with self._lock:

@@ -82,7 +82,10 @@ class KeyPlacement:
         return moved
 
     def _note(self, record: SourceRecord, schema: Schema) -> None:
-        """Store the checksum of a record's key schema. If it has changed outside a snapshot, flag the table for one."""
+        """Store the checksum of a record's key schema.
+
+        If the schema has changed and no new snapshot has begun, mark the table as needing a snapshot.
+        """
         topic, table = record.topic, self._connector.history.table_of(record.topic)
         # If a snapshot of the table is pending, its records will provide the key schema later.
         if table is None or AWAITS_SNAPSHOT in record.headers:

@@ -58,8 +58,8 @@ def request_of(data: bytes, budget: ValueBudget) -> ExportRequest:
 def _require_known_fields(data: bytes, array: bytes, *inner_arrays: bytes) -> None:
     """Raise Malformed if a request without log records has an unknown field.
 
-    Unknown fields are normally ignored. In such a request they probably hold the sender's logs, which would be lost
-    silently.
+    Unknown fields are normally ignored. But if a request has no log records, an unknown field probably holds the
+    sender's logs, which would be lost silently.
     """
     for name, value in lenient_json.members(data):
         if name not in (array, b"resource", b"scope", b"schemaUrl", b"schema_url"):

@@ -14,8 +14,8 @@ task. The new task then repeats step 3 for the files in the commit record, and d
 epochs. Uncommitted files are never visible, so a Kafka record that is read again does not have to go to the same file
 as before.
 
-The store must have read-after-write consistency. Without conditional writes, a task that freezes between checking and
-writing the commit record can still commit after a rebalance.
+The store must have read-after-write consistency. If it lacks conditional writes, a task first checks the commit record
+and then writes it. A task that freezes between these two requests can still commit after it has lost the partition.
 """
 
 from __future__ import annotations
@@ -144,7 +144,9 @@ class PartitionCommits:
 
     @property
     def fingerprint(self) -> str | None:
-        """The fingerprint of the last committed record, or None if the commit ended inside a batch."""
+        """The fingerprint of the last committed record, or None if the commit ended in the middle of a batch of
+        records.
+        """
         last = self.record.last_record
         return last.fingerprint if last is not None and last.offset + 1 == self.record.offset else None
 
@@ -179,8 +181,8 @@ class PartitionCommits:
     def _stage_namesakes(self, files: Sequence[File]) -> list[StagedObject]:
         """Stage files that would have the same name, and give each a free final key.
 
-        An existing object is never overwritten. A file is skipped if the existing object is identical, and otherwise
-        gets a suffix.
+        An existing object is never overwritten. If it has the same content as the file, the file is skipped. Otherwise
+        the file's key gets a suffix.
         """
         generation = f"-g{self.record.generation}" if self.record.generation else ""
         suffixes = (f"{generation}-{number}" if number else generation for number in itertools.count())
@@ -244,7 +246,10 @@ class PartitionCommits:
             self._warnings.warn("%s. Staged files stay, and each start of the task tries to delete them", error)
 
     def _discard(self, objects: Sequence[StagedObject]) -> None:
-        """Delete a fenced task's staged files. Keep committed files, which the next task still has to copy."""
+        """Delete the staged files of a task that has lost its partition.
+
+        Files that were already committed are kept, because the next task still has to copy them.
+        """
         content = self._content(self._key)
         committed = set(self._decoded(content).objects) if content else set()
         self._delete([staged.name for staged in objects if staged not in committed])

@@ -262,7 +262,7 @@ class Verification:
                     pause_s = min(1.5 * pause_s, _LONGEST_PAUSE_S)
 
     def _fill(self, check: _Check, shares: int) -> bool:
-        """Take a table's next mismatched rows for rechecking, up to its share of memory.
+        """Take a table's next mismatched rows for rechecking, as many as fit in the table's share of the memory limit.
 
         Return whether there are any.
         """
@@ -287,7 +287,8 @@ class Verification:
             copy.look_for_absent_columns()
             source, target = copy.look_up(watched.keys(), self._limits.range_rows)
             report.absent_columns, report.mapped_columns = copy.absent, copy.mapped
-            # The connectors turn out to change the key's text, so the scan was invalid. `run` scans the table again.
+            # The scan assumed that a key has the same text in both databases, but the connectors change it. `run` scans
+            # the table again.
             if check.on_servers and copy.origins_failed:
                 return
             check.waiting, differences = waiting, report.differences

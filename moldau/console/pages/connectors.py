@@ -123,8 +123,8 @@ def sink_lag(context: PageContext, sink: ConnectorStatus) -> SinkLag:
     listing, _, problem = context.login.cached_with_brokers("topics", load_topics)
     keys = [key for topic in subscribed(sink.config, listing.topics) for key in listing.topics[topic].keys]
     committed = {} if group is None else group.group.committed
-    # If the sink's group is not visible, ACLs may be hiding it, so the lag is unknown. If the sink has failed, assume
-    # instead that it never created its group.
+    # If the sink's group is not visible, ACLs may be hiding it, so the lag is unknown. A failed sink is the exception:
+    # it is assumed never to have created its group.
     if not keys or any(key not in listing.ends for key in keys) or (group is None and not sink.failed):
         return SinkLag(None, name if group else "")
     starts = {key: max(committed.get(key, 0), listing.starts.get(key, 0)) for key in keys}

@@ -208,7 +208,7 @@ class QuorumReplica(ABC):
                 self._note(entry)
 
     def adopt_leader_watermark(self, high_watermark: int) -> None:
-        """Adopt the leader's high watermark, as far as this log is synced."""
+        """Advance the high watermark to the leader's, but not beyond the part of this log that is synced to disk."""
         self._leader_watermark = max(self._leader_watermark, high_watermark)
         self.raft.advance_high_watermark(min(self._leader_watermark, self.log.synced_offset))
 
@@ -244,9 +244,10 @@ class QuorumReplica(ABC):
         )
 
     def halt_claimed(self, cluster_id: str) -> None:
-        """Stop the node permanently, because the existing cluster `cluster_id` treats it as a member.
+        """Stop the node permanently, because it has probably lost its disk.
 
-        The node found its directory empty and formatted it by itself, so it has probably lost its disk.
+        The node found its directory empty and formatted it automatically. Yet the existing cluster `cluster_id` already
+        treats the node as a member.
         """
         try:
             self.host.files.write_file(f"{self._directory}/{self_formatted.FILE}", f"{cluster_id}\n".encode())

@@ -29,7 +29,7 @@ class PartitionReader:
     `offset` is the next offset to read. A failed read does not change it.
 
     `anchor` is a fingerprint of the newest record that the results so far depend on. It is used to check that this
-    record still exists. `basis` is the anchor for the start of the last page.
+    record still exists. `basis` is the corresponding fingerprint for the start of the last page.
 
     The anchor can lie after `offset`. That happens if the reader has hidden a stream's events because the stream is
     deleted later in the log. Hiding them is correct only while that deletion exists.
@@ -42,7 +42,7 @@ class PartitionReader:
         self._topic = parts.topic
         self._unreadable = parts.unreadable
         self._log = log
-        self._verified: int | None = None  # the log's `interruptions` at the last check
+        self._verified: int | None = None  # the count of broken connections and leader changes at the last `verify`
         self._deleted: dict[str, Anchor] = {}  # deleted streams whose deletion marker has not been read yet
         self._deleted_until = 0
 
@@ -63,8 +63,8 @@ class PartitionReader:
     async def read(self, wait_s: float = 0, *, advances: bool = False) -> EventPage:
         """Return the next page.
 
-        With `advances`, wait for open transactions until the reader can move forward. The reader must not be at the end
-        of the log in that case.
+        With `advances`, wait until open transactions no longer block the reader. Use it only if the reader is not at
+        the end of the log.
         """
         log, partition = self._log, self.partition
         while True:

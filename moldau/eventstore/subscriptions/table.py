@@ -1,8 +1,8 @@
 """A small key-value table stored in one stream, which loads without reading the stream's whole history.
 
 Each record sets or deletes a key. It also carries a "floor": all records up to that stream version are obsolete. A
-reader takes the floor from the last record, and starts reading there. Writers append the oldest entries again, so that
-the floor keeps rising.
+reader takes the floor from the last record, and starts reading there. Writers copy the oldest entries to the end of the
+stream. This makes their original records obsolete, so the floor keeps rising.
 """
 
 from __future__ import annotations

@@ -3,9 +3,9 @@
 The marker stays in the stream forever. It names the stream's event types, so that a projection can tell whether it is
 affected.
 
-Each partition has one list of deleted streams. An entry holds up to 54 kB of checksums of the stream's events. A reader
-detects data loss by checking the last event that it read, and uses these checksums once the log cleaner has removed
-that event.
+Each partition has one list of deleted streams. An entry holds up to 54 kB of checksums of the stream's events. Readers
+need them, because a reader detects data loss by checking that the last event it read still exists. If the log cleaner
+has removed that event, its checksum shows that it was deleted and not lost.
 """
 
 from __future__ import annotations

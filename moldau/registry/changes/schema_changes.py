@@ -136,8 +136,8 @@ def _newest(
 def _is_same(parser: SchemaParser, version: SchemaVersion, kind: str, wanted: CanonicalSchema) -> bool:
     """Return whether a stored version has the `wanted` schema, ignoring differences in formatting.
 
-    A schema also matches if it inlines the types that the version references. Clients that generate schemas from
-    classes send that form.
+    A schema also matches if it defines types inline that the stored version takes from referenced schemas. Clients that
+    generate schemas from classes send that form.
     """
     is_resolved = bool(version.references) and not wanted.references
     if version.kind != kind or (version.references != wanted.references and not is_resolved):

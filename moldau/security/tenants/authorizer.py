@@ -1,8 +1,8 @@
 """Authorizes requests on a cluster with tenants, and keeps each tenant's principals inside their tenant.
 
-An ACL belongs to the tenant of its principal, and affects nobody else. `super.users`, the cluster's `User:*` and
-`allow.everyone.if.no.acl.found` do not apply to a tenant's principals. That last setting also never opens a tenant's
-resources to outsiders. For a tenant, the cluster resource means its virtual cluster.
+An ACL belongs to the tenant of its principal, and affects nobody else. `super.users` and the cluster's `User:*` do not
+apply to a tenant's principals. `allow.everyone.if.no.acl.found` applies neither to a tenant's principals nor to its
+resources. For a tenant, the cluster resource means its virtual cluster.
 
 Each tenant has its own index and cache, built on first use, so its ACLs do not slow down other decisions. This module
 does no I/O.
@@ -41,7 +41,7 @@ def owns(tenant: Tenant, resource: int, name: str) -> bool:
 
 
 class _TenantRules:
-    """Decides for the principals of one tenant."""
+    """Authorizes the requests of one tenant's principals."""
 
     __slots__ = ("acls", "index", "tenant")
 
@@ -83,7 +83,7 @@ def _narrowed(tenant: Tenant, acl: AclBinding) -> AclBinding:
 
 
 class TenantAuthorizer(Authorizer):
-    """An authorizer that decides for each tenant's principals by that tenant's ACLs alone."""
+    """An authorizer that checks the requests of a tenant's principals against only that tenant's ACLs."""
 
     __slots__ = ("_acls", "_by_owner", "_others", "_others_acls", "_rules", "_tenants")
 
@@ -210,7 +210,8 @@ def _regrouped(
 ) -> dict[str, dict[bytes, AclBinding]]:
     """Group `acls` by the tenant of their principal.
 
-    `before` holds the previous ACLs, and `by_owner` holds their groups. Unchanged groups are reused.
+    `before` holds the previous ACLs, and `by_owner` holds the same ACLs by tenant. A tenant's entry is reused if its
+    ACLs are unchanged.
     """
     if acls is before:
         return by_owner

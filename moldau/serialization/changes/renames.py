@@ -3,8 +3,8 @@
 Capture connectors report renames in a header. Users can also declare a rename, together with the time when it happened.
 A declared rename applies to the records from before that time, unless a record's header already reports it.
 
-Field names are matched against the column names as they are after all declared renames. If the column is renamed again,
-the field keeps reading it.
+Field names refer to the column names that result from all declared renames. If a column is renamed after that, the
+field keeps reading the same column.
 
 An undeclared rename may also give the field's name to a different column. Earlier rows then have the wrong values in
 that field. A program that reads the events as a table stops until the user declares the rename. A program that reads
@@ -53,8 +53,8 @@ class ColumnNames:
         for index, (old, new, _) in enumerate(declared):
             if match := next((rename for rename in self._undeclared if rename[:2] == (old, new)), None):
                 self._undeclared.remove(match)
-            # Check the time too. A past rename can be missing from the header, because resetting a connector clears its
-            # list.
+            # The header does not report this rename, but it may have happened anyway: a connector forgets its renames
+            # when it is reset. So decide by the event's time.
             elif index >= done:
                 self._pending.append(Rename(old, new))
 

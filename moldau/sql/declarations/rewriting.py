@@ -139,9 +139,9 @@ class Rewriter:
                 raise SqlError(f"this would include hidden columns of {table.alias}: use it in an outer query", node)
 
     def _source(self, source: exp.Expr, table: exp.Table) -> tuple[str | None, list[str]]:
-        """Return the SQL that replaces `source`, or None, and the hidden columns that this SQL adds.
+        """Return the SQL that replaces `source`, and the hidden columns that this SQL adds.
 
-        `source` is `table` itself, or the input of a window call inside it.
+        The SQL is None if nothing is replaced. `source` is `table` itself, or the input of a window call inside it.
         """
         if isinstance(source, exp.Table) and (call := window_call(source)):
             inner, added = self._source(call.source, table)

@@ -93,8 +93,8 @@ def result_column(name: str, annotation: Any, values: Sequence[Any]) -> pl.Serie
 def bounded(state: bytes, aggregate: Aggregate) -> bytes:
     """Return the state, or raise OverflowError if it is too large for a changelog record.
 
-    Aggregates whose state grows without limit, such as `collect`, are not checked. They get here only from sessions and
-    sliding windows, whose store has no size limit.
+    Aggregates whose state grows without limit, such as `collect`, are not checked. They use this kind of state only in
+    sessions and sliding windows, and those can store values of any size.
     """
     if len(state) > STATE_BYTES_MAX and not aggregate.grows:
         hint = "keep fewer or smaller values"
@@ -112,7 +112,7 @@ def added(all_counts: Sequence[Counts]) -> list[tuple[bytes, int]]:
 
 
 class BestElements:
-    """The summary for first, last, top, bottom and collect. It keeps the elements that form the result."""
+    """Computes first, last, top, bottom and collect. Its state holds the elements that form the result."""
 
     def __init__(self, aggregate: Aggregate, value: ValueType) -> None:
         self._aggregate = aggregate
@@ -133,13 +133,14 @@ class BestElements:
 
 
 class AllValues:
-    """The summary for exact distinct counts and quantiles. It keeps every value with its count."""
+    """Computes exact distinct counts and quantiles. Its state holds every value with its count."""
 
     def __init__(self, aggregate: Aggregate, value: ValueType) -> None:
         self._aggregate = aggregate
         self._arguments = Arguments(aggregate, value)
 
     def partial(self, rows: GroupedRows) -> dict[int, bytes]:
+        """Count how often each value occurs in each group of a batch, and return the encoded counts by group."""
         by_group = value_counts(self._arguments, rows, as_floats=self._aggregate.q is not None)
         return {group: self._state([counts]) for group, counts in by_group.items()}
 
@@ -171,7 +172,7 @@ def _at(counts: Counts, place: int) -> float:
 
 
 class Accumulation:
-    """The summary that runs a user's accumulator and stores its state as JSON."""
+    """Runs a user's accumulator, and stores its state as JSON."""
 
     def __init__(self, aggregate: Aggregate, value: ValueType) -> None:
         assert aggregate.accumulator is not None

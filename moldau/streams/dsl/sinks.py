@@ -71,6 +71,10 @@ class OutputKeysNode(OperatorNode):
 
     @property
     def shape(self) -> str:
+        """A description of this step's state, which is stored so that edits of the program can be detected.
+
+        "Routed topics" are output topics that are chosen per record.
+        """
         return f"the rows of {'routed topics' if self.is_routed else 'a topic'} by their keys"
 
     def __str__(self) -> str:

@@ -38,9 +38,9 @@ class ComparedProgram(Protocol):
 
 
 class FieldEdits:
-    """Extends a `Comparison` with the differences caused by edited fields.
+    """Finds the differences between two versions of a program that are caused by edited fields.
 
-    `dropped` maps each processor to the new value of its `StoredStage.dropped_fields`.
+    `dropped` maps each processor to the fields of its stored state that its state class no longer has.
     """
 
     def __init__(self, comparison: ComparedProgram, fields: FieldUse, storage: ProgramStorage) -> None:
@@ -51,7 +51,7 @@ class FieldEdits:
         self.dropped: dict[str, list[str]] = {}
 
     def added_to(self, difference: Difference | None, stage: Stage) -> Difference | None:
-        """Return a stage's `difference`, combined with any differences caused by edited fields."""
+        """Return `difference`, which says how a stateful step has changed, with the effects of edited fields added."""
         if difference and difference.severity is Severity.UNUSABLE:
             return difference
         difference = self._of_rows(stage.step, difference)
@@ -60,7 +60,7 @@ class FieldEdits:
         return difference
 
     def lacking(self, cleared: set[Step], *, are_rebuilt: bool) -> dict[str, dict[str, bool]]:
-        """Return the fields that each stage's rows may lack, to be stored as `Manifest.lacking`.
+        """Return the fields that each stateful step's rows may lack, to be stored as `Manifest.lacking`.
 
         `cleared` has the steps whose differences the user has dealt with. If `are_rebuilt` is true, they were rebuilt
         and lack nothing. Otherwise the user has accepted their missing fields with `--keep-state`.
@@ -96,7 +96,7 @@ class FieldEdits:
         return any(isinstance(step.what, SourceNode) and step.what.tolerant for step in self._graph.before(ends))
 
     def _lacking_fields(self, stage: Stage) -> dict[str, bool]:
-        """Return the fields that a stage's stored rows or waiting records may lack.
+        """Return the fields that a stateful step's stored rows or waiting records may lack.
 
         A field maps to True if the user has agreed that old rows get the field's default value.
         """
@@ -123,7 +123,7 @@ class FieldEdits:
         return {path: lacking[path] for path in lacking if path in held}
 
     def _of_rows(self, step: Step, difference: Difference | None) -> Difference | None:
-        """Return a stage's `difference`, extended by the fields that its stored rows lack."""
+        """Return `difference`, which says how a step has changed, extended by the fields that its stored rows lack."""
         lacking = {path for path, is_accepted in self._lacking[step].items() if not is_accepted}
         if step.is_table and (required := ", ".join(sorted(lacking & self._fields.required_by(step)))):
             return Difference(Severity.UNUSABLE, f"its stored rows lack the field {required} (give it a default)")

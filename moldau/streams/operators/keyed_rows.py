@@ -36,8 +36,8 @@ _DEFAULTS = {ROW_KEY: b"", CHANGE: int(ChangeKind.INSERT), HEADERS: None}
 class _KeyUpdate:
     """The changes that one commit makes to a key.
 
-    Several rows can have this key. `claims` identifies each row by its key before re-keying. It holds the row's new
-    value, or None if the row no longer has this key.
+    After re-keying, several rows can have the same key. `claims` maps each such row's original key to its new value, or
+    to None if the row no longer has this key.
     """
 
     key: bytes

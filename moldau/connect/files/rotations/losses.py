@@ -1,7 +1,8 @@
 """Handles file content that disappears before it is known to be fully read.
 
-A *generation* identifies one file's content, even after the file is renamed. If a log's newest generation is in no file
-any more, the follower first waits for a copy of it to arrive. If none arrives, it reports that lines may be lost.
+A *generation* identifies one file's content, even after the file is renamed. If a log's newest content can no longer be
+found in any file, the source first waits for a copy, such as a rotated file, to appear. If none appears, it reports
+that lines may be lost.
 
 An overwritten file may have had a last line that was still waiting for its line end. If no copy has that line, it is
 sent from memory.
@@ -33,11 +34,11 @@ class Losses:
         self._context = context
         self._wait_ms = 0 if context.options.once else context.options.copy_wait_ms
         self._replacements = Replacements(context.files, context.generations, self._wait_ms)
-        self._unreported: dict[str, str] = {}  # by key: a missing generation whose copy may still arrive
-        # By key: the last line of an overwritten file, kept while the search for a copy continues.
+        self._unreported: dict[str, str] = {}  # by log path: the id of missing content whose copy may still appear
+        # By log path: the last line of an overwritten file, kept while the search for a copy continues.
         self._last_lines: dict[str, LineBlock] = {}
         self._rescued: list[LineBlock] = []
-        self._doubted: dict[str, tuple[int, int]] = {}  # by key: the size and the time of the last reported copy
+        self._doubted: dict[str, tuple[int, int]] = {}  # by log path: the size and time of the last reported copy
 
     def take_rescued(self) -> list[LineBlock]:
         """Return and clear the last lines saved from overwritten files. Send them before the new content."""
@@ -60,13 +61,13 @@ class Losses:
     def may_be_completed(self, last_line: LineBlock) -> bool:
         """Return whether a copy of the file could still supply the rest of an unterminated last line.
 
-        A copy is recognized by its earlier lines, so some must have been read. The result is always False for data
-        files, such as exports, which may be rewritten as a whole.
+        A copy is recognized by its first lines, so the result is False if no earlier line was read. It is also False
+        for files that may be rewritten as a whole, such as exports.
         """
         return bool(last_line.generation) and self._context.generations.checksums is None
 
     def note_search(self, key: str, search: RotationSearch) -> None:
-        """Report a loss if a rotation search did not find the file that was read last.
+        """Report a loss if a search of a log's rotated files did not find the file that was read last.
 
         If a copy of that file may still arrive, schedule another search instead.
         """

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from moldau.connect.files.file_system import FileId
 
-Layout = frozenset[tuple[str, FileId, bool]]  # each rotation's path, its identity and whether it has content
+Layout = frozenset[tuple[str, FileId, bool]]  # each rotated file's path, its identity and whether it has content
 
 _RETRY_MS = 1_000
 _LATE_COPY_MS = 600_000
@@ -54,7 +54,11 @@ class SearchSchedule:
         return key in self._retry_ms
 
     def is_any_due(self, now_ms: int) -> bool:
-        """Return whether any retry is scheduled, or a search for a delayed rotated file is due."""
+        """Return whether any log needs another search for its rotated files.
+
+        A retry counts as soon as it is scheduled. A search for a rotated file that has not appeared yet counts only
+        when it is due.
+        """
         return bool(self._retry_ms) or any(late.due_ms <= now_ms for late in self._late_copies.values())
 
     def retries(self, now_ms: int) -> set[str]:

@@ -61,8 +61,8 @@ _PLAIN = " /:;,'"  # these characters need no escape in a header's quoted string
 class RestApi:
     """Handles the REST requests of a worker. `worker_id` returns the address of its server.
 
-    In a cluster, set `cluster` before the server starts. It manages every connector that does not come from this
-    worker's files.
+    If the worker belongs to a cluster, set the attribute `cluster` before the server starts. That object manages all
+    connectors except the ones that are defined in this worker's files.
     """
 
     def __init__(self, worker: ConnectWorker, worker_id: Callable[[], str]) -> None:

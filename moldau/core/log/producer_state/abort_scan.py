@@ -77,7 +77,7 @@ class AbortScan:
 class AbortCheck:
     """Compares the entries of transaction indexes with scanned markers.
 
-    An entry is not treated as wrong if it begins before the scanned range, or if its records have been removed.
+    Two differences are tolerated: an entry may begin before the scanned range, and its records may have been removed.
     """
 
     def __init__(self, entries: Iterable[AbortedTransaction]) -> None:

@@ -1,9 +1,10 @@
 """Saves the state that a tiered log needs before its oldest local segments can be deleted.
 
-Two files must be durable first. The first is a producer snapshot at the new local start offset. Ordinary checkpoints do
-not guarantee this snapshot, because they write snapshots with a delay and sync only the latest snapshot. The second is
-the remote start file. Without that file, a restarted broker would not know that the log has older records in remote
-storage.
+Two files must be durable first:
+
+- A producer snapshot at the new local start offset. Ordinary checkpoints do not guarantee this snapshot, because they
+  write snapshots with a delay and sync only the latest one.
+- The remote start file, which tells a restarted broker that the log has older records in remote storage.
 """
 
 from __future__ import annotations
@@ -72,6 +73,9 @@ class LocalStart:
 
 
 def _store(files: FencedFiles, source: SegmentSource, snapshot: bytes | None, start: tuple[str, bytes]) -> None:
-    """Write the producer snapshot, rebuilding it if it is None, and the start file. This runs on a thread."""
+    """Write the producer snapshot and the file with the remote start offset. This runs on a thread.
+
+    If `snapshot` is None, it is first rebuilt from the log.
+    """
     files.write_file(snapshot_path(source.directory, source.end_offset), snapshot or producer_snapshot(files, source))
     files.write_file(*start)

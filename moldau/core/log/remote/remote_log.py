@@ -64,7 +64,7 @@ class RemoteLog:
         self._cache = cache
         self.run = run
         self.is_searching = False  # the log is empty, and it is not known yet whether the bucket has its records
-        self.is_noted_unused = False  # whether it is recorded on disk that both the log and the bucket were empty
+        self.is_noted_unused = False  # whether a note on disk says that the log and the bucket were both empty
         self.manifest: Manifest | None = None  # None until it is loaded
         self.manifest_failure: BaseException | None = None  # why the manifest could not be loaded
         self.size = 0  # the bytes of all remote segments, including segments that also have a local copy
@@ -145,8 +145,10 @@ class RemoteLog:
     def readers_of(self, offsets: Sequence[int], used: set[ChunkKey]) -> list[LogReader]:
         """Return a reader for each of `offsets`, stopping at the first offset that cannot be read yet.
 
-        A reader is the local log or a cached chunk. The keys of the chunks are added to `used`, for `release`, and the
-        download of the next chunks is started. Raise NotCached or KafkaError if not even the first offset can be read.
+        A reader is either the local log or a chunk (a downloaded part of a remote segment). The chunks' keys are added
+        to `used`, which the caller later passes to `release`. If a chunk is not cached yet, its download is started.
+
+        Raise NotCached or KafkaError if not even the first offset can be read.
         """
         readers: list[LogReader] = []
         span = range(0)  # the offsets of the latest chunk
@@ -196,9 +198,10 @@ class RemoteLog:
                     span, left = range(place.chunk.base_offset, self._end_of(place)), left - 1
 
     def _read_ahead(self, place: _Place, chunk: CachedChunk, *, is_finished: bool) -> None:
-        """Start downloading the following chunks once `chunk` has been read twice or to its end.
+        """Start downloading the next chunks of a remote log, if a reader seems to be reading sequentially.
 
-        A single partial read, such as a page in the console, downloads nothing more.
+        That is assumed once `chunk` has been read twice, or to its end. A single partial read, such as a page in the
+        console, downloads nothing more.
         """
         cache = self._cache
         chunk.reads += 1

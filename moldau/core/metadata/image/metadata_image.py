@@ -98,8 +98,8 @@ class PartitionImage(NamedTuple):
         The bound is the number of replicas, without the replicas that a reassignment is adding. Otherwise, moving a
         partition with one replica would block writes until the new replica is in sync.
 
-        There is one exception, because the leader must compute the same minimum as the controller. If Apache Kafka or
-        an earlier release began the reassignment, all replicas count.
+        If Apache Kafka or an earlier release began the reassignment, all replicas count. This exception makes the
+        leader compute the same minimum as the controller.
         """
         is_known = self.last_move is not None and self.last_move.state is MoveState.RUNNING
         return max(1, len(self.replicas) - is_known * len(self.adding))

@@ -111,8 +111,10 @@ def decide_alteration(
 ) -> Decision[ScramResults]:
     """Set and delete SCRAM credentials, with one result per user.
 
-    A user who is named twice is not altered at all. `in_use` holds the logins that this node uses for other nodes. A
-    change that breaks one of them is applied, but its result carries a warning message with the code NONE.
+    A user who is named twice is not altered at all.
+
+    `in_use` holds the credentials with which this node logs in to other nodes. A change that invalidates one of them is
+    still applied. Its result has the error code NONE, and a warning as its message.
     """
     outcomes: dict[str, Refusal | None] = {}
     records: dict[str, MetadataRecord] = {}

@@ -4,8 +4,7 @@ v7: sessions. v9: leader epochs. v12: flexible, diverging epochs. v13: topics by
 
 Responses hold stored batches as file slices. The first batch is returned whole even if it exceeds the size limits, so
 that no consumer gets stuck. Later data may end in the middle of a batch. A request waits until `min_bytes` are
-available or `max_wait_ms` expires. An error in a partition ends the wait, except when the error is that the partition
-does not exist.
+available or `max_wait_ms` expires. An error in a partition ends the wait, but an unknown partition does not.
 
 Session epoch 0 opens a session, later epochs name only what changed, and epoch -1 uses no session.
 

@@ -33,9 +33,10 @@ READ_BYTES = 65536
 class SupervisedBroker(NamedTuple):
     """One broker to supervise.
 
-    `run(report)` runs the broker and returns its exit status. The broker calls `report` with a one-line note once it is
-    ready, and whenever the note changes. If the broker dies and its last note is not empty, `died` is called with that
-    note in a new process.
+    `run(report)` runs the broker and returns its exit status. Once it is ready, the broker calls `report` with a
+    *note*: one line of text to pass to `died` if it crashes. It calls `report` again whenever the note changes.
+
+    After a crash, `died` runs in a new process. It is not called if the last note is empty.
     """
 
     id: int
@@ -75,12 +76,15 @@ class _BrokerProcess:
         return True
 
     def report(self, note: str) -> None:
-        """Tell the supervisor that this broker is ready, with its current note. This runs in the child."""
+        """Tell the supervisor that this broker is ready. This runs in the child.
+
+        If the broker crashes, the supervisor passes `note` to its `died` callback.
+        """
         with contextlib.suppress(BrokenPipeError):  # the supervisor is gone, and this process is about to exit
             os.write(self._reports, f"{note}\n".encode())
 
     def read_reports(self) -> None:
-        """Read the broker's readiness and latest note from its pipe."""
+        """Read from the broker's pipe whether it is ready, and the latest argument for its `died` callback."""
         if self.pid:
             with contextlib.suppress(BlockingIOError):
                 lines = (self._received + os.read(self._reports, READ_BYTES)).split(b"\n")

@@ -24,8 +24,9 @@ from moldau.core.replication.partition import Partition
 log = logging.getLogger("moldau.server")
 
 FIRST_CHUNK = 16 * KIB
-# A log lookup costs as much as the rest of a fetch, so a steady reader reads ahead for several fetches. The read-ahead
-# doubles whenever it is used up, and is freed after two ticks. Its memory is therefore proportional to the traffic.
+# Finding an offset in the log costs as much as the rest of a fetch, so the data for several fetches is read at once.
+# The amount doubles whenever the data is used up, and unused data is freed after two calls of `tick`. The memory use is
+# therefore proportional to the traffic.
 READ_AHEAD_BYTES, READ_AHEAD_BATCHES, READ_AHEAD_TICKS = 512 * KIB, 256, 2
 
 
@@ -132,7 +133,7 @@ class BatchReader:
     def size_from(self, first: int, max_bytes: int, upto: int) -> int:
         """Return how many bytes can be read from offset `first` within one segment.
 
-        Return `max_bytes` if the read would fail, so that a waiting fetch ends.
+        Return `max_bytes` if the read would fail, so that a fetch stops waiting for more bytes.
         """
         try:
             piece, _ = self._slice(first, max_bytes, upto, committed=False)

@@ -1,12 +1,12 @@
 """Deletes the stored history of a process manager's finished processes, after `keep_finished` seconds.
 
-A process is one instance of a workflow, and its history is a stream of step records. A marker with the final state
-replaces them, so that later events for the process are still ignored. The process can then no longer be rebuilt or
-repaired. Nothing is deleted on Apache Kafka, or if the state is encrypted.
+A process is one instance of a workflow, and its history is a stream of records, one for each step. These records are
+replaced by a marker with the final state, so that later events for the process are still ignored. The process can then
+no longer be rebuilt or repaired. Nothing is deleted on Apache Kafka, or if the state is encrypted.
 
-The worker that handles partition N of the events also scans partition N of `TOPIC-processes`. The scan stays
-`keep_finished` seconds behind, so each finished process that it finds is due and need not be kept in memory. The scan's
-offset is stored in the table `NAME/TOPIC_ID/shrunk/PARTITION`.
+The worker that handles partition N of the events also scans partition N of `TOPIC-processes`. The scan handles only
+records that are at least `keep_finished` seconds old. So each finished process that it finds can be deleted at once,
+and need not be kept in memory. The scan's offset is stored in the table `NAME/TOPIC_ID/shrunk/PARTITION`.
 """
 
 from __future__ import annotations

@@ -32,19 +32,20 @@ class SnapshotProgress(msgspec.Struct, omit_defaults=True):
     since_ms: int  # the timestamp of the first record that was seen from this snapshot
     expected: int | None = None  # the number of records in the complete snapshot, once it is known
     counted: int = 0
-    later: int = 0  # how many later records came while the snapshot was still incomplete
+    later: int = 0  # how many records from after the snapshot arrived while it was still incomplete
     begun: set[int] = set()  # the partitions that have delivered a record with this snapshot's id
     ended: set[int] = set()  # the partitions that are past the end of the snapshot
-    keys: dict[str, str] = {}  # the type of each key column, once keys are noted
+    keys: dict[str, str] = {}  # the type of each key column, set when the recording of keys begins
     is_overtaken: bool = False  # whether the next snapshot was announced early, and replaces this one
     key_form: int | None = None  # a checksum of the field names and types of the snapshot's keys
-    is_moved: bool = False  # see `SnapshotMark.moved`
+    is_moved: bool = False  # whether the topic has gained partitions, so that rows may have moved
 
     def precedes(self, record: SinkRecord, mark: SnapshotMark | None) -> bool:
         """Return whether a record was produced before the snapshot began, and has only arrived late.
 
-        `mark` is the record's snapshot header. A lower snapshot id there is not proof, because new records can have one
-        after the source's offsets were reset or altered. The record's timestamp is therefore checked too.
+        `mark` is the record's snapshot header. An older snapshot id in that header does not prove that the record is
+        old: new records can have an older id after the source's offsets were reset or altered. The record's timestamp
+        is therefore checked too.
         """
         if record.partition in self.begun or (mark is not None and mark.id >= self.id):
             return False
