@@ -106,8 +106,8 @@ class RegistryDeserializer:
 class RegistrySerializer:
     """Writes the keys or values of one topic with one schema, which it registers on first use. None stays null.
 
-    `schema` may be None with `use.latest.version` or `use.schema.id`. `message_name` is the full name of a Protobuf
-    message; the default is the first one of the schema.
+    `schema` may be None if the setting `use.latest.version` or `use.schema.id` selects the schema. `message_name` is
+    the full name of a Protobuf message, and defaults to the schema's first message.
     """
 
     cache: SchemaCache

@@ -46,7 +46,7 @@ BODY_MAX = 1 << 20
 HEADERS_MAX = 1 << 16  # bytes
 # Larger responses are written in chunks of this size. Each chunk that the client reads resets its inactivity timeout.
 CHUNK_SIZE = 1 << 16
-# The connection limit with keep-alive. When more than half are in use, each connection closes after its next response.
+# The most open connections. Above half this number, keep-alive is off: each connection closes after its next response.
 CONNECTIONS_MAX = 1000
 INACTIVITY_S = 30
 SHUTDOWN_S = 3.0  # how long a shutdown waits for requests in progress

@@ -85,8 +85,8 @@ class InvalidLine(ValueError):
 class InputLineParser:
     """Parses input lines into records. Line numbers in errors continue across calls.
 
-    Records may be copied unchanged from a topic other than `topic`. `origins` may then add headers that name the
-    original topic.
+    The records are written to `topic`, but the input may be copied from another topic. In that case, `origins` may add
+    headers that name the original topic.
     """
 
     def __init__(self, shape: ProduceOptions, topic: str = "", origins: OriginMarker | None = None) -> None:
@@ -179,7 +179,8 @@ class InputLineParser:
     def _with_origin(self, source: object, key: bytes | None, value: bytes | None, headers: _Headers) -> _Headers:
         """Return the headers, updated to name the topic from which the key and value were copied.
 
-        A key or value that is encoded with a schema here is not a copy, so its origin header is removed.
+        If this command encodes the key or value with a schema, that data is no longer a copy. The header that names its
+        original topic is then removed.
         """
         if self._has_key_schema:
             key, headers = None, without_origin(headers, is_key=True)

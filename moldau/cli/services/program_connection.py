@@ -19,8 +19,9 @@ if TYPE_CHECKING:
 def program_connection(chosen: Connection, servers: str | None, settings: Mapping[str, str]) -> Connection | None:
     """Return a stream program's connection to this folder's platform, or None if it should not use the platform.
 
-    `servers` and `settings` come from the program's code. A program in the platform file always uses the platform,
-    because `moldau up` keeps its state there. Any other program keeps the address in its code, if it has one.
+    `servers` and `settings` come from the program's code. A program that is listed in the platform file always uses the
+    platform's cluster, because `moldau up` stores the program's state in that cluster. Any other program uses the
+    address in its code, if it has one.
     """
     platform = running_platform(servers or chosen.bootstrap)
     if platform is None:

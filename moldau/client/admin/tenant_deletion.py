@@ -128,7 +128,7 @@ def delete_tenant(connection: Connection, name: str, *, keep_data: bool = False)
                 break
             except KafkaError as error:
                 # A throttling error means that the controller removed one batch of resources and has more to remove. A
-                # policy violation means that it knows a topic that this broker has not seen yet.
+                # policy violation means that the tenant still has a topic, which this broker has not seen yet.
                 if error.code == ErrorCode.THROTTLING_QUOTA_EXCEEDED:
                     deadline = time.monotonic() + connection.timeout_s
                 elif error.code != ErrorCode.POLICY_VIOLATION or time.monotonic() > deadline:

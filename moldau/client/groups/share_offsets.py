@@ -50,7 +50,7 @@ def require_share_groups(brokers: BrokerPool) -> None:
 def readable_ends(brokers: BrokerPool, group: str, ends: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
     """Return `ends` limited to the last stable offsets, unless the share group uses read_uncommitted.
 
-    Otherwise the group could start in the middle of an open transaction, and get only a part of it. Raise
+    Without this limit, the group could start in the middle of an open transaction, and get only a part of it. Raise
     OffsetsUnknown if a leader does not respond.
     """
     with suppress(KafkaError, UnsupportedApi):  # if the configs cannot be read, assume read_committed

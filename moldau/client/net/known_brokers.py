@@ -25,7 +25,8 @@ class _Cluster(NamedTuple):
 class KnownBrokers:
     """A thread-safe cache of the brokers seen in Metadata responses.
 
-    It is keyed by bootstrap servers, because copies of a Connection share the cache and may point to other clusters.
+    The cache is keyed by bootstrap servers. Copies of a Connection share this cache, and each copy may point to a
+    different cluster.
     """
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:

@@ -169,7 +169,10 @@ class ProgramReport(msgspec.Struct, frozen=True):
             return self
 
         def is_shown(topic: str) -> bool:
-            """Return whether a topic may be named. A join's internal topics would reveal the joined topic."""
+            """Return whether the user may see a topic's name.
+
+            Hide internal names that contain a hidden joined topic.
+            """
             return topic not in hidden and not any(f"-{joined}-" in topic for joined in hidden & {*self.joined_topics})
 
         def shown(topics: list[str]) -> list[str]:

@@ -100,8 +100,8 @@ class ConfigState:
     def tasks(self) -> list[TaskId]:
         """Return the tasks to assign to workers.
 
-        After a connector is reconfigured, its old tasks are included until its new tasks are known. This keeps the
-        tasks on their workers.
+        After a connector is reconfigured, its old tasks are included until its new tasks are known. The tasks therefore
+        stay assigned to the same workers.
         """
         live = [stored for stored in dict(self.connectors).values() if stored.state is not TaskState.STOPPED]
         return [TaskId(stored.name, number) for stored in live for number in range(stored.task_count)]

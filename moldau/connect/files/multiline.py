@@ -103,7 +103,7 @@ class MultilineAssembler(Assembler):
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        self._held_by_key: dict[str, list[str]] = {}  # the generations in `_held`
+        self._held_by_key: dict[str, list[str]] = {}  # the keys of `_held`, grouped by the file's record key
 
     def whole(self, block: LineBlock, now_ms: int) -> list[LineBlock]:
         """Add a block, and return the blocks whose events are now complete. Hold back the last event."""

@@ -272,8 +272,9 @@ class FileSource(FileSettings, SourceConnector):
     def _skips(self, file: FileStat, is_first_scan: bool) -> bool:
         """Return whether `read.from=end` or `ignore.older.ms` skips the existing lines of a new file."""
         modified_ms = file.modified_ns // 1_000_000
-        # The first start stores each file's end as its offset, but may have been interrupted before it reached this
-        # file. If the file has changed since, its size at that time is unknown, so it is read from its beginning.
+        # With read.from=end, the connector's first run stores each file's end as its offset. That run may have been
+        # interrupted before it reached this file. If the file has changed since, its earlier end is unknown, so it is
+        # read from its beginning.
         since_ms = self._skipping_since_ms
         if is_first_scan and since_ms is not None and (self._skips_all or modified_ms < since_ms):
             return True

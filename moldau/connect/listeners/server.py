@@ -205,8 +205,8 @@ class Server(TaskResource):
             with suppress(TimeoutError):
                 await asyncio.wait_for(self._drain_requested.wait(), _TICK_S)
             async with self.decoding:
-                # Do not count time in which the queue is full. Sockets are not read then, so the rest of a line may
-                # already have arrived.
+                # While the queue is full, partial lines must not time out. Sockets are not read then, so the rest of a
+                # line may be waiting unread.
                 if self.room.is_set() and not self._drain_requested.is_set():
                     await self._handlers.release(self, int(_TICK_S * 1000))
 

@@ -68,8 +68,8 @@ class TopicMask:
     def header_text(self, name: str) -> str | None:
         """Return the text that replaces a header's value, or None if the header is shown.
 
-        Change data capture copies column values into two headers. These headers are hidden if the record's value has
-        any masking rule.
+        The capture connectors copy column values into the headers VALUES_HEADER and TEXTS_HEADER. Both are therefore
+        hidden if any masking rule applies to the record's value.
         """
         if name.lower() in self.headers:
             return self.headers[name.lower()]

@@ -97,7 +97,7 @@ class RunningTruncation(Protocol):
 
 
 class StartPreparer(Protocol):
-    """The part of a tiered log's `LocalStart` that retention uses."""
+    """Tells retention which local segments of a tiered log it may delete. `LocalStart` implements this."""
 
     def prepare(self, offset: int, retry: Callable[[], None]) -> int:
         """Return the offset up to which local segments may be deleted now. Call `retry` when more may be deleted."""
@@ -110,7 +110,7 @@ class StreamIndex(Protocol):
 
     @property
     def last_marker(self) -> int:
-        """An offset that is at or after every indexed record that deletes a stream, or -1 if there is none."""
+        """An upper bound for the offsets of the indexed stream deletions, or -1 if there are none."""
 
     def can_trim(self, offset: int, retry: Callable[[], None]) -> bool:
         """Return whether the index allows deleting the records below `offset`. If not, call `retry` later."""
@@ -118,8 +118,8 @@ class StreamIndex(Protocol):
     def committed_runs(self, offset: int) -> list[str]:
         """Return the index files that cover the log below `offset`.
 
-        The files must be complete, and must cover only committed records. If they do not, start storing the missing
-        entries, and return an empty list.
+        These files must have all entries below `offset`, and no entry for an uncommitted record. If there are no such
+        files yet, start storing the missing entries, and return an empty list.
         """
 
     def discard_run(self, path: str, reason: str) -> None:
@@ -309,7 +309,10 @@ class PartitionLog(LogReader):
         self.checkpoint.postpone(segment for segment in self.checkpoint.captured if segment in self.segments)
 
     def exclusive_files(self) -> FencedFiles:
-        """Give the caller exclusive background access to the files, until the next `fence`."""
+        """Return file operations for one background job, and revoke the file access of all earlier jobs.
+
+        The next call of `fence` revokes this job's access too.
+        """
         self.fence()
         return self.fencing.exclusive()
 
@@ -640,7 +643,8 @@ class PartitionLog(LogReader):
     def _renew_time_limit(self, max_timestamp: int) -> None:
         """Recompute the largest timestamp that appends accept without checks, and request a roll if one is due.
 
-        Batches above this limit are compared with the clock and with the age of the active segment.
+        A batch with a larger timestamp gets two checks: whether it is too far in the future, and whether the active
+        segment is old enough to roll.
         """
         config = self.config
         first = self._active.first_timestamp
@@ -706,7 +710,8 @@ class PartitionLog(LogReader):
             self._buffered = []
         elif self.writes.in_flight is None:
             self.trim_preallocation(self._active)
-        # The next batch has already updated the producer state, but does not belong in this snapshot.
+        # Snapshot the producer state as of `offset`. The current state already includes the batch that is being
+        # appended.
         self.checkpoint.queue_snapshot(offset, self.producers.encode_snapshot(self.producers.before(offset)))
         if self._active.file is not None and self._active not in self._opened:
             self._keep_open(self._active)
@@ -876,7 +881,7 @@ class PartitionLog(LogReader):
         self.writes.release()
 
     def delete(self) -> None:
-        """Mark the log as deleted: appends are rejected, but readers keep their slices."""
+        """Mark the log as deleted. Appends are then rejected, but reads that are in progress can finish."""
         self._refusal = Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         self.deleted = self.offline = True
         self.fencing.fence()

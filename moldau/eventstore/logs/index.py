@@ -116,8 +116,11 @@ class StreamIndex:
     ) -> None:
         """Add a fetched page to the index, skipping events that another process has already added.
 
-        With `partition_of`, a record in the wrong partition marks its stream as corrupt. `history` is the value of
-        `self.history` before the fetch. If it has changed, the log has lost records since, and the page is ignored.
+        `partition_of` returns the partition in which a stream belongs. If it is given, a record in another partition
+        marks its stream as corrupt.
+
+        `history` is the value that the counter `self.history` had before the fetch. That counter rises whenever the log
+        has lost records. If it has changed, the page is ignored.
         """
         run = self._database.execute
         if self._offsets(partition) == (page.next_offset, page.start_offset):
@@ -222,8 +225,8 @@ class StreamIndex:
     def _stored_version(self, stream: str) -> int:
         """Return the highest version among a stream's indexed events, or 0.
 
-        Events that retention has deleted do not count, because a process with another index may have started the stream
-        again at version 1.
+        Events that retention has deleted do not count. A process with a different index file may never have seen them,
+        and may have started the stream again at version 1.
         """
         row = self._database.execute("SELECT max(version) FROM events WHERE stream = ?", (stream,)).fetchone()
         return row[0] or 0

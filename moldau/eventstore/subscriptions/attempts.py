@@ -50,8 +50,8 @@ class NotHandlersFault(Exception):
 class Attempts:
     """Calls the handlers for one partition with retries, and parks (sets aside) events that keep failing.
 
-    `ledger` is the table of parked events. It also stores the id of the partition's owner. This object may change the
-    table only while that id equals its `token`.
+    `ledger` is the table of parked events. It also stores a token that identifies the partition's current owner. This
+    object may change the table only while the stored token equals `token`.
     """
 
     def __init__(self, run: RunContext, ledger: Ledger) -> None:
@@ -177,7 +177,8 @@ class Attempts:
     async def _park_or_wait(self, entry: Parked, replacing: Parked | None, pause_s: float, *, may_retry: bool) -> bool:
         """Store a failed event in the table of parked events, and return whether it was stored.
 
-        If the table has `max_parked` events, wait for room. With `may_retry`, return False after one pause instead.
+        If the table already has `max_parked` events, wait until it has room. With `may_retry`, wait only once and then
+        return False, so that the caller can retry the event.
         """
         run = self._run
 

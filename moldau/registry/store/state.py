@@ -103,8 +103,8 @@ class RegistryState:
         self._by_id: dict[tuple[str, int], dict[tuple[str, int], SchemaVersion]] = {}
         self._by_digest: dict[tuple[str, str, bytes], int] = {}  # maps (context, kind, digest) to a schema id
         self._settings: dict[SchemasKey, dict[str, Any]] = {}
-        # The same JSON key can occur in the topic as different bytes. This holds the variants of each key. The key of a
-        # schema version is left out if it occurs only in the usual encoding.
+        # The same JSON key can be encoded in several ways in the topic. This maps each key to all its encodings. A
+        # schema version's key has no entry if only the usual encoding occurs.
         self._keys: dict[SchemasKey, tuple[bytes, ...]] = {}
         self._contexts: dict[str, None] = {}
         self._largest: dict[str, int] = {}
@@ -303,7 +303,9 @@ class RegistryState:
         return context == DEFAULT_CONTEXT or context in self._contexts
 
     def largest_id(self, context: str) -> int:
-        """Return the largest id ever assigned in the context, but at least the base of the tenant's id range."""
+        """Return the largest schema id ever assigned in the context, or the base of the tenant's ids if that
+        is larger.
+        """
         return max(self._largest.get(context, 0), self._id_base)
 
     def largest_ids(self) -> dict[str, int]:

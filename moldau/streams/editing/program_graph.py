@@ -52,7 +52,7 @@ class ProgramGraph:
 
     @property
     def created_streams(self) -> list[str]:
-        """The output topics for streams that the program creates itself, such as the topics of SQL views.
+        """The stream output topics that the program creates itself, such as the topics of SQL views.
 
         Such a topic is expected to hold the results of all input records. So if an edit adds such an output, a rebuild
         fills it.

@@ -122,7 +122,8 @@ class SentResults:
     def release(self, changes: pl.DataFrame, ids: Sequence[bytes]) -> ColumnBatch:
         """Store the records that `hold` has buffered, and return the batch for the receiving step.
 
-        The batch has the records of new rows, and the previously stored records of retracted rows.
+        For each new row, the batch has the buffered records. For each retracted row, it has the records that were
+        stored when that row was added.
 
         `changes` has the rows as the stateful step has emitted them, and `ids` identifies these rows.
         """
@@ -147,9 +148,11 @@ class SentResults:
     ) -> tuple[list[int], list[tuple[int, Record]]]:
         """Store the results of new rows, and take the results of retracted rows out of the store.
 
-        Return the indexes of the `records` to pass on, and the stored records to retract. Each stored record is paired
-        with the index of the row that supplies its timestamp and headers. That index refers to the concatenation of
-        `frame` and `changes`.
+        Return two lists:
+
+        - The indexes of the `records` to pass on.
+        - A pair (row index, stored record) for each record to retract. The retraction takes its timestamp and headers
+          from that row. The index counts the rows of `frame` first, and then the rows of `changes`.
         """
         by_origin, signs = defaultdict(list), cells(frame, CHANGE, 1)
         for index, origin in enumerate(frame[ORIGIN].to_list()):
@@ -187,7 +190,8 @@ class SentResults:
     def _old_values(self, records: Sequence[Record]) -> list[Any]:
         """Return the values of stored records.
 
-        An operator gets them undecoded, because it may look them up by their exact bytes.
+        If the receiving step is a stateful operator, the values are not decoded, because it may look them up by their
+        exact bytes.
         """
         if not self._stores_values:
             return [None] * len(records)

@@ -72,7 +72,8 @@ class CapturedTable(StoredTable):
     def _release(self, most: int) -> int:
         """Process a batch of up to `most` rows from the backlog, and return the number of rows.
 
-        The backlog has the rows to delete after a truncate or snapshot, and then the change events that had to wait.
+        The backlog starts with the rows that a truncate or snapshot has removed, which must be deleted. The change
+        events that had to wait come after them.
         """
         if swept := self._sweep(most):
             return swept
@@ -99,7 +100,8 @@ class CapturedTable(StoredTable):
     def _complete_snapshots(self, progress: InputProgress, now_ms: int) -> None:
         """Stop waiting for snapshot rows that will not arrive.
 
-        A partition is no longer awaited if it has ended, or if it is idle and the wait time has passed.
+        Stop waiting for a partition as soon as its input has ended. For a partition that is only idle, stop after a
+        timeout.
         """
         if not self._rows.lacks_rows or not progress.is_complete:
             self._waiting_since_ms = None

@@ -14,8 +14,8 @@ from moldau.streams.state.layered_frame import LayeredFrame, live_rows
 from moldau.streams.state.spilled_rows import ORDER, group_order
 
 _PAGE_ROWS = 1 << 14
-# A page's rows are divided among at most this many panes. More panes make the page larger, because many tiny reads
-# would be slow.
+# Each pane (time slice) supplies an equal share of a page's rows. With more panes than this, the shares stop shrinking
+# and the page grows instead, because many tiny reads would be slow.
 _PAGE_PANES = 16
 
 

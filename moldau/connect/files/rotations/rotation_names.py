@@ -79,7 +79,7 @@ def is_usual_rotation(path: str, originals: Collection[str]) -> bool:
 def looks_archived(path: str, original: str) -> bool:
     """Return whether a file's name suggests that it is an archived copy of the log `original`.
 
-    Such a name has another extension, has a date, or contains the log's name.
+    Such a name has a different extension than `original`, contains a date, or contains the log's name.
     """
     name, log_name = os.path.basename(path), os.path.basename(original)
     other_extension = os.path.splitext(name)[1] != os.path.splitext(log_name)[1]

@@ -29,8 +29,8 @@ _PACKET_MARGIN = 16
 _KEYS_PER_QUERY = 250  # chosen so that a query fits the smallest default max_allowed_packet, even with the longest keys
 # InnoDB's maximum key length, and the space that is reserved in a key for each numeric or time column.
 _KEY_BYTES, _FIXED_KEY_BYTES = 3072, 32
-# The server ends a transaction that is idle for this long. This releases the locks of a frozen task before the task
-# that replaces it times out waiting for them.
+# The server ends a transaction that is idle for this long. A frozen task thus loses its locks before its successor
+# gives up waiting for them.
 _FROZEN_S = 30
 _COUNTER = re.compile(r" AUTO_INCREMENT=[0-9]+")
 _EXACT_COLLATION = re.compile(r"binary|.*_(nopad|0900)_bin")

@@ -33,8 +33,8 @@ def without_generated(table: SqlTable, fields: Iterable[str], changes: Sequence[
 class GeneratedColumns:
     """Warns if the target computes other values for a generated column than the source did.
 
-    A difference is not an error, because it can be temporary. If the user has already changed the target's expression,
-    records from before the source's change also differ.
+    A difference is not an error, because it can be temporary. For example, the user may change the column's expression
+    in both databases. Older records then still have values from the old expression.
     """
 
     def __init__(self, database: Database) -> None:

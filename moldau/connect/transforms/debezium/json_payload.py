@@ -19,7 +19,8 @@ _EMPTY_ARRAY = Schema("array", optional=True, items=Schema("string", optional=Tr
 class PayloadExpander(NamedTuple):
     """Parses a JSON payload and infers its schema.
 
-    Nulls and empty arrays have no type, so such fields are left out unless the matching option keeps them.
+    Nulls and empty arrays have no type, so such fields are left out by default. `keeps_nulls` and `keeps_empty_arrays`
+    keep them.
     """
 
     keeps_nulls: bool

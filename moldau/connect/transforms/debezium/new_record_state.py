@@ -113,7 +113,7 @@ class ExtractNewRecordState(ReadsStructs):
         return StructReader(True, in_captured_rows=self._replaces_captured_nulls)
 
     def deletes_after(self, forms: Deletes) -> Deletes | None:
-        if self._route_by:  # unpredictable, because a delete may lack the routing column
+        if self._route_by:  # the result is unknown, because a delete may lack the routing column
             return None
         of_events = Deletes.EVENT in forms and self._deletes in ("none", "tombstone")
         of_tombstones = Deletes.TOMBSTONE in forms and self._keeps_tombstones

@@ -53,7 +53,8 @@ class Parse(ParserSettings, Transform):
     def _parser(self) -> ValueParser:
         """The parser.
 
-        It is created on first use, because it depends on later transforms, which `prepare` cannot see.
+        The parser depends on the transforms after this one. They are not known when `prepare` runs, so the parser is
+        created on first use.
         """
         return self.value_parser(self.counts)
 
@@ -86,7 +87,7 @@ def _merged(value: dict[str, Any], line: ParsedLine, text: str, field: str) -> d
     """Merge the result of parsing `text` into a copy of `value`.
 
     The parsed time and severity replace the existing ones. `message` is replaced only if it is the field that was
-    parsed. Other parsed fields get an underscore if their name is taken.
+    parsed. If `value` already has the name of another parsed field, an underscore is added to that field's name.
     """
     merged, fields = dict(value), line.fields
     if line.timestamp is not None:

@@ -157,8 +157,8 @@ def verdict_of(kind: str, result: Result) -> Verdict:
 def _blames_document(result: Result) -> bool:
     """Return whether the error is caused by the document, as with a failed parser or ingest processor.
 
-    Only the outermost error is examined, because the failure of a shard or node can have the same error types as its
-    inner cause.
+    Only the outermost error is examined. A shard or node failure can wrap an error that looks like a document error,
+    although the document is not at fault.
     """
     error = result.error
     return isinstance(error, Cause) and (

@@ -1,8 +1,8 @@
 """Finds the topics, users, tokens, ACLs, quotas and group configs under a tenant's name.
 
-Existing entries under a name prevent the creation of a tenant with that name. Otherwise, the tenant would take over
-someone else's resources, or someone else would have access to the tenant's data. The entries must also be removed when
-the tenant is deleted.
+A tenant cannot be created if such entries already exist under its name. Otherwise, the tenant would take over someone
+else's resources, or someone else would have access to the tenant's data. The entries must also be removed when the
+tenant is deleted.
 """
 
 from __future__ import annotations
@@ -75,7 +75,8 @@ def belongings(image: MetadataImage, name: str, *, group_configs: bool = True) -
 def overlaps(image: MetadataImage, name: str) -> list[str]:
     """Return labels for the existing topics, ACLs and other entries that conflict with a new tenant.
 
-    For a tenant `red`, the topic `red_x` conflicts too, because its name collides with `red.x`.
+    Kafka treats topic names as colliding if they differ only in `.` and `_`. So the topic `red_x` conflicts with a
+    tenant `red`, whose topic `x` would be stored as `red.x`.
     """
     tenant = Tenant(name=name)
     labels = [f"topic {topic}" for topic in image.topics_by_name if topic.startswith((tenant.prefix, f"{name}_"))]

@@ -30,7 +30,8 @@ from moldau.core.protocol.batch import NO_TIMESTAMP
 class History:
     """An earlier version of a topic's log in remote storage.
 
-    `segments` holds its segments by partition. If a later manifest lists part of a segment, that part is left out.
+    `segments` holds its segments by partition. If part of a segment also belongs to a later version of the log, that
+    part is left out.
 
     `problems` describes the folders that cannot be read.
     """
@@ -46,8 +47,9 @@ def kept_histories(bucket: Bucket, topic: StoredTopic) -> list[History]:
     They consist of the segments that were left over when another cluster took over the bucket. Raise DamagedObject if
     the saved manifest of such a version is damaged.
     """
-    # The key is (generation, -rank), where the generation rises with each takeover. Rank 0 has the segments that a
-    # saved manifest lists. Other segments get rank 1, or the first higher rank in which they overlap no other segment.
+    # The key is (generation, -rank). The generation is a number that rises with each takeover. Segments that a saved
+    # manifest lists have rank 0. Every other segment gets the lowest rank, from 1 up, at which it overlaps no other
+    # segment.
     histories: dict[tuple[int, int], History] = {}
 
     def history(generation: int, rank: int) -> History:
@@ -82,10 +84,10 @@ def starting_at(segments: Iterable[RemoteSegment], offset: int) -> list[RemoteSe
 
 
 def _abandoned_segments(manifest: Manifest, abandoned: list[Manifest]) -> dict[int, list[RemoteSegment]]:
-    """Return the leftover segments that the `abandoned` manifests list, by the manifest's `generation`.
+    """Return the leftover segments that the `abandoned` manifests list, keyed by each manifest's `generation`.
 
-    A manifest is abandoned when another cluster takes over the bucket. The new log may then include only the first part
-    of a segment. In that case, only the rest of the segment is returned.
+    A manifest is a log's list of segments. It is abandoned when another cluster takes over the bucket. If that
+    cluster's log includes the first part of a segment, only the rest of the segment is returned.
     """
     kept = set(manifest.kept)  # all other old segments have expired, or belong to the current log
     listed_ends = {segment.name: segment.end_offset for segment in manifest.segments}

@@ -193,8 +193,8 @@ class ClientSession(asyncio.BufferedProtocol):
         partial = self._unhandled.partial
         if partial is not None:
             return partial.view()
-        # After a large request, another is likely. Its first bytes must be copied from the shared buffer to its own
-        # buffer, so read only a few.
+        # A large request is often followed by another. Bytes that are read into the shared buffer must later be copied
+        # into the large request's own buffer, so read only a few.
         if self._after_large_frame:
             return self._connections.pool.small_room
         return self._connections.pool.room

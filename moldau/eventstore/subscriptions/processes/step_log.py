@@ -101,13 +101,14 @@ class Step(msgspec.Struct, frozen=True, omit_defaults=True):
     sealed_patch: bytes = b""
     patched_chars: int = 0  # the approximate total size of the steps since `base`
     state_digest: str = ""  # the cache key of a large unencrypted state
-    # Command ids are derived from the trigger's id. If a lost event had the same id, they are derived from this key
-    # instead.
+    # Command ids are normally derived from the trigger's id. After a data loss, a new event can have the same id as a
+    # lost event. Its command ids are then derived from this key instead.
     key: str = ""
     command_names: tuple[tuple[str, str], ...] = ()  # see `CommandKeys`
     events: tuple[Trigger, ...] = ()  # the newest handled event of each partition, except `trigger` itself
     receipts: tuple[Written, ...] = ()  # for each partition, the record that proves that the newest command ran
-    # Identifies the run and the connection state in which `events` and `receipts` were last checked for losses.
+    # A token from the last check of `events` and `receipts` for data loss. The current token changes with each run and
+    # after each possible loss, so an older token means that they must be checked again.
     verified: str = ""
     undone: tuple[tuple[int, int], ...] = ()  # the version ranges of the steps that were undone after a data loss
     redo: tuple[int, ...] = ()  # the versions of undone steps that must still run again

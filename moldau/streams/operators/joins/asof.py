@@ -2,9 +2,9 @@
 
 Rows are sorted by a byte string, their "place". The store's keys are made from it as follows.
 
-A place is key_prefix(join key) + the sort key of the compared value + one byte. That byte puts a left row after the
-right rows with an equal value, or before them if the comparison is strict. A left row's id is its place + digest(value
-and event time) + sequence. A right row's id is its place + sequence.
+A place is key_prefix(join key) + the sort key of the compared value + one byte. That byte breaks ties: a left row
+normally sorts after the right rows with an equal value. If the comparison is strict (< or >), it sorts before them. A
+left row's id is its place + digest(value and event time) + sequence. A right row's id is its place + sequence.
 
     "s"                 an `AsofState` in msgpack
     "r" + id            a right value
@@ -95,9 +95,9 @@ class AsofJoin:
         self._now_ms, before = now_ms, _encode(self._state)
         time, grace_ms = progress.combined, self._node.grace_ms or 0
         time = time._replace(shown=max(time.shown - grace_ms, UNKNOWN), closing=max(time.closing - grace_ms, UNKNOWN))
-        # Let the slowest input decide which results are final. The combined `closing` time is not enough: when all
-        # inputs are idle, it follows the fastest input, although an upstream step may be holding back the other input
-        # by days.
+        # Use the time of the slowest input to decide which results are final. The combined `closing` time is not
+        # enough, because it follows the fastest input when all inputs are idle. The other input may still be days
+        # behind, if an upstream step is holding back its rows.
         slowest = min((side.closing for side in progress.inputs if side.closing >= 0), default=UNKNOWN) - grace_ms
         final = max(time.shown, min(time.closing, slowest) - _REVISE_MS)
         is_done = self._context.in_pieces(partial(self._work, time, final))
@@ -287,9 +287,9 @@ class AsofJoin:
         return row
 
     def _prune(self, final: int, most: int) -> int:
-        """Delete the right rows that have had a newer row for longer than the history period.
+        """Delete the right rows that were superseded by a newer row more than `history_ms` before the time `final`.
 
-        Return the number of index entries handled.
+        Return the number of superseding rows that were handled, which is at most `most`.
         """
         due = list(islice(self._before(_REPLACING, final - self._node.history_ms), most))
         for entry, key in due:

@@ -179,8 +179,8 @@ def _flat_struct(rows: DeclaredRows, time: type) -> type:
         name = rows.attributes[column]
         python = time if kind.id in _TIMESTAMPS else _FROM_TEXT.get(kind.id, field_type(kind).python)
         fields.append((name, python) if column in rows.required else (name, python | None, None))
-    # Make the kernel reject Kafka Connect's envelopes. Their `schema` and `payload` are objects, so declare one of
-    # these fields as a string.
+    # Make the compiled parser reject Kafka Connect's envelopes. In an envelope, `schema` and `payload` are objects, so
+    # declaring one of them as a string makes parsing fail.
     guard = next(name for name in _ENVELOPE if name not in map(str.lower, rows.columns))
     names = {attribute: column for column, attribute in rows.attributes.items()}
     return msgspec.defstruct("Flat", [*fields, (guard, str, "")], rename=names, kw_only=True)

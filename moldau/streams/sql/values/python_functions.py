@@ -69,7 +69,8 @@ def register_function(connection: duckdb.DuckDBPyConnection, name: str, function
 def parameter_types(name: str, function: Callable[..., Any]) -> list[str]:
     """Return a description of each parameter's type.
 
-    It is added to the function's fingerprint, which would otherwise miss a changed annotation.
+    The descriptions become part of the hash that detects edits of the function. That hash would otherwise miss a
+    changed annotation.
     """
     hints = _annotations(name, function)[0].values()
     return [f"{field_type(hint).value}{'' if without_none(hint) == hint else ' or null'}" for hint in hints]

@@ -49,7 +49,7 @@ class RetypedColumns:
     def differs(self, table: SqlTable, column: str, schema: Schema) -> bool:
         """Return whether the column and the field are in different type groups, such as dates and numbers.
 
-        A type without a known group never differs.
+        Return False if either type belongs to no known group.
         """
         groups = {_group(table.columns[column]), _group(self._wanted(schema))}
         return None not in groups and len(groups) > 1

@@ -11,8 +11,11 @@ The table therefore stays filled while the snapshot is running. A record from be
 afterwards, from another partition. Such a record is skipped, because the snapshot has either deleted or rewritten its
 row. A truncate is treated as a snapshot without rows.
 
-Nothing is deleted if records are missing, for example because of retention, compaction or a filter. Nothing is deleted
-from a table with other writers (see `table_writers`) or, by default, from a table that had rows before the sink.
+No rows are deleted in these cases:
+
+- Records of the snapshot are missing, for example because of retention, compaction or a filter.
+- The table has other writers (see `table_writers`).
+- The table had rows before the sink first wrote to it. A setting can allow deleting in this case.
 
 All state is in the database, and is committed with the rows. A task normally takes a shared lock on a copy's state.
 While it tracks a snapshot, it takes an exclusive lock.
@@ -67,7 +70,7 @@ class _Followed:
     progress: SnapshotProgress | None
     stored: tuple[Tracking, bytes]  # the state as it is in the database, used to skip unnecessary writes
     pending: list[SinkRecord] = field(default_factory=list)
-    notes_pending: bool = False  # whether the keys of the pending records must be noted
+    notes_pending: bool = False  # whether to store the pending records' keys, so that their rows are kept
 
     @property
     def noting(self) -> SnapshotProgress | None:
@@ -229,8 +232,8 @@ class GoneRows:
             had_rows = tracking is Tracking.UNMARKED or (progress is not None and bool(progress.keys))
             if copy in self._dropped or (had_rows and self._tables.get(copy.table) is None):
                 self._dropped.add(copy)
-                # Report the record without its snapshot header. If a snapshot begins with this record, it then counts
-                # as starting after the drop, and so as repairing the table.
+                # Report that the table was found dropped at this record. Leave out the record's headers: a snapshot
+                # that begins with this record must count as later than the drop, because it refills the table.
                 self._rows.wrong.add(copy.table, "dropped_copies", structs.replace(batches[copy][0], headers=[]), 1)
 
     def _by_copy(self, name: TableName, records: Sequence[SinkRecord]) -> Iterable[tuple[Copy, list[SinkRecord]]]:
@@ -279,8 +282,8 @@ class GoneRows:
             else:
                 self._follow(self._followed[copy], of_copy, write)
             if copy in self._copies and not (copy in self._followed and self._followed[copy].noting):
-                # A complete snapshot repairs the table. `_remove` records that too, but only for tables whose stale
-                # rows are deleted.
+                # After a complete snapshot, the table no longer counts as different from its source. `_remove` records
+                # that too, but it runs only for tables whose stale rows are deleted.
                 for mark in (find_mark(headers) for headers, _ in groupby(of_copy, _HEADERS)):
                     if mark is not None and mark.state is SnapshotState.LAST:
                         self._rows.wrong.repaired(name, mark.id)
@@ -384,8 +387,8 @@ class GoneRows:
     def _begin(self, followed: _Followed, record: SinkRecord, mark: SnapshotMark, *, is_proof: bool) -> None:
         """Start tracking a new snapshot or truncate, and decide whether it may delete rows.
 
-        `is_proof` means that the sink has certainly not missed the beginning: this record is the snapshot's very first
-        record, or the truncate event itself.
+        `is_proof` is true if this record is the snapshot's very first record, or the truncate event itself. The sink
+        then knows that it has not missed the beginning.
         """
         copy, options, was_tracked = followed.copy, self._options, followed.tracking is not Tracking.NONE
         progress = followed.progress = SnapshotProgress(mark.id, Phase.NOTING, record.timestamp, is_moved=mark.moved)
@@ -439,7 +442,8 @@ class GoneRows:
     def _add(self, followed: _Followed, records: Sequence[SinkRecord], write: Write, *, notes: bool) -> None:
         """Add records to the pending writes.
 
-        With `notes`, their keys are stored so that the snapshot keeps their rows.
+        If `notes` is true, the records' keys are stored too, so that their rows are not deleted when the current
+        snapshot ends.
         """
         if notes != followed.notes_pending:
             self._flush(followed, write)
@@ -447,7 +451,7 @@ class GoneRows:
         followed.pending += records
 
     def _flush(self, followed: _Followed, write: Write) -> None:
-        """Write the pending records. If required, store their keys so that the current snapshot keeps their rows."""
+        """Write the pending records. If required, store their keys, so that their rows survive the current snapshot."""
         records, followed.pending = self._without_repeats(followed.copy, followed.pending), []
         if not records:
             return
@@ -633,8 +637,8 @@ def _are_ordinary(
 def _is_overtaken(progress: SnapshotProgress, record: SinkRecord, mark: SnapshotMark) -> bool:
     """Return whether the record announces another snapshot, which makes the current one unnecessary.
 
-    The table's primary key may already have changed in such a record. Its key must therefore not be stored with the
-    keys of the current snapshot.
+    Such a record may already use a new primary key. Its key must therefore not be stored with the keys of the current
+    snapshot.
     """
     if AWAITS_SNAPSHOT not in record.headers or mark.is_counted:
         return False
