@@ -178,7 +178,8 @@ class SourceConnector(Connector, ABC):
 
     gives_same_keys = False  # all batches are `SameKeyRecords`; this implies `prefers_bulk`
     prefers_bulk = False
-    loss_events: ClassVar[Mapping[str, str]] = {}  # the counters that count lost input, each with the cause of the loss
+    # Maps the name of each counter of lost input to the cause of that loss.
+    loss_events: ClassVar[Mapping[str, str]] = {}
     # Internal: what the source is waiting for. The task reports this text if it stays the same for a while, or if
     # `poll` hangs.
     wait_reason = ""
@@ -347,13 +348,14 @@ class SinkConnector(Connector, ABC):
     report_retry: Callable[[str], None] = staticmethod(lambda _why: None)  # reports an error that the sink retries
     # The topics that are being retried after a failure; waiting for them would delay other topics.
     suspect_topics: Collection[str] = ()
-    # The sink calls this if the topic's id differs from the id stored with an offset. That usually means a recreated
-    # topic. The call raises an error if the topic still has its old records.
+    # The sink calls this if a topic's id differs from the id stored with an offset. That usually means a recreated
+    # topic. The call raises an error if the topic was instead restored from remote storage, because the sink would then
+    # write its records twice.
     require_new_topic: Callable[[TopicPartition, int], None] = staticmethod(lambda _place, _offset: None)
 
     @property
     def commit_delay_ms(self) -> int:
-        """How long the sink may collect records before it writes them. It is not reported as blocked for that time."""
+        """How long the sink may collect records before it writes them, without being reported as blocked."""
         return 0
 
     @abstractmethod
@@ -438,7 +440,7 @@ class SinkConnector(Connector, ABC):
         return _nothing_pending
 
     def flush(self, written: Offsets) -> Offsets:
-        """Flush pending writes, before the worker commits offsets. It is not called while all offsets are committed.
+        """Flush pending writes before the worker commits offsets. It is skipped if there is nothing new to commit.
 
         Args:
             written: The offsets after all records that were passed to `put`.

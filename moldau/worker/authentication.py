@@ -3,7 +3,7 @@
 This also works with Apache Kafka. Results are cached for `CACHE_S` seconds, but credentials are never cached.
 
 Permissions are checked by resource name, and different tenants can use the same names. A caller must therefore be in
-the server's own tenant. Each tenant has its own cluster id, so the ids are compared.
+the server's own tenant. Each tenant has its own cluster id, so the caller's cluster id is compared with the server's.
 """
 
 from __future__ import annotations
@@ -139,7 +139,7 @@ class BrokerAuthenticator:
         raise most_specific(rejections)
 
     def _password_mechanisms(self, first: str) -> Iterator[str]:
-        """Yield `first`, and only then ask the broker for its other mechanisms."""
+        """Yield the mechanism `first`, and then the broker's other password mechanisms, which are looked up lazily."""
         yield first
         with suppress(MoldauError):  # if this lookup fails, the first mechanism's error is reported
             accepted = accepted_mechanisms(without_login(self._connection), self._client_id)
@@ -250,7 +250,8 @@ def _authorized_operations(brokers: BrokerPool, topics: list[str]) -> Mapping[st
 def _credentials(authorization: str | None) -> dict[str, str]:
     """Convert an `Authorization` header to SASL client settings. Raise RestError if it is missing or invalid.
 
-    For Basic credentials, the caller chooses the mechanism.
+    Basic credentials can be used with PLAIN or SCRAM. Their settings therefore lack `sasl.mechanism`, which must be
+    added before they are used.
     """
     scheme, _, value = (authorization or "").strip().partition(" ")
     if scheme.lower() == "bearer" and value:

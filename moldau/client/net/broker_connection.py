@@ -173,8 +173,8 @@ class BrokerConnection:
 def try_login(address: tuple[str, int], timeout_s: float, settings: Mapping[str, str]) -> None:
     """Test the login at one broker. Raise LoginFailed, KafkaError or Unreachable if it fails.
 
-    The test uses Moldau's own connection code, while librdkafka supports more SASL mechanisms and key stores, and may
-    trust other CAs. A failure is therefore raised only if librdkafka would have it too.
+    The test uses Moldau's own connection code. librdkafka supports more SASL mechanisms and key stores, and may trust
+    other CAs. An error is therefore raised only if the login would also fail with librdkafka.
     """
     if not can_log_in(settings):
         return

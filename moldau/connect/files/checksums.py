@@ -14,8 +14,8 @@ from moldau.connect.files.file_system import FileStat, LogFiles
 from moldau.connect.files.positions import LineBlock
 
 _READ_BYTES = 1 << 20
-# Verifying a large file each time that it grows would take quadratic time. A file above _SMALL_BYTES is therefore not
-# verified again for about twenty times the duration of one verification.
+# Verifying a large file each time that it grows would take quadratic time. After a file above _SMALL_BYTES is verified,
+# there is therefore a pause. It lasts about twenty times as long as the verification.
 _SMALL_BYTES, _PAUSE_NS_PER_BYTE = 1 << 20, 20
 
 
@@ -67,7 +67,7 @@ class ContentChecksums:
 
 
 def _has_just_grown(stat: FileStat, verified: FileStat) -> bool:
-    """Return whether a large file has grown shortly after its last verification. The next one can then wait."""
+    """Return whether a large file has grown so soon after its last verification that another check can wait."""
     is_recent = 0 <= stat.modified_ns - verified.modified_ns < verified.size * _PAUSE_NS_PER_BYTE
     return is_recent and verified.id == stat.id and stat.size > verified.size > _SMALL_BYTES
 

@@ -25,8 +25,8 @@ _CURSOR = re.compile(r"s=(\w+);i=[0-9a-f]+;b=(\w+);m=([0-9a-f]+);t=[0-9a-f]+;x=\
 class LastEntries:
     """Remembers the last entry that was read or skipped in each series of journal files.
 
-    Any series may be the runtime journal. journald can later copy its entries to the persistent journal, where they
-    must be recognized.
+    Any series may be journald's temporary runtime journal. journald can later copy those entries to the persistent
+    journal, where they must be recognized as duplicates.
     """
 
     def __init__(self, cursors: Iterable[str] = ()) -> None:

@@ -3,10 +3,10 @@
 A request with the option `chunk` is acknowledged when all its events are committed. If such a request is invalid, the
 connection is closed, because the protocol has no error response.
 
-Container runtimes split long lines, so a request may end in the middle of a line. Its acknowledgement then waits until
-the whole line is committed. This works because Fluentd and Fluent Bit keep sending meanwhile. Docker does not: it sends
-one event per request and waits for each acknowledgement. Its partial lines are therefore stored at once, without being
-joined.
+Container runtimes split long lines, so a request may end in the middle of a line. The request is then acknowledged only
+after the whole line is committed. This works because Fluentd and Fluent Bit keep sending meanwhile. Docker, however,
+sends one event per request and waits for each acknowledgement. Partial lines from Docker are therefore stored at once,
+without being joined.
 """
 
 from __future__ import annotations
@@ -166,7 +166,8 @@ class _ForwardProtocol:
                 server.put(items, sender)
             else:
                 _, self._last_commit = server.put_awaited(items, sender, is_resent=batch.chunk is not None)
-        # Wake them only after the request's last batch. Before that, a completed line may still be in a later batch.
+        # Wake the connections only after the request's last batch. Until then, a line that counts as complete may still
+        # be waiting in a later batch.
         if batch.is_last:
             for is_queued, waiting in list(self._held_acks.items()):
                 if all(line.is_released for line in waiting):

@@ -207,7 +207,7 @@ class ConnectorConfig:
 
     @property
     def tasks(self) -> int:
-        """The number of tasks. For a source it is 1, but a source that divides its work may run more."""
+        """The number of tasks. For a source, this is always 1, although its `divide` method may create more tasks."""
         return 1 if self.is_source else self.common.tasks_max
 
     @contextmanager

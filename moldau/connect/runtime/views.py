@@ -45,7 +45,7 @@ def not_stopped(name: str) -> ConfigError:
 class TaskView:
     """A snapshot of a task's status, without secrets.
 
-    `failure` is the class name of the exception in `trace`. The count `skipped` also includes input that was lost.
+    `failure` is the class name of the exception in `trace`. `skipped` counts both skipped records and lost input.
     """
 
     state: TaskState
@@ -74,7 +74,8 @@ class ConnectorView:
     topics: Collection[str] = ()
     trace: str = ""
     failure: str = ""
-    # The names of the secret settings. They are stored with the connector, because this worker may lack its class.
+    # The names of the secret settings. They are stored with the connector, because the connector's class, which
+    # declares them, may not be installed on this worker.
     stored_passwords: Collection[str] = ()
 
     @property
@@ -125,7 +126,8 @@ def connector_class(name: str, worker: WorkerSettings) -> type[Connector] | None
 def given_passwords(given: Mapping[str, str], worker: WorkerSettings) -> list[str]:
     """Return the names of the settings that the connector or its transforms declare as secret.
 
-    The names are stored with the connector, so that a worker that lacks a class can still hide the values.
+    The names are stored with the connector. A worker can then hide the values even if the class of the connector or
+    transform is not installed there.
     """
     kind = connector_class(given.get("connector.class", ""), worker)
     own = [] if kind is None else [name for name in password_names(kind) if name in given]

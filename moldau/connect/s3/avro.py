@@ -82,8 +82,8 @@ class Avro(FileFormat):
             raise ValueError(f"Avro cannot hold it: {error}") from None
         parsed = AvroSchema(text)
         write = parsed.typed_writer()
-        # If the whole value is bytes, add the length prefix that a container file needs. The writer leaves it out,
-        # because it is made for Kafka messages, which have none.
+        # If the whole value is bytes, add the length prefix that a container file needs. The writer omits this prefix,
+        # because it is designed for Kafka messages, where the prefix is not used.
         if parsed.type.kind == "bytes":
             return text, lambda value: _sized(write(convert(value)))
         return text, lambda value: write(convert(value))

@@ -31,7 +31,7 @@ from moldau.worker.user_code import describe_user_error
 
 logger = logging.getLogger(__name__)
 
-_QUIET_S = 10.0  # warn if no record has had a configured field this long after the first record
+_QUIET_S = 10.0  # how long after the first record to warn about configured fields that no record has had
 
 
 class Rejection(NamedTuple):
@@ -69,7 +69,7 @@ class Chain:
         self.steps = steps
         self.counts: Counter[str] = Counter() if counts is None else counts
         self.masked_keys: set[str] = set()  # the masked forms of a log source's keys in the last batch
-        self.redacted_keys: dict[str, str] = {}  # the redacted form of each other key, in step order
+        self.redacted_keys: dict[str, str] = {}  # maps keys that a step has redacted to their redacted form
         self.call_user_code: Callable[[Apply, Record], Outcome] | None = None  # set while a batch has long values
         self._first_batch_s: float | None = None
         self._stepwise = EarlierValues()  # the earlier field values of the record that is being previewed
@@ -215,7 +215,10 @@ class Chain:
         earlier: EarlierValues | None = None,
         long_line: Hashable = None,
     ) -> Transformed:
-        """Apply `steps` record by record and update the counters. `long_line` identifies the line of split records."""
+        """Apply `steps` record by record, and update the counters.
+
+        If the records were split from one overlong line, `long_line` identifies that line.
+        """
         given, earlier = len(records), earlier or EarlierValues()
         result = Transformed(records, range(given), {})
         is_marked = has_marks(records)
@@ -235,7 +238,7 @@ class Chain:
     def _for_piece(self, step: Step, apply: Apply, line: Hashable) -> Apply:
         """Wrap a transform so that it treats all records that were split from one overlong line alike.
 
-        Only the first of these records has the parsed fields that filters and predicates test.
+        Filters and predicates test parsed fields, and only the first of these records has such fields.
         """
         decisions, transform = self._line_decisions, step.transform
         if transform.filters and not step.is_user_code:

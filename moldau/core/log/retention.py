@@ -5,11 +5,11 @@ size first and then the age. A segment is deleted if the log is still at least `
 its largest timestamp is older than `retention.ms`. If the active segment is deleted, an empty segment replaces it.
 
 A tiered log deletes local segments only after their upload, according to `local.retention.*`. The partition's upload
-task triggers that.
+task triggers these deletions.
 
 Producers choose the timestamps. A record dated far in the future blocks the deletion of its segment and all later
-segments, which is logged once per segment. For the local copy of an uploaded segment, the file's modification time is
-used instead of such a timestamp, because deleting the copy loses nothing.
+segments. A warning is logged once per segment. An uploaded segment is an exception, because deleting its local copy
+loses nothing: the file's modification time then replaces the future timestamp.
 """
 
 from __future__ import annotations
@@ -30,8 +30,8 @@ logger = logging.getLogger(__name__)
 # Logs checked per loop turn.
 SLICE = 200
 
-# A timestamp counts as far in the future beyond this distance. Smaller differences are normal, because clocks differ
-# and a broker by default accepts timestamps up to an hour ahead.
+# A timestamp counts as far in the future if it is more than this far ahead. Smaller differences are normal, because
+# clocks differ and a broker by default accepts timestamps up to an hour ahead.
 FAR_MS = MS_PER_HOUR
 
 # One check warns about at most this many partitions by name, and reports only the number of the rest.
@@ -104,7 +104,8 @@ def roll_expired_segment(log: PartitionLog, now_ms: int) -> None:
 def delete_local_copies(log: PartitionLog, uploaded_offset: int, now_ms: int, retry: Callable[[], None]) -> None:
     """Delete the local segments below `uploaded_offset` that are beyond the local retention.
 
-    If state must be saved before the deletion, `retry` is called afterwards. May raise OSError.
+    The deletion may have to wait until state that depends on these segments is saved. `retry` is then called when the
+    state has been saved. May raise OSError.
     """
     uploaded = sum(segment.base_offset <= uploaded_offset for segment in log.segments[1:])
     count = min(uploaded, expired_local_copies(log, now_ms))

@@ -3,8 +3,8 @@
 An idle store is closed before a fork, and the next call reopens it, so the child inherits no connections. This is the
 only safe approach for SQLite, whose locks belong to a process.
 
-A busy store keeps running in the parent. The child never uses or finalizes its copy, because closing the copy would
-unregister the parent's sockets and checkpoint the parent's databases.
+A busy store keeps running in the parent. The child never uses or finalizes the store that it has inherited. Closing
+that store would unregister the parent's sockets and checkpoint the parent's databases.
 """
 
 from __future__ import annotations

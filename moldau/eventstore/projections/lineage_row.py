@@ -45,9 +45,10 @@ class LineageRow:
         return values["revision"] if connection.execute(self._update, values).rowcount == 1 else None
 
     def write(self, connection: Connection, revision: str, lineage: Lineage) -> bool:
-        """Store the lineage under the revision from `claim`. Return False if that claim was rolled back.
+        """Store the lineage (what the view was built from) under the `revision` that `claim()` returned.
 
-        If the commit fails afterwards, call `read` before the next `claim`.
+        Return False if the row does not have that revision, because the transaction was rolled back in between. If the
+        commit fails afterwards, call `read()` before the next `claim()`.
         """
         values = {"expected": revision, "lineage": msgspec.json.encode(lineage).decode()}
         if connection.execute(self._update, values).rowcount != 1:

@@ -84,7 +84,7 @@ class KafkaGroup:
         NativeThread(partial(self._run, member, self._ended), self._group)
 
     async def committed(self) -> Mapping[int, int]:
-        """Return the committed offsets by partition. Offsets that were set by hand are also noted in `reset`."""
+        """Return the committed offsets by partition. Add partitions whose offset was set by hand to `self.reset`."""
         wanted = [TopicPartition(self._topic, number) for number in range(self._log.partitions)]
         commits = await self._call(lambda consumer: _checked(consumer.committed(wanted, self._connection.timeout_s)))
         offsets = {}

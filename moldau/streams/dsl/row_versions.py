@@ -1,8 +1,8 @@
 """Builds the steps that compute every version of a derived table's rows. Does not import polars.
 
 A lookup (a join of a stream with a table) needs the row that was valid at a record's time. The table itself cannot
-supply that row. It applies all records of a commit at once, in order of arrival, so it never emits the versions in
-between. The lookup therefore reads a copy of the steps that compute the table. In this copy, each stateful step is
+supply that row. It applies all records of a commit at once, in order of arrival, so it never emits the intermediate
+versions. The lookup therefore reads a copy of the steps that compute the table. In this copy, each stateful step is
 replaced by a node that keeps track of time:
 
     an aggregation of a stream       `RowVersionsNode`, which takes its records in timestamp order
@@ -14,7 +14,7 @@ replaced by a node that keeps track of time:
 The last four nodes accept versions in any order. They emit spans. A span is a row version with the interval in which it
 is valid; see `operators/versions/spans.py`.
 
-Because of the copy, user functions are called twice. `peek` is not copied.
+User functions are called twice, once by the original steps and once by the copy. `peek` steps are not copied.
 """
 
 from __future__ import annotations

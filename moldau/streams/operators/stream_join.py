@@ -1,8 +1,8 @@
 """Joins two streams. Each commit's records are looked up in the stored rows of the other side, and then stored.
 
-A record is stored for as long as a partner can arrive without being late. An idle input can make time advance too
-early. The record is then kept longer, within the limits `revise_for` and `revise_bytes`. If later steps read only
-simple fields, only these fields are stored.
+A record is stored for as long as a partner (a matching record of the other side) can arrive without being late. If an
+input is idle, event time advances without it, and may advance too far. Records are then kept longer, within the limits
+`revise_for` and `revise_bytes`. If later steps read only simple fields, only these fields are stored.
 
     "s"        a `StreamJoinState` in msgpack
     "0", "1"   the rows of the left and of the right side, by their key's code
@@ -169,7 +169,10 @@ class StreamJoinOperator:
         return frame.hstack([codes])
 
     def _pass_without_key(self, side: int, frame: pl.DataFrame) -> None:
-        """Queue keyless records of an outer side as unmatched results at once, since they can have no partner."""
+        """Queue records without a join key as unmatched results, if the join is an outer join on their side.
+
+        Such records can never match, so they need not wait.
+        """
         result = self._alone(side, frame)
         if CHANGE in frame.columns:
             kinds = np.where(frame[CHANGE].to_numpy() < 0, ChangeKind.RETRACT, ChangeKind.INSERT)
@@ -204,7 +207,8 @@ class StreamJoinOperator:
                 self._results.append(self._pairs(side, take_rows(stored, matches[0]).hstack(places), matches[1]))
             if self._is_outer(side):
                 self._candidates[side].append(without_matches(stored, matches))
-        # If `where` raises, report that only for partners that arrived earlier. `_close` reports the later ones.
+        # If `where` raises for a pair, report the error here only if the right row arrived before the left row.
+        # `_close` reports the errors of the other pairs.
         elif side == LEFT:
             self._candidates[side].append(stored[self._lacking_partners(located, gt)])
         self._rows[side].add(stored)
@@ -237,9 +241,9 @@ class StreamJoinOperator:
     ) -> tuple[Numbers, pl.DataFrame] | None:
         """Find the stored rows that match the sorted rows of `frame` by key, time and `where` condition.
 
-        Return the index into `frame` and the stored row of each pair, or None if there is no pair. If the condition
-        raises, the failure is reported only for the pairs that `reports` accepts. `between` overrides the join's time
-        bounds.
+        Return two sequences with one item per matching pair: the indexes into `frame`, and the stored rows. Return None
+        if nothing matches. If the condition raises for a pair, the function `reports` decides whether that error is
+        reported. `between` overrides the join's time bounds.
         """
         near = self._near(side, frame, rows, between)
         if near is None or self._test is None:
@@ -339,7 +343,10 @@ class StreamJoinOperator:
     # Rows without a partner.
 
     def _by_closing(self, side: int, rows: pl.DataFrame) -> pl.DataFrame:
-        """Make rows sort by their closing time instead of their key. The key's sort value moves to another column."""
+        """Make rows sort by the time at which they stop waiting for a match, instead of by their key.
+
+        The key's sort value moves to another column.
+        """
         closings = self._bound.closing(side, rows[TIME].to_numpy())
         return rows.rename({CODE: _KEY_CODE}).hstack([pl.Series(CODE, closings)])
 
@@ -469,9 +476,9 @@ class StreamJoinOperator:
         return any(self._bound.closing(side, chunk.last_time) >= closing for chunk in self._rows[side].chunks.values())
 
     def _is_awaited(self, side: int) -> bool:
-        """Return whether rows of `side` must be kept until the rows of the other side close.
+        """Return whether rows of `side` must be kept until the other side's rows stop waiting for a match.
 
-        An outer join searches for partners once more before it emits a row as unmatched.
+        An outer join needs this, because it searches for matches once more before it emits a row as unmatched.
         """
         return self._is_outer(1 - side) and not self._node.is_eager
 
@@ -481,10 +488,10 @@ class StreamJoinOperator:
     # State.
 
     def _evict(self, time: TimeProgress, now_ms: int) -> None:
-        """Delete the stored chunks that no record can need any more.
+        """Delete the chunks of stored rows that no future record can match.
 
-        If time has passed a chunk only because an input is idle, a record may still need the chunk. It is then kept
-        until the age or size limit is exceeded.
+        A chunk may look expired only because event time advanced while an input was idle. That input may still send a
+        match, so the chunk is kept until the age or size limit is exceeded.
         """
         closed = []
         for side, rows in enumerate(self._rows):

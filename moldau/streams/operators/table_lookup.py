@@ -180,8 +180,8 @@ class TableLookupOperator:
         `frame` holds the first records of the waiting queue.
         """
         times = np.minimum(frame[TIME].to_numpy(), frame[STREAM_TIME].to_numpy())
-        # If the history of row versions is half full, stop waiting for idle partitions. In a long replay, it would
-        # otherwise overflow before the end offsets are reached.
+        # If the history of row versions is half full, stop waiting for idle partitions. In a long replay, the history
+        # would otherwise overflow before the end offsets are reached.
         is_full = not table.idle and 2 * self._rows.prunable > self._node.history_rows
         has_passed: npt.NDArray[np.bool_] = times < (table.closing if is_full else table.shown)
         # An input counts as idle only once its end offsets are reached. Before that, more records may be on their way.
@@ -190,7 +190,7 @@ class TableLookupOperator:
         return has_passed
 
     def _count_reached(self, offsets: Offsets, topics: Collection[str]) -> int:
-        """Count the records at the front of the queue for which the table has read `topics` far enough."""
+        """Count the records at the front of the queue that no longer have to wait for the table to read `topics`."""
         reached = takewhile(lambda awaited: has_reached(offsets, awaited[1], topics), self._awaited)
         return sum(rows for rows, _ in reached)
 

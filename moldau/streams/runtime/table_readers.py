@@ -36,7 +36,7 @@ _PARTITIONS_S = 30.0  # how often global tables are checked for added partitions
 class TableEnds:
     """The offsets that the tables must reach before a stream's records up to `stream_end` are joined.
 
-    `offsets` are the tables' end offsets, looked up after those records were written. They are None until the lookup.
+    `offsets` are the tables' end offsets, looked up after those records were written. `offsets` is None until then.
     """
 
     stream_end: int
@@ -130,7 +130,7 @@ class GlobalTableReader:
         self._connection = connection
         self._reader = BulkReader(connection)
         self._parts: deque[FetchedPartition] = deque()
-        self._last_offsets: dict[Partition, int] = {}  # the offset of the last record that was fed
+        self._last_offsets: dict[Partition, int] = {}  # the offset of the last record passed to the engine
         self._fingerprints: dict[Partition, str] = {}  # the fingerprint of that record
         self._checked_interruptions = 0
         self._check_s = self._retry_s = 0.0
@@ -192,18 +192,18 @@ class GlobalTableReader:
                 raise  # the log was truncated, as by a restore, so the next session must load the table again
             self._reader.seek(starts)
         if self._checked_interruptions != self._reader.interruptions:
-            # Go back to just after the last fed record. After a restore, offsets that were skipped as aborted may hold
-            # new records.
+            # Go back to just after the last record that was passed to the engine. Later offsets may have been skipped
+            # as aborted, but after a restore they can hold new records.
             self._reader.seek({place: self._last_offsets.get(place, -1) + 1 for place in self._reader.positions})
             self._parts.clear()
             if time.monotonic() >= self._retry_s:
                 self._check_history()
 
     def _check_history(self) -> None:
-        """Raise KafkaError if a topic has lost a record that was already fed, as after a restore from a backup.
+        """Raise KafkaError if a topic has lost a record that was already loaded, as after a restore from a backup.
 
-        The end offsets alone are not enough, because the log may have grown again. So the last fed record of each
-        partition is fetched and compared.
+        The end offsets alone do not show this, because the log may have grown again. So the last loaded record of each
+        partition is fetched again, and compared with its remembered fingerprint.
         """
         try:
             ends = self._reader.offsets(self._last_offsets, LATEST, with_open=True)

@@ -43,8 +43,8 @@ from moldau.core.base.errors import ConfigError
 
 logger = logging.getLogger("moldau.connect")
 
-# How many transaction ids to remember. A commit can appear in the stream before queries can see it, and this number is
-# larger than the number of such commits.
+# How many transaction ids to remember. A commit can appear in the stream before queries can see it. This limit is
+# chosen to be higher than the number of commits that can be in that state at once.
 _RECENT_TRANSACTIONS = 2048
 _ROUTES_UPDATED_SINCE = 150000
 _KEY_NOT_LOGGED = "its replica identity lacked columns of its key"
@@ -177,7 +177,10 @@ class ChangeDecoder:
         return end
 
     def _keepalive(self, data: bytes) -> None:
-        """Handle a keepalive message: note whether the server wants a reply, and advance between transactions."""
+        """Handle a keepalive message, and note whether the server wants a reply.
+
+        If no transaction is being decoded, also advance the position to the message's LSN.
+        """
         lsn, wants_reply = pgoutput.read_keepalive(data)
         self.wants_status |= wants_reply
         if not self._live.commit:
@@ -318,8 +321,8 @@ class ChangeDecoder:
         """Return the records for the rows of an incremental snapshot's chunk, and record which columns they have."""
         stored: StoredTable | None = self.chunks.stored if rows else self.chunks.described
         if stored is not None and stored.relation.table == table and self._context.watch.read(stored, self.place.lsn):
-            # Check the columns again at the table's next change, which may be older than this chunk and have other
-            # columns.
+            # Check the columns again at the table's next change. That change may have been made before this chunk was
+            # read, when the table had other columns.
             self.prepare_again(table)
         self.chunks.described = None
         return self.chunks.records(list(rows))
@@ -471,7 +474,8 @@ class ChangeDecoder:
         return []
 
     def _overtake_chunk(self, table: CapturedTable, old: RawRow | None, new: RawRow | None) -> None:
-        """Drop or update a changed row among the snapshot rows that were read but not yet sent.
+        """Apply a streamed change to the snapshot rows that were read but not yet sent, by dropping or updating its
+        row.
 
         Otherwise the incremental snapshot would send an outdated value.
         """

@@ -114,6 +114,7 @@ class SharedKeys:
     def passed_keys(self) -> list[Key]:
         """Return the keys that a row occupied only temporarily in this transaction.
 
-        Sinks deleted such a key when the row left it. That was wrong if another row had the same key the whole time.
+        Sinks deleted such a key when the row moved away from it. That deletion was wrong if another row had the same
+        key throughout the transaction.
         """
         return [key for key, rows in self._rows.items() if not rows and key not in self._vacated]

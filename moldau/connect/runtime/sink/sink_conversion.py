@@ -103,7 +103,10 @@ class SinkConversion:
         return batch
 
     def _converted(self, messages: Sequence[Message], headers: Sequence[Headers], after: Offsets) -> SinkBatch:
-        """Decode and transform messages, collecting failures. An empty `after` disables the fast path for rows."""
+        """Decode and transform messages, collecting failures.
+
+        `after` holds the next offset of each partition. If it is empty, the fast path that decodes rows is not used.
+        """
         self._plain.clear()
         failures: dict[int, Failure] = {}
         records: Sequence[SinkRecord]
@@ -274,8 +277,9 @@ class SinkConversion:
 def _untyped_rows(value: Any, before: SinkRecord, *, is_typed: bool) -> dict[str, Any] | None:
     """Return the old and new row of a transformed change event as plain JSON, without restored types.
 
-    `before` is the record before the transforms, and `is_typed` says whether the transforms received typed values.
-    Return None if the transforms have removed a row, or changed a typed row.
+    `before` is the record before the transforms, and `is_typed` says whether the transforms received values with
+    restored types. Return None if the transforms have removed a row. With `is_typed`, also return None if they have
+    changed a row.
     """
     sides = before.untyped_rows or {}
     if type(value) is not dict or not value.keys() >= sides.keys():

@@ -59,8 +59,8 @@ _LEVEL_FIELD = re.compile("level|lvl|severity|priority", re.IGNORECASE)
 # The values of Kubernetes labels are not searched for, because the names of pods, images and files are meant to contain
 # them.
 _KUBERNETES_LABEL = re.compile(r"(?:kubernetes|k8s)\.(?:\w+\.)?\w*labels(?:\.|$)")
-# The source sets these fields itself. If a line has its own `host`, the parser stores it as `host_`. Unlike other names
-# with an underscore, `host_` is therefore not a repetition of `host`.
+# The source sets these fields itself. If a line has its own `host`, the parser stores it as `host_`. Normally a name
+# such as `user_` is a second occurrence of `user`, but `host_` is unrelated to the source's `host`.
 _SOURCE_FIELDS = COMMON.union(ORIGIN_FIELDS)
 # A number with fewer digits is not masked: it is too often equal by chance, and its mask 0 would look like real data.
 _SHORTEST_NUMBER = 9
@@ -156,7 +156,8 @@ class FieldRemoval:
     ) -> Iterator[str]:
         """Yield the names that a parser derived from a removed field, such as `user.email` or `user_` for `user`.
 
-        A name like `user_` is not yielded if a later step uses it. Doubtful cases only cause a warning.
+        A name like `user_` is not yielded if a later transform uses it. A name that may be unrelated, such as `user_2`,
+        causes a warning instead of being yielded.
         """
         for name in names:
             if type(name) is not str or not ("." in name or "_" in name):
@@ -371,7 +372,8 @@ def undone_on_error(transform: Transform, split_lines: SplitLines) -> Iterator[N
 def _is_computed(name: str, value: Any) -> bool:
     """Return whether a field is a log level or is computed by parsers, so that its copies need no masking.
 
-    A level remains visible as the severity anyway, and its word is common in messages.
+    Masking a level would be useless, because the severity still reveals it. A word such as "error" is also common in
+    messages.
     """
     return name in COMPUTED or (_LEVEL_FIELD.search(str(name)) is not None and severity_of_level(value) is not None)
 

@@ -204,7 +204,7 @@ def resend(context: PageContext) -> Response:
     record = _given(context, context.params["topic"])
     topic = context.form.get("to", "").strip() or record.topic
     with context.login.brokers() as brokers:
-        describe_topic(brokers, topic)  # raises for a missing topic, which the producer would create
+        describe_topic(brokers, topic)  # fail for a missing topic, because the producer would otherwise create it
     headers = [(name, _bytes(content)) for name, content in record.headers]
     connection, key, value = context.login.connection, _bytes(record.key), _bytes(record.value)
     if topic != record.topic:

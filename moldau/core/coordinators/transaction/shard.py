@@ -84,9 +84,9 @@ class TransactionShard:
         self._check_ms = check_ms  # how often to look for expired ids
         self._unchecked_ids: list[str] = []  # the ids left in the current expiry check
         self._timers: CoordinatorTimers[str] = CoordinatorTimers()
-        # The metadata that is about to be appended. `replay` uses this object instead of decoding the record, which
-        # omits some fields. The dictionary has at most one entry, so an entry whose append failed is replaced by the
-        # next change.
+        # The metadata that is about to be appended. `replay` uses this object instead of decoding the record, because
+        # the record omits some fields. The dictionary has at most one entry. If an append fails, the next change
+        # replaces the leftover entry.
         self._decided: dict[str, TransactionMetadata] = {}
 
     # Requests
@@ -188,8 +188,8 @@ class TransactionShard:
     def _store(self, name: str, new: TransactionMetadata, out: CoordinatorResult) -> bool:
         """Add the record for a transaction's new metadata to `out`.
 
-        Return False if an ongoing transaction has too many partitions for one record. Other states have no size limit,
-        because a PREPARE record must be stored even if it is a few bytes longer.
+        Return False if an ongoing transaction has too many partitions for one record. The size is not checked in other
+        states. A transaction that was accepted must be able to end, even if its PREPARE record is a few bytes longer.
         """
         entry = record(name, new)
         if new.state is TransactionState.ONGOING and len(entry.value or b"") > RECORD_BYTES_MAX:

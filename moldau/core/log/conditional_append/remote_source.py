@@ -100,8 +100,8 @@ class RemoteSource:
     def _best_copy(self, local_end: int, upto: int | None) -> IndexCopy | None:
         """Return the newest usable copy of the index in the bucket that reaches beyond `local_end`, or None.
 
-        A follower can use only a copy that ends at or before its committed offset, `upto`. If no copy is usable yet but
-        a later one exists, raise NotCached, so that the follower catches up first.
+        A follower can use only a copy that ends at or before its committed offset, `upto`. If it must catch up before
+        it can use any copy, raise NotCached so that it tries again later.
         """
         log, listed = self._log, self._remote.loaded_manifest().stream_indexes
         copies = [
@@ -173,9 +173,9 @@ class RemoteSource:
         return batches
 
     def _restored_at(self, offset: int) -> int:
-        """Return the offset at which the topic was restored, if the remote segment with `offset` ends there, or -1.
+        """Return the end offset of the remote segment with `offset`, if the topic was restored at that point.
 
-        A restore creates a new topic that continues after the last remote segment of an old topic.
+        Otherwise return -1. A restore creates a new topic that continues after the last remote segment of an old topic.
         """
         manifest = self._remote.loaded_manifest()
         segment, *following = manifest.segments[(position := manifest.position_of(offset)) : position + 2]

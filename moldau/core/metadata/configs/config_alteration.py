@@ -194,7 +194,8 @@ def _problem(image: MetadataImage, kind: int, name: str, settings: Mapping[str, 
 def _broker_problem(name: str) -> AlterConfigResult:
     """Return an error if a resource name is not a valid broker id.
 
-    Apache Kafka's controllers crash at every start on a record whose broker name is not a 32-bit integer.
+    The check protects Apache Kafka's controllers. If the metadata log has a config record whose broker name is not a
+    32-bit integer, they crash at every start.
     """
     if not re.fullmatch(r"[+-]?[0-9]{1,100}", name) or not -INT_MAX - 1 <= int(name) <= INT_MAX:
         return invalid_request("Unable to parse broker name as a base 10 number.")

@@ -52,8 +52,8 @@ class SessionLogin:
         ctx = self._ctx
         tenant, table_of, authorizer = ctx.tenant, ctx.services.tenant_table, ctx.services.authorizer
         if tenant is None:
-            # While a controller starts, its authorizer uses all metadata on its disk. That may include tenants that are
-            # not in the committed metadata yet.
+            # While a controller starts, its authorizer uses all metadata on disk, even if it is not known to be
+            # committed. The authorizer may therefore know a tenant that this node has not loaded yet.
             if isinstance(authorizer, TenantAuthorizer) and authorizer.confines(ctx.principal):
                 raise PermissionError(f"{ctx.principal} belongs to a tenant that this node has not loaded yet")
             self._tenant_id = None
@@ -72,7 +72,8 @@ class SessionLogin:
         account = ctx.find_account()
         if account is None or ctx.account is not None:
             return
-        # A SASL client was already checked and throttled during its login, where it can get an error message.
+        # Skip the check for a SASL client. It was already checked and throttled during its login, when it could still
+        # be sent an error message.
         problem = account.connection_problem() if ctx.authentication is None else None
         if problem is not None:
             raise PermissionError(problem)

@@ -31,7 +31,8 @@ if TYPE_CHECKING:
 
 SCAN_MS = 1000
 SCAN_SLICE = 500  # tasks per tick
-LOADS_MAX = 4  # Limits concurrent manifest loads. After a start, readers would otherwise wait behind thousands of them.
+# Limits concurrent manifest loads. Otherwise, after a start, a reader could wait behind thousands of loads.
+LOADS_MAX = 4
 
 
 class RemoteLogManager:
@@ -173,8 +174,8 @@ class RemoteLogManager:
     def _assigned(self) -> Iterator[tuple[bytes, int]]:
         """Yield the topic id and index of each tiered partition that is assigned to this broker.
 
-        This includes partitions that have no local replica yet. A replica is created only after any outdated log has
-        been deleted, and no metadata change announces that.
+        Partitions without a local replica are included. Their replica may be created later, once an outdated log has
+        been deleted. No metadata change announces that moment, so they must be checked regularly.
         """
         for topic in filter(None, map(self._image.topics_by_name.get, self._topics)):
             for index, state in enumerate(topic.partitions):

@@ -131,7 +131,10 @@ class TxnMarkerWriter:
 
 
 def _as_partition_error(error: ErrorCode) -> ErrorCode:
-    """Map a coordinator error to a partition error: Apache Kafka does not retry markers after coordinator errors."""
+    """Convert an error of the group coordinator into the corresponding error of a partition.
+
+    Apache Kafka does not retry a transaction marker after a coordinator error.
+    """
     return ErrorCode.NOT_LEADER_OR_FOLLOWER if error in NOT_READY else error
 
 

@@ -40,7 +40,10 @@ def filtered(node: Node, condition: exp.Expr) -> Node:
 
 
 def _precedes(condition: exp.Expr, node: Node) -> bool:
-    """Return whether `condition` was pushed down into `node` past stateless steps only, which saves nothing."""
+    """Return whether pushing `condition` down into `node` has moved it only past stateless steps.
+
+    Such a move saves no state.
+    """
     while isinstance(node, Filter | Computation):
         if isinstance(node, Filter) and node.condition is condition:
             return not isinstance(node.input, Over) or node.input.limit is None
@@ -51,7 +54,8 @@ def _precedes(condition: exp.Expr, node: Node) -> bool:
 def joined(join: Join, conditions: Sequence[exp.Expr]) -> Join:
     """Return a copy of the join with these conditions added.
 
-    A condition that reads only one side becomes a filter on that side, if the join drops that side's unmatched rows.
+    A condition that reads only one side may become a filter before the join. This requires that the join does not emit
+    that side's unmatched rows.
     """
     for condition in conditions:
         if condition == exp.true():

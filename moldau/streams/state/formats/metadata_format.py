@@ -21,7 +21,10 @@ _HEAD = struct.Struct(">16sqI")
 
 
 def metadata_prefixes(frame: pl.DataFrame, parts: Collection[str]) -> list[bytes]:
-    """Encode each record's metadata prefix, with only the timestamp and headers that `parts` names."""
+    """Encode each record's timestamp and headers as a prefix for its stored value.
+
+    `parts` selects what is stored: the timestamp, individual headers, or everything.
+    """
     times, headers = (column.to_list() for column in row_metadata(frame))
     if EVERYTHING not in parts:
         times = times if TIMESTAMP in parts else [0] * frame.height

@@ -4,8 +4,8 @@ A snapshot holds a metadata lock on the table. ALTER TABLE waits for that lock, 
 queue behind the ALTER TABLE. To detect this, the watch runs a SELECT on the table and sees whether it times out. That
 needs no privilege to see other sessions.
 
-The check runs in its own thread, because the connector's own code does not run while it is paused or waits for its
-broker.
+The check runs in its own thread, because the connector's thread cannot run it while the connector is paused or is
+waiting for the broker.
 """
 
 from __future__ import annotations

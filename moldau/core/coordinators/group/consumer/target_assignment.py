@@ -39,7 +39,10 @@ def preferred_assignor(group: ConsumerGroup, assignors: Sequence[PartitionAssign
 
 
 def assign(draft: ConsumerGroupDraft, image: MetadataImage, assignor: PartitionAssignor, wall_ms: int) -> None:
-    """Compute the target assignment of the current epoch. Members whose target is unchanged get no record."""
+    """Compute the target assignment of the current epoch.
+
+    No record is written for a member whose target is unchanged.
+    """
     readable = {names: topic_ids(names, image) for names in {draft.topics_of(s) for s in draft.subscriptions.values()}}
     members = {
         member_id: AssignorMember(
