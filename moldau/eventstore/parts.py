@@ -76,8 +76,8 @@ class StoreParts:
     def recorded(self, revealed: StoredEvent, position: Position) -> list[Recorded]:
         """Decode a decrypted record into one `Recorded` event, or into several if an upcaster splits it.
 
-        The record is also attached to `position`, to detect a later loss of data. Raise UnknownEvent if the record
-        cannot be decoded.
+        `position` gets a reference to the record, so that a reader can later check that the log still has it. Raise
+        UnknownEvent if the record cannot be decoded.
         """
         stream, version, partition, offset, time_ms, _, id, _, metadata = revealed
         event = self.codec.decode(revealed)

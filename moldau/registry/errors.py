@@ -74,7 +74,8 @@ def not_permitted(why: str) -> RegistryError:
 class VersionReferenced(RegistryError):
     """A version cannot be deleted because other schemas refer to it. `users` holds their subjects and ids.
 
-    If `readable` is given, the message shows only the ids in those subjects.
+    `readable` lists the subjects that the caller may read. If it is given, ids from other subjects are left out of the
+    message.
     """
 
     def __init__(

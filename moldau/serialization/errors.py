@@ -1,7 +1,7 @@
 """Defines the three ways in which serialization can fail.
 
-Callers retry after RegistryUnavailable, apply their policy for bad records to InvalidData, and stop at SchemaRejected.
-Because each is handled differently, none is a subclass of another.
+After RegistryUnavailable, a caller retries. After InvalidData, it applies its policy for bad records. After
+SchemaRejected, it stops. Because each error is handled differently, none is a subclass of another.
 """
 
 from __future__ import annotations

@@ -41,7 +41,7 @@ def elect(connection: Connection, output: str, topic: str | None, partition: int
     partition gets a leader even if that replica is out of sync; records that it lacks are lost. Exits with 1 if an
     election fails.
 
-    A preferred election loses no records, because it needs that replica to be in sync. --unclean asks for confirmation.
+    A preferred election loses no records, because it needs that replica to be in sync. An unclean election asks first.
     Without --topic, both cover all topics that you may describe.
 
     \b

@@ -62,7 +62,7 @@ def is_private(directory: Path) -> bool:
 
 
 def socket_prefix(folder: Path) -> str:
-    """Return the prefix of the socket names of a folder's platforms: the folder's device and inode numbers.
+    """Return the socket name prefix for `moldau up` in this folder: the folder's device and inode numbers.
 
     The folder is the working directory of `moldau up`, so its inode cannot be reused while `up` runs.
     """
@@ -71,7 +71,7 @@ def socket_prefix(folder: Path) -> str:
 
 
 def sockets_of(folder: Path) -> list[Path]:
-    """Return the control sockets of a folder's platforms, including sockets left by killed processes."""
+    """Return the control sockets of `moldau up` in this folder, including those left by killed processes."""
     directory = sockets_directory()
     try:
         prefix = socket_prefix(folder)
@@ -108,9 +108,10 @@ def platforms_in(folder: Path, timeout_s: float = TIMEOUT_S) -> list[RunningPlat
 
 
 def find_platform(start: Path, timeout_s: float = TIMEOUT_S) -> RunningPlatform | Path | None:
-    """Return the nearest platform from `start` upwards, or its file if the platform is not running.
+    """Find the nearest platform (a `moldau up` project) in `start` or its parent folders.
 
-    Return None if there is no platform. Raise CliError if the choice is ambiguous or a platform does not respond.
+    Return its description if it is running, its file if it is stopped, or None if there is no platform. Raise CliError
+    if the choice is ambiguous or a platform does not respond.
     """
     for folder in (start, *start.parents):
         running = platforms_in(folder, timeout_s)

@@ -64,7 +64,7 @@ class TerminalView:
         with suppress(OSError):  # ignore a closed terminal
             self._live.start()
             self._print_lines()
-            # If the check fails, erase the "checking" line, so that only the error remains.
+            # The "checking" line is temporary. If the platform file is invalid, only the error stays on the screen.
             self._live.transient = not supervisor.parts
             if not supervisor.parts:
                 self._live.update(Text(_printable(f"checking {supervisor.platform.file.name}"), "dim"), refresh=True)
@@ -93,7 +93,7 @@ def status_rows(supervisor: PlatformSupervisor, graph: PipelineGraph) -> Iterato
     own_ids = set()
     for part in supervisor.parts.values():
         if part.spec.once and not part.spec.url and part.state in (PartState.WAITING, PartState.STOPPED):
-            continue  # hide a part that --once is not running
+            continue  # hide a process that is not running in this stage of --once
         if part.spec.kind is PartKind.CONNECT:
             yield _part_row(part, None)
             for node in (node for node in graph.nodes if node.kind in (NodeKind.SOURCE, NodeKind.SINK)):
@@ -104,7 +104,7 @@ def status_rows(supervisor: PlatformSupervisor, graph: PipelineGraph) -> Iterato
         else:
             own_ids.update(supervisor.own_nodes(part))
             own_node = supervisor.node_of(part, graph)
-            # Use a server's probe result only if it shows a problem. Otherwise show the state of its process, which is
+            # Show a server's health check only if it found a problem. Otherwise show the state of its process, which is
             # more recent.
             is_quiet_server = own_node is not None and own_node.kind is NodeKind.SERVICE and not own_node.problem
             yield _part_row(part, None if is_quiet_server else own_node)
@@ -119,7 +119,7 @@ def _part_row(part: SupervisedPart, node: PipelineNode | None) -> StatusRow:
 
 
 def _topic_rows(graph: PipelineGraph, nodes: Mapping[str, PipelineNode], own: set[str]) -> Iterator[StatusRow]:
-    """Yield a row for each topic that the platform's nodes read or write. `own` has the ids of these nodes."""
+    """Yield a row for each topic that this platform reads or writes. `own` has the ids of its nodes in `graph`."""
     linked = {end for edge in graph.edges if {edge.source, edge.target} & own for end in (edge.source, edge.target)}
     for node in (nodes[topic_id] for topic_id in sorted(linked - own)):
         yield StatusRow(f"topic {node.name}", "" if node.state == "running" else node.state, node, address=node.detail)

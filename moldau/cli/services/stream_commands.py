@@ -14,15 +14,16 @@ _NOT_REPEATED = ("rebuild", "rebuild_all", "keep_state")
 def edit_commands(section: str = "") -> dict[str, str]:
     """Return the exact rebuild, keep-state and reset commands for the running stream program.
 
-    The result is keyed by the generic commands that error messages contain. The exact commands repeat the current
-    command line's options. Under `moldau up`, `section` names the program's section in platform.toml.
+    Error messages contain generic forms of these commands. The result maps each generic form to a command with the
+    options of the current command line. Under `moldau up`, `section` names the program's section in platform.toml.
     """
     from moldau.streams.editing.errors import KEEP_STATE, REBUILD, RESET
 
     context = click.get_current_context()
     program = context.params["program"]
     reset = ["moldau", "streams", "reset", program]
-    if section:  # Under `moldau up`, do not add -b to the reset command, which would then not use the platform's login.
+    # Under `moldau up`, the reset command gets no -b option, because with -b it would not use the platform's login.
+    if section:
         run = ["moldau", "up", "--set"]
         rebuild, keep_state = f"{section}.rebuild=true", f"{section}.keep-state=true"
     else:

@@ -219,8 +219,8 @@ def reset(program: str, connection: Connection, yes: bool) -> int:
 def load_connected(program: str, chosen: Connection, *, waits: bool = False) -> tuple[App, Connection]:
     """Load a stream program, and return its App and its connection.
 
-    A SQL program needs the connection first, to reach the registry; with `waits`, it waits for missing schemas. A
-    Python program is loaded first, because its code may name the cluster.
+    For a SQL program, the connection is set up first, because loading needs the schema registry. With `waits`, loading
+    waits for missing schemas. A Python program is loaded before connecting, because its code may name the cluster.
     """
     if is_sql_file(program):
         connection = program_connection(chosen, None, {}) or chosen

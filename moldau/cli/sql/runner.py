@@ -61,8 +61,8 @@ class ScriptRunner:
     def run_all(self, scripts: Sequence[tuple[str, str]], path: str | None) -> None:
         """Run scripts, given as pairs of text and file name, and write their results to `path` or standard output.
 
-        If the scripts have no query, their materialized views are written. Nothing is written unless all statements
-        succeed.
+        If the scripts contain no query, the rows of their materialized views are written instead. Nothing is written
+        unless all statements succeed.
         """
         snapshot = self.database.snapshot("\n".join(text for text, _ in scripts))
         with _destination(path) as file, snapshot, ExitStack() as stack:

@@ -181,7 +181,7 @@ class Admin:
         """Create a topic that Moldau itself needs, such as a topic for offsets or state.
 
         A replication factor of -1 selects three replicas, or the cluster's default if that is higher. A small cluster
-        gets fewer replicas. If a config violates the tenant's bounds, the nearest allowed value is used.
+        gets fewer replicas. If a config is outside the tenant's limits, the nearest allowed value is used.
         """
         while True:
             try:

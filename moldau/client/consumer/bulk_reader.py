@@ -144,9 +144,10 @@ class BulkReader:
         self._failure: MoldauError | None = None  # an error to raise after the received data has been returned
         self.finds_gaps = False
         self.problem = ""
-        # The number of times that a connection or a leader was lost. A log may have been replaced at such a time.
+        # How often a connection or a leader was lost. After each such event, the broker's log may differ from what was
+        # read.
         self.interruptions = 0
-        # For each partition whose latest fetch found no records at the high watermark: when that fetch was sent.
+        # The send time of each partition's latest fetch, if that fetch was at the high watermark and found no records.
         self.empty_at_ms: dict[PartitionKey, int] = {}
 
     def __enter__(self) -> BulkReader:
@@ -272,7 +273,7 @@ class BulkReader:
                 self.problem = str(error)
                 self._retry_later()
             if parts or time.monotonic() >= deadline:
-                return parts  # also after a failed send, because the positions are already past this data
+                return parts  # Return the data even if the send failed, because the positions are already past it.
 
     def whole_topic(self, topic: str, timeout_s: float, *, with_open: bool = False) -> Iterator[tuple[int, Record]]:
         """Yield (partition, record) from the start of a topic to its current end.

@@ -117,7 +117,7 @@ def acl_keys(line: str, where: str) -> list[ItemKey]:
 def _role_keys(row: DocumentTable) -> list[ItemKey]:
     """Return the item keys of the ACLs that a declared role needs.
 
-    If the row has a `tenant`, its names are relative to that tenant.
+    If the row has a `tenant`, the names in the row are written without that tenant's prefix.
     """
     principal, tenant = row.text("principal"), row.text("tenant")
     if not principal:

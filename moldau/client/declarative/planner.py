@@ -111,7 +111,7 @@ def plan(
 
 
 def dead_letter_topics(key: ItemKey, value: ItemValue) -> list[str]:
-    """Return the topics that an item may refer to, if the item sets a group's dead-letter topic.
+    """If the item sets a group's dead-letter topic, return the full names that this topic may have.
 
     A tenant's group names its topic without the tenant's prefix, so the prefixed name is a candidate too.
     """
@@ -255,8 +255,9 @@ def _reconfigured(
 ) -> tuple[PlannedChange | None, str]:
     """Plan a change of a connector's config. Return (change or None, problem or "").
 
-    A secret that the file gives as `[hidden]` keeps its current value. Apache Kafka Connect reports the real value, so
-    the new config contains it. Moldau's worker reports `[hidden]`, and replaces that placeholder itself.
+    A secret that the file gives as `[hidden]` keeps its current value. Apache Kafka Connect reports the real secret,
+    which is copied into the new config. Moldau's worker reports only `[hidden]`, and fills in the secret when it
+    receives that placeholder.
     """
     kept = {name: actual[name] for name, text in value.items() if text == HIDDEN and name in actual}
     settings, problems = restore_secrets({**value, **kept}, actual)

@@ -1,7 +1,8 @@
 """Measures the lag of a read_committed consumer, so that it is 0 once the consumer has seen every record.
 
 A consumer commits the offset after its last record. If transaction markers or aborted records follow, that offset never
-reaches the end offset. The remaining records are therefore counted. Records in an open transaction count as lag.
+reaches the end offset. So the lag is found by counting the remaining records, and not by subtracting offsets. Records
+in an open transaction count as lag.
 """
 
 from __future__ import annotations

@@ -150,7 +150,7 @@ def constrained_topics(connection: Connection, names: Sequence[str]) -> dict[str
 
 
 def _settings(broker: BrokerConnection, kind: int, names: Sequence[str]) -> list[str]:
-    """Return the names in `names` whose broker or topic has Moldau-specific configs.
+    """Return the brokers or topics in `names` that have Moldau-specific configs.
 
     For a topic, only its own configs count, not inherited defaults.
     """

@@ -1,7 +1,8 @@
 """Publishes the statuses of this worker's tasks and connectors to the status topic.
 
-A status is written again whenever the topic's last record for its key is a different one. That happens if the write was
-lost, or if a late write from the task's previous worker followed it. Compaction thus keeps the right status.
+If the topic's last record for a key differs from this worker's status, the status is written again. That happens if the
+write was lost, or if a late write from the task's previous worker followed it. The right status is thus the last
+record, which compaction keeps.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ class StatusWriter:
             "reconnect.backoff.max.ms": 1000,
         }
         self._producers = RenewedClient(connection.settings, lambda: connection.producer(settings))
-        self._written: dict[str, Status] = {}  # by key, until this worker gives the key up
+        self._written: dict[str, Status] = {}  # the last status written for each key, until the key is released
         self._sent_s: dict[str, float] = {}  # send times by key, kept for `_REPEAT_S`
         self._is_failing = False
 
@@ -62,7 +63,8 @@ class StatusWriter:
         now_s = time.monotonic()
         self._sent_s = {key: sent_s for key, sent_s in self._sent_s.items() if now_s - sent_s < _REPEAT_S}
         for key, status in owned.items():
-            # Several workers may run a connector of the same name from a file, so each checks only its own record.
+            # Several workers may each load a connector of the same name from a file. For such a connector, compare only
+            # with this worker's own record.
             stored = state.written_by(key, self._member) if status.moldau.is_file else state.latest(key)
             if self._has_changed(key, status) or (stored != status and key not in self._sent_s):
                 self._write(key, status)

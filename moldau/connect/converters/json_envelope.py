@@ -15,7 +15,7 @@ _TYPE_NAMES = frozenset(get_args(SchemaType))
 
 
 def schema_to_json(schema: Schema, numeric: bool) -> dict[str, Any]:
-    """Return a schema in JsonConverter's form. `numeric` writes the default of a decimal as a JSON number."""
+    """Return a schema in JsonConverter's form. With `numeric`, a decimal's default is a JSON number."""
     plain = to_primitive(schema)
     content: dict[str, Any] = {"type": plain.type, "optional": plain.optional}
     described = {"name": plain.name, "version": plain.version, "doc": plain.doc, "parameters": dict(plain.parameters)}

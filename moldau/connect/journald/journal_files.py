@@ -52,7 +52,7 @@ class JournalLocation(NamedTuple):
     folders: Sequence[str]
 
     def paths(self) -> list[str]:
-        """Return the paths of the journal files. Also include each folder that may not be listed."""
+        """Return the paths of the journal files, and of any folders that the user lacks permission to list."""
         if self.patterns:
             return [path for pattern in self.patterns for path in glob.glob(pattern)]
         folders = (*self.folders, *(os.path.join(folder, REMOTE_FOLDER) for folder in self.folders))

@@ -26,7 +26,7 @@ from moldau.connect.records import Position
 ITEM_BYTES = 48  # Python's memory overhead for an item
 _ENTRY_BYTES = 512
 _TAKE_ITEMS, _TAKE_BYTES = 2000, 256 << 10  # the limits of one `take`, which becomes one record batch
-_ACK_DELAY_S = 0.05  # The longest delay of a commit, and thus of an acknowledgement, to collect more items.
+_ACK_DELAY_S = 0.05  # A commit waits at most this long for more items. This also delays their acknowledgement.
 
 
 @dataclass(slots=True, eq=False)
@@ -188,7 +188,10 @@ class ReceiveQueue:
             self._changed.notify()
 
     def discard(self) -> int:
-        """Empty the queue, and return the number of lost items: uncommitted items that will not be sent again."""
+        """Empty the queue, and return the number of lost items.
+
+        An item is lost if it is not committed and its sender will not send it again.
+        """
         with self._changed:
             entries = [*self._taken.values(), *self._waiting.values()]
             self._taken.clear()

@@ -37,8 +37,8 @@ _OTHER_LEVELS = (
     *("LogLevel", "Level", "LEVEL", "Severity", "SEVERITY", "PRIORITY"),
 )
 _OTHER_MESSAGES = ("MESSAGE", "@m", "@message", "Message", "RenderedMessage")
-# Jobs and tickets also have priorities. A number counts as a syslog priority only if the record also has a field of
-# journald, syslog or Laminas.
+# A `priority` field may belong to application data, such as a job or a ticket. A number there counts as a syslog
+# priority only if the record also has a field of journald, syslog or Laminas.
 _PRIORITIES = ("priority", "PRIORITY")
 _SYSLOG_FIELDS = frozenset(
     spelling
@@ -58,7 +58,7 @@ REPEATED_FIELDS = frozenset((*_TIMES, *_LEVELS, *_MESSAGES)) - COMMON
 SOURCE_OF = {name: names[0] for names in (_TIMES, _LEVELS, _MESSAGES) for name in names}
 _ALL_MESSAGES = (*_MESSAGES, *_OTHER_MESSAGES)
 _DOUBTFUL_TIMES = ("t", "date")  # these fields often hold application data, not the time of the line
-_YEAR_2001_MS = 10**12  # a number that gives an earlier time is more likely a duration or an id
+_YEAR_2001_MS = 10**12  # a smaller timestamp is more likely to be a duration or an id
 _NEAR_MS = 14 * 60_000  # less than the smallest difference between two time zones
 _FINER_THAN_MS = re.compile(r"[0-9]{12}(?:[0-9]{3}|[0-9]?[.,])|[^.]*+\.[0-9]{4}|[^,]*+,[0-9]{4}")
 
@@ -70,8 +70,8 @@ class CommonFields:
 
     `time_field` and `level_field` override the usual field names, and `read_time` overrides the usual time formats.
 
-    `later_removed` names the fields that transforms will remove. Such a field stays in the record even if its value
-    becomes the `message`. The transform needs the field in order to remove the same value from `message`.
+    `later_removed` names the fields that a transform will remove. Such a field is kept here, even if its value becomes
+    the `message`. The transform reads the field to learn which text it must also remove from `message`.
     """
 
     def __init__(
@@ -94,8 +94,8 @@ class CommonFields:
     ) -> ParsedLine:
         """Return a parsed line with the time, severity and message found in `fields`, which is modified.
 
-        If no field has a message, the whole line is the message. With `are_columns`, the fields are a table's columns,
-        and keep their place in the record.
+        If no field has a message, the whole line is the message. `are_columns` means that the fields are the columns of
+        a table, such as a CSV file. They then all stay in the record.
 
         `event_ms` is the time that the sender gave the event. A time field overrides it only if that field is reliable.
         """
@@ -136,8 +136,8 @@ class CommonFields:
     def _may_replace(self, event_ms: int, name: str, text: str, timestamp: int) -> bool:
         """Return whether a time field is reliable enough to override the time that the sender gave the event.
 
-        The sender's time may only say when the sender read the line. A field with an ambiguous name, such as `date`,
-        never overrides it. Any other field does if it has a time zone or is close to the sender's time.
+        The sender's time may only be the time at which it read the line. A field overrides that time if the field has a
+        time zone, or if the two times are close. A field with an ambiguous name, such as `date`, is never trusted.
         """
         return name not in self._doubtful_times and (abs(timestamp - event_ms) <= _NEAR_MS or has_zone(text))
 

@@ -1,7 +1,7 @@
 """The generic dialect, which uses SQLAlchemy Core for databases that have no dialect of their own.
 
-It does not write in bulk, and it cannot see running transactions. The source therefore waits a fixed time for a missing
-id, and uses the worker's clock in the timestamp modes.
+It does not write in bulk, and it cannot see running transactions. So if there is a gap in the incrementing ids, the
+source connector waits a fixed time for the missing row. In the timestamp modes, it uses the worker's clock.
 """
 
 from __future__ import annotations
@@ -120,8 +120,8 @@ class GenericDatabase(Database):
     def writers(self, name: TableName, counting: str | None = None) -> frozenset[str]:
         """Warn that this dialect cannot list running transactions, and return made-up transaction ids instead.
 
-        The caller waits for these ids to disappear, which takes a fixed time. Without an incrementing column, the
-        result is empty.
+        The caller waits until these ids are no longer returned, which happens after a fixed time. `counting` is the
+        table's incrementing column. If it is None, the result is empty.
         """
         del name
         self._warnings.warn(

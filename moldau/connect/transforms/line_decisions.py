@@ -33,7 +33,7 @@ class LineDecisions:
     """Remembers what each transform did with the first record of a split line, to repeat it for the later records."""
 
     def __init__(self) -> None:
-        self._topics: dict[Hashable, list[str]] = {}  # by line, step and the topic before that step
+        self._topics: dict[Hashable, list[str]] = {}  # the output topics, by (line, step name, input topic)
         self._matches: dict[Hashable, bool] = {}  # whether the predicate has matched, by the same key
         self._warnings = LogLimiter(logger)
 
@@ -54,7 +54,7 @@ class LineDecisions:
     def following_first(self, line: Hashable, step_name: str, apply: Apply, counts: Counter[str]) -> Apply:
         """Wrap a user's transform so that the later records of a split line are dropped or routed like the first.
 
-        If the line is kept, the transform still runs on each of its records, because it may have to remove data.
+        If the line is kept, the transform still runs on each of its records, because it may have to mask data in them.
         """
 
         def decide(record: Record) -> Outcome:

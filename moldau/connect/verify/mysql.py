@@ -128,8 +128,9 @@ class MySqlSourceTable:
         self._connection = connection
         self._table = CapturedTable(settings, table, is_read=True)
         self._adjusts_years = settings.adjusts_years is not False
-        # By default, the connector sends a year below 100 in a header, so the target table gets the exact year. Zero
-        # dates are then the likelier cause of a difference, and the report mentions them instead of the years.
+        # The connector changes years below 100. By default it also sends the original year in a header, so the target
+        # table still gets the exact year. The report then suggests zero dates, and not these years, as the cause of a
+        # difference.
         self._sends_years = settings.adjusts_years is None
         self._dated = [index for index, column in enumerate(table.columns) if column.type in ("date", "datetime")]
         self.adjusted: dict[str, str] = {}
@@ -152,7 +153,7 @@ class MySqlSourceTable:
             yield SourceRow(values, cells[width:], sum(map(sys.getsizeof, cells)))
 
     def _note_adjusted_dates(self, cells: Sequence[Any]) -> None:
-        """Note in `adjusted` each column of this row that has a zero date or a year that the connector changes."""
+        """Record in `adjusted` the columns whose dates the connector changes: zero dates, and years below 100."""
         for index in self._dated:
             if cells[index] is None:
                 continue
@@ -184,7 +185,7 @@ class MySqlSourceDatabase:
     def tables(self) -> list[TableId]:
         tables = sorted(self._catalog.tables())
         captured = list(filter(self._settings.captures, tables))
-        # This warns of tables that the user may not read, because the catalog hides them.
+        # The catalog hides the tables that the user may not read, so warn about them here.
         Rights(self._settings, self._server, None).require_listed(captured, ())
         return tables
 

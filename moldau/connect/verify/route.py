@@ -1,7 +1,7 @@
 """Computes the row that the sink should write for a source row, by applying both connectors' transforms and settings.
 
-The converters are normally not applied here, so that a converter which changes a value shows up as a difference. They
-are applied only to give custom transforms the input that they would get in a worker.
+The converters are normally not applied here. If a converter changes a value, the comparison then reports a difference.
+The exception is a custom transform: its input passes through the converters, as it would in a worker.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ _LATER = 40_000_000_007
 class Written(NamedTuple):
     """A row as the sink would write it.
 
-    `record` is the record without its envelope. `captured` is true if the record was a change event.
+    `record` is the record after Debezium's envelope is removed. `captured` is true if the record was a change event.
     """
 
     table: TableName
@@ -71,9 +71,10 @@ class Shape(NamedTuple):
     captured: bool
     metadata: frozenset[str]  # the fields that describe the change instead of the row
     origins: Mapping[str, str]  # by field: the source column that probably supplies its value
-    # The values of the fields that come from no source column. This is None if the fields cannot be traced reliably.
+    # The values of the fields that come from no source column. This is None if it is uncertain which fields come from
+    # which columns.
     constants: Mapping[str, Any] | None
-    delete_flag: str | None  # the field that is true in a deleted row, if the transforms rewrite deletes
+    delete_flag: str | None  # the field that a transform sets to true in a deleted row, if any
 
 
 class _Marker(str):
@@ -100,7 +101,7 @@ class Route:
         assert isinstance(capture, CaptureSource)
         assert isinstance(writer, SqlSink | DebeziumSqlSink)
         self.binary_mode = capture.binary_mode
-        # The sink converts some values of flattened records only if their types come in a header.
+        # If a transform has removed Debezium's envelope, the sink needs the types header to convert some values.
         self.has_types_header = capture.sends_types_header and not source.value_converter.keeps_types
         self._converters = source.key_converter, source.value_converter
         is_late = self.has_types_header and writer.reads_types_header is None and reads_values(self._chains[1])
@@ -223,8 +224,8 @@ class Route:
     def _origins(self, table: SourceTable, fields: Sequence[str]) -> tuple[dict[str, str], dict[str, Any] | None]:
         """Return the source column of each field, and the constant values of the other fields.
 
-        If the transforms may change values, columns are matched by name. The constants are None in that case, and also
-        if a column is masked.
+        If the transforms may change values, each field is assumed to come from the column of the same name. The
+        constants are then unknown, and are returned as None. They are also None if a column is masked.
         """
         events = table.events
         if self._only_moves:
@@ -293,8 +294,8 @@ def _zeros(table: SourceTable) -> Row:
 def _as_later_change(record: Record) -> Record:
     """Turn a snapshot record into an update of the same row, with different times and positions.
 
-    The caller transforms both records. A field whose two results differ is metadata of the change, and not part of the
-    row.
+    The caller passes both the snapshot record and the update through the transforms. A field that differs between the
+    two results is metadata of the change, and not part of the row.
     """
     assert record.value_schema is not None
     schemas = record.value_schema.fields["source"].fields

@@ -35,8 +35,8 @@ def show(context: PageContext) -> Response:
     watch = monitor_of(context.login)
     nodes = () if problem else pipeline_graph(context).value.nodes
     issues = all_findings(context, {node.group for node in nodes if node.group and node.shown_state == "blocked"})
-    # Leave out a connector's general health findings if it already has a specific one. Always report that it is
-    # blocked.
+    # Leave out a connector's general health findings if it already has a specific one. The finding that a connector is
+    # blocked is always kept.
     named = {finding.query.get("connector") for finding in issues}
     issues += health_findings(node for node in nodes if node.name not in named or node.shown_state == "blocked")
     issues.sort(key=lambda finding: -finding.severity)

@@ -47,8 +47,8 @@ class Mobility(IntEnum):
 class Partition(Struct, frozen=True, array_like=True):
     """A partition as the planner sees it.
 
-    `factor` is the wanted replication factor, or 0 to keep it. `hosts`, if set, lists the only brokers that support the
-    partition. Brokers in `avoided` are used only for required moves.
+    `factor` is the wanted replication factor, or 0 to keep it. `hosts`, if set, lists the only brokers that can host
+    the partition. Brokers in `avoided` get a replica only if a move is required, and never just for balance.
     """
 
     topic: str
@@ -65,9 +65,9 @@ class Partition(Struct, frozen=True, array_like=True):
 class Tolerances(Struct, frozen=True):
     """How much imbalance the planner accepts.
 
-    `load` is how far a broker may be from the mean, as a fraction of the mean. A difference of `min_bytes` in size, or
-    of `min_bytes` per ten seconds in traffic, is always allowed. If `evens_out` is false, the goals with a lower
-    priority than `Goal.DISK` are ignored.
+    `load` is how far a broker may be from the mean, as a fraction of the mean. Small differences are always allowed:
+    `min_bytes` of stored data, and `min_bytes` of traffic per ten seconds. If `evens_out` is false, the goals with a
+    lower priority than `Goal.DISK` are ignored.
     """
 
     disk: float = 0.8
@@ -115,7 +115,8 @@ class PartitionMove(Struct, frozen=True, array_like=True):
 class Plan(Struct, frozen=True):
     """The planner's result.
 
-    `moves` are ordered by their goals. `impossible` explains the required moves that no broker can take.
+    `moves` are ordered by the priority of their goals. `impossible` describes the moves that are required but have no
+    suitable target broker.
     """
 
     moves: list[PartitionMove] = []

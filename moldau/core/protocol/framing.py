@@ -61,7 +61,7 @@ class HeaderReader:
 
     def __init__(self) -> None:
         self.client_id: str | None = None
-        # For classic and flexible headers: a reader, the expected bytes, and the size of the header.
+        # The last header of each form (classic, flexible), as (unpack function, expected bytes, header size).
         self._known: list[tuple[Callable[..., tuple[bytes]], bytes | None, int]] = [(_NOTHING, None, 0)] * 2
 
     def body_start(self, buffer: Buffer, start: int, end: int, flexible: bool) -> int:

@@ -158,7 +158,7 @@ class QuorumDriver(QuorumReplica):
         self._snapshot_generator.take(id, self.history.at(id.offset), values, timestamp_ms)
 
     def _snapshot_taken(self, id: SnapshotId) -> None:
-        """Adopt a snapshot that this node has written, and delete the snapshots and log that nobody needs any more."""
+        """Start using a newly written snapshot, and delete the obsolete snapshots and log segments."""
         if self.snapshot is not None and self.snapshot.offset >= id.offset:
             self.snapshots.forget_before(self.snapshot)  # the leader has sent a newer snapshot meanwhile
             return
@@ -212,7 +212,7 @@ class QuorumDriver(QuorumReplica):
     def on_failed(self, error: ErrorCode) -> None:
         """Drop the state of entries that could not be written, and resign if this node can no longer lead.
 
-        No other replica has seen these entries, because only written batches are served.
+        No other replica has these entries, because followers can fetch only batches that were written.
         """
         log.error("the metadata log failed: %s", error.name)
         self._uncommitted.clear()
@@ -243,7 +243,7 @@ class QuorumDriver(QuorumReplica):
             self._execute(self.raft.take())
         except OSError as error:
             self.halted = True
-            self._leading = False  # prevent appends, because the current epoch may not be stored
+            self._leading = False  # prevent appends, because the current epoch might not be on disk
             self.host.fail(f"{self._directory} cannot be written: {error}")
             return
         except StorageError as error:
@@ -451,9 +451,9 @@ class QuorumDriver(QuorumReplica):
     # --- loading -----------------------------------------------------------------------------------------------------
 
     def _load_self_formatted(self) -> None:
-        """Read whether this node formatted its own directory.
+        """Check for the marker file which says that this node formatted its own directory.
 
-        Raise StorageError if the file also records that another cluster counts this node as a member.
+        The file may also say that another cluster counts this node as a member. In that case, raise StorageError.
         """
         path = f"{self._directory}/{self_formatted.FILE}"
         try:

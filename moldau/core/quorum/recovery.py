@@ -27,7 +27,7 @@ REJOIN_FILE = "rejoin"
 
 
 class Recovery(NamedTuple):
-    """The latest recovery: the epoch of its snapshot, and the end of the log that it was made from."""
+    """Describes the latest quorum recovery: the epoch of its snapshot, and where the surviving node's log ended."""
 
     epoch: int
     last_epoch: int

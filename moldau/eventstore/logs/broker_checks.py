@@ -48,8 +48,8 @@ class BrokerChecks:
     async def _probe(self, partition: int) -> bool:
         """Send an invalid append, and return whether the leader supports the `moldau.expect` header.
 
-        The append has a wrong version and a malformed header. Only a broker that knows the header mentions it in the
-        rejection. Raise StoreError if the append is accepted.
+        The append has a wrong version and a malformed `moldau.expect` header. A broker that supports the header
+        mentions it in its error message. Raise StoreError if the append is accepted.
         """
         topic, number = self._topic, 0
         while partition_of_stream(f"{CANARY}-{number}".encode(), len(topic.leaders)) != partition:

@@ -6,7 +6,7 @@
 Anyone who can read these tables can decrypt the events, so a new SQLite file is readable only by its owner.
 
 A deleted key stays in the database's files until `scrub` vacuums them. PostgreSQL also keeps it in the WAL and its
-archives. A vacuum rewrites all keys and blocks other users.
+archives. A vacuum rewrites all keys, and blocks other connections meanwhile.
 """
 
 from __future__ import annotations
@@ -57,7 +57,8 @@ class Status(NamedTuple):
     """The state of the key database for one topic.
 
     `id` identifies the database. `changes` increases whenever keys are destroyed. `ledger` is the id of the topic that
-    lists forgotten subjects, and `applied` counts the entries of that list whose keys have been destroyed.
+    lists the people whose data must be erased. `applied` is the number of entries in that list whose keys have been
+    destroyed.
     """
 
     id: str
@@ -165,14 +166,14 @@ class KeyDatabase:
             return connection.scalars(subjects).all()
 
     def add_key(self, subject: str) -> KeyRow:
-        """Create a key for the subject if it has no row yet, and return its row."""
+        """Return the key row of a subject (a person). Create a key first if there is no row yet."""
         row = {"subject": subject, "key_id": secrets.token_hex(8), "secret": os.urandom(_SECRET_BYTES)}
         with self._transaction() as connection:
             connection.execute(self._insert(_KEYS).on_conflict_do_nothing(), {"topic": self._topic, **row})
             return self._rows(connection, [subject])[subject]
 
     def destroy(self, subjects: Sequence[str], progress: tuple[str, int] | None = None) -> bool:
-        """Delete the subjects' keys and mark them as forgotten. Return whether any of them had a key.
+        """Delete the keys of these subjects (persons), and mark them as forgotten. Return whether any had a key.
 
         `progress` gives new values for `Status.ledger` and `Status.applied`, which are stored in the same transaction.
         """
@@ -216,7 +217,7 @@ class KeyDatabase:
                 connection.exec_driver_sql("RESET lock_timeout")
 
     def disconnect(self, *, inherited: bool = False) -> None:
-        """Close all connections. With `inherited`, only abandon them, because they belong to the parent process."""
+        """Close all connections. After a fork, pass `inherited` to leave the parent's connections open."""
         if not self.in_memory:
             self._engine.dispose(close=not inherited)
 

@@ -1,6 +1,6 @@
-"""Records key ids and forgotten subjects in the topic `TOPIC-keys`, called the ledger. It never holds a key.
+"""Records key ids and erased persons ("forgotten subjects") in the ledger: the topic `TOPIC-keys`.
 
-The ledger reveals when the key database is the wrong one or an old backup. It has these streams:
+The ledger never holds a key. It reveals when the key database is the wrong one or an old backup. It has these streams:
 
     database       the id of the key database; the latest entry is the valid one
     key:SUBJECT    the id of the subject's only key
@@ -90,8 +90,8 @@ class Ledger:
     def _announcement(self, subject: str) -> str:
         """Return the name of the stream for a subject's `Forgotten` event.
 
-        The event has its own stream so that deciders never see it. The name is chosen to map to the same partition as
-        the subject's own stream, which keeps their events in order.
+        The event has its own stream, so that it is never among the events from which a decider builds its state. The
+        name maps to the same partition as the stream named `subject`, so the events of both streams stay in order.
         """
         partition = self._events.partition_of(subject)
         names = (f"{FORGOTTEN_TYPE}.{number}:{subject}" for number in itertools.count())

@@ -37,9 +37,9 @@ class Resumer:
     async def resume(self, source: Source, checkpoint: Position, *, is_recorded: bool) -> list[Recorded]:
         """Prepare the view to continue at `checkpoint`. Return the `Deleted` events that it has missed.
 
-        `source` describes what the view has read, and is updated here. It can be behind `checkpoint` in two cases: an
-        earlier release of Moldau has advanced only the checkpoint, or the database does not store `source`. In the
-        second case, `is_recorded` is false and the result is empty.
+        `source` describes what the view has read, and is updated here. It can be behind `checkpoint`, because earlier
+        releases of Moldau advanced only the checkpoint. `is_recorded` is false if the database does not store `source`
+        at all. The result is then empty.
 
         Raise EventsLost if the store has lost events, and StoreError if the view needs a rebuild or a handler.
         """
@@ -65,7 +65,10 @@ class Resumer:
         return gaps
 
     async def _moved(self, position: Position, partition: int, offset: int) -> Position:
-        """Return `position` with one partition moved to `offset`, and with the checksum of the record before it."""
+        """Return `position` with one partition moved to `offset`.
+
+        Include the checksum of the record before `offset`.
+        """
         anchor = await anchor_before(self._log, partition, offset)
         return position.behind(partition, offset, anchor and newer(position.anchors[partition], anchor))
 
@@ -98,8 +101,8 @@ class Resumer:
     async def _first_missed(self, source: Source, name: str, decoded: str, partition: int, first: int) -> int | None:
         """Return the offset of the first skipped event of type `name` that now has a handler, or None.
 
-        The events must be read and decoded, because an upcaster's result cannot be predicted. The findings are stored
-        in `source`, so that the log is searched only once.
+        The events must be read and decoded, because an upcaster may turn them into any type. The decoded types are
+        stored in `source`, so that the log is searched only once.
         """
         input = self._input
         kind = input.codec.class_of(decoded)
@@ -109,7 +112,7 @@ class Resumer:
         # An upcaster may turn one stored type into several types. Exclude the types that the view has already applied.
         applied = set() if decoded in (name, UNKNOWN, DROPPED) else source.applied.get(name, {}).keys() - {decoded}
         if applied and name not in input.codec.upcast:
-            return None  # Newer code split these events with an upcaster that this code lacks, so skip the check.
+            return None  # Skip the check: newer code has split these events, and this code lacks its upcaster.
         if is_sample:
             stop = first + 1
         else:
@@ -150,8 +153,8 @@ class Resumer:
     async def _markers(self, partition: int, first: int, stop: int) -> list[StoredEvent]:
         """Return a partition's `Deleted` records from the offset `first` up to `stop`.
 
-        Each deletion also appends an entry to the list of deleted streams, right next to its `Deleted` record. So only
-        the offsets around these entries are read.
+        The whole range need not be read. The store keeps a list of deleted streams, and each entry of that list is
+        written right next to the stream's `Deleted` record. So only the offsets around these entries are read.
         """
         deletions = (await self._log.deleted_since(partition, max(0, first - 1))).streams
         markers, offset = [], first

@@ -96,7 +96,8 @@ class ProjectionRunner:
 
     async def _run_with_retries(self) -> None:
         """Apply events, and make a new version live once it is built. Retry after checkpoint conflicts and outages."""
-        # Switches have their own backoff, so that successful commits between failed switches do not reset the delay.
+        # Use a separate backoff for making a new version live. Otherwise each successful commit of events would reset
+        # its delay.
         of_events, of_switch = (Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S) for _ in range(2))
         while True:
             backoff = of_events
@@ -157,7 +158,7 @@ class ProjectionRunner:
 
         The lineage records which stores and code the view was built from.
 
-        `unread` supplies the initial state for stores that the view has not read yet.
+        `unread` has the initial lineage, which is used for stores that the view has not read yet.
         """
         view, late = self.view, list[Recorded]()
         sources = unread.sources | view.lineage.copy().sources
@@ -242,10 +243,10 @@ class ProjectionRunner:
             self.status.committed(self._position().offsets, events, self.view.lineage.parked)
 
     async def _commit_or_park(self, chunk: Chunk) -> None:
-        """Commit a chunk. If a handler fails and parking is enabled, bisect the chunk and park the failing record.
+        """Commit a chunk of events. If a handler fails, park (set aside) the failing record, if that is enabled.
 
-        Savepoints cannot be used instead. They cannot isolate one event of a batch handler, and an ORM session's
-        rollback undoes the whole transaction.
+        The failing record is found by bisecting the chunk. Savepoints would not work: they cannot isolate one event of
+        a batch handler, and an ORM session's rollback undoes the whole transaction.
         """
         try:
             await self._commit(chunk)
@@ -267,7 +268,10 @@ class ProjectionRunner:
             log_parked(self.intake, failed.stream, failed.version, failure)
 
     async def _commit(self, chunk: Chunk, parked_for: str = "") -> None:
-        """Apply a chunk in one transaction. If `parked_for` names an error, park the chunk's record instead."""
+        """Apply a chunk of events in one transaction.
+
+        If `parked_for` names an error, the chunk is one failed record, which is set aside (parked) instead.
+        """
         tracer, begun_s = self._inputs[chunk.position.topic_id].store.tracer, time.monotonic()
         count = sum(map(len, chunk.decoded()))
         span = tracer.start(f"project {self.name}", chunk.traces) if tracer is not None and count else None
@@ -287,7 +291,7 @@ class ProjectionRunner:
             await asyncio.sleep((time.monotonic() - begun_s) / 3)
 
     async def _switch(self) -> None:
-        """Try to make the finished build the live version."""
+        """Try to replace the view's live version with the newly built version."""
         try:
             await self.bridge.call(partial(self.view.switch, self._catch_up))
         except Exception as error:

@@ -1,8 +1,8 @@
 """Manages the versions of a view: a new version is built beside the live one, and then replaces it.
 
-An interrupted build resumes at the next run. A switch to a new version discards the builds of lower versions. It also
-drops the old tables, which would otherwise keep erased personal data. A revert must therefore build the old version
-again.
+An interrupted build resumes at the next run. When a new version goes live, unfinished builds of lower versions are
+discarded. The old tables are dropped too, because personal data would no longer be erased from them. Going back to the
+old version therefore means building it again.
 
 Moldau before 0.3 did not record a view's tables. For such a view, every table that the new version names is assumed to
 belong to it.
@@ -36,7 +36,7 @@ _STAGINGS: dict[str, Callable[[Connection, str, Sequence[Table]], Staging]] = {
 
 
 class Version:
-    """One version of a view, with its row in `moldau_projection_versions` and its staged tables."""
+    """One version of a view: its row in `moldau_projection_versions`, and the tables in which it is built."""
 
     def __init__(self, view: str, number: int, tables: Sequence[Table]) -> None:
         self._view, self.number, self._tables = view, number, tables
@@ -96,7 +96,7 @@ class Version:
             raise CheckpointConflict(f"another process builds version {self.number} of the view {self._view}")
 
     def redirected(self, connection: Connection) -> AbstractContextManager[None]:
-        """Return a context manager that directs statements to the build's staged tables."""
+        """Return a context manager that directs statements to the tables being built, instead of the live tables."""
         live = read_live(connection, self._view)
         return self._staging(connection).redirected(self._replaced(connection, live.version if live else 0))
 
@@ -137,7 +137,7 @@ class Version:
         return None if row is None else list(json.loads(row.tables))
 
     def _replaced(self, connection: Connection, live: int) -> list[str]:
-        """Return the table names of both the live version and this version. A switch replaces all these tables."""
+        """Return the table names of the live version and of this version. All are replaced when this one goes live."""
         return list(dict.fromkeys([*(self._recorded_tables(connection, live) or ()), *self._names]))
 
     def _require_own_tables(self, connection: Connection, live: int) -> None:

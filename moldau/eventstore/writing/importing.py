@@ -69,7 +69,8 @@ class Imported(NamedTuple):
 class _Encoded(EncodedEvent, DatedEvent):
     stream: str
     version: int
-    decoded: Any  # The decoded event, or a SubjectForgotten error to raise if the event is not stored yet.
+    # The decoded event, or a SubjectForgotten error. The error is raised only if the event still has to be stored.
+    decoded: Any
 
 
 class ImportRun:

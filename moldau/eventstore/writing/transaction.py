@@ -61,8 +61,8 @@ class Transaction:
         self._may_guess = may_guess
         self._guessed: list[str] = []
         # The oldest cached state used in each partition. Each cached state comes from an earlier commit, which wrote a
-        # receipt record. This commit checks that the receipt still exists. Checking the oldest is enough, because
-        # retention deletes it first.
+        # receipt (a record that proves the commit). This commit checks that the receipt still exists. Checking the
+        # oldest receipt is enough, because retention deletes it first.
         self._oldest_guesses: dict[int, Guess] = {}
         self._reads = 0
         self._ended = False
@@ -152,8 +152,8 @@ class Transaction:
     def _end(self) -> Mapping[str, TouchedStream]:
         """Close the transaction, and return the streams that its commit must write or check.
 
-        The transaction may have used states that earlier commits cached. The result then includes receipts (the records
-        that prove those commits), so that the commit fails if they no longer exist.
+        The transaction may have used cached states from earlier commits. Each of those commits wrote a record as proof,
+        called a receipt. The result includes the receipts to check, so that this commit fails if they no longer exist.
         """
         self._ended = True
         touched = dict(self._touched)
@@ -179,7 +179,10 @@ class Transaction:
         return touched.version + len(touched.events)
 
     async def _state(self, decider: Decider[Any, S], stream: str) -> tuple[TouchedStream, S, Callable[[], S]]:
-        """Return a stream's entry, its state including this transaction's events, and a function that rebuilds it."""
+        """Return (the stream's `TouchedStream`, its state, a function that rebuilds that state).
+
+        The state includes this transaction's events.
+        """
         touched = self._touched.get(stream)
         if touched is None and self._may_guess:
             if stream in self._cache.committing:

@@ -189,8 +189,8 @@ class _Reader:
         which the record was first written. But a program that copied the record may have serialized it again, with a
         new schema id. So the origins are searched backwards, and the search stops at a topic whose subject has the id.
 
-        An origin that includes a topic id is never skipped, because the client has verified that the copy has the same
-        bytes.
+        The search does not stop if the next origin includes a topic id. That id means that the client has verified that
+        the record was copied unchanged.
         """
         own, source = self.own, topic
         for origin in origins:

@@ -45,7 +45,8 @@ _WELL_KNOWN = {
     "google.type.TimeOfDay": scalars.TIME,
     "confluent.type.Decimal": scalars.decimal_type(scalars.DIGITS_MAX, 0),
 }
-# The module `captured` converts values whose type names start like this, so their column types are inferred.
+# Values whose type names have these prefixes are converted by the module `captured`. Their column types are therefore
+# inferred from the converted values, and not taken from the schema.
 _CONVERTED = ("io.debezium.time.", "io.debezium.data.VariableScale", "org.apache.kafka.connect.data.")
 
 

@@ -1,6 +1,7 @@
 """Decodes fetched record batches into columns: with numba kernels if installed, else record by record.
 
-Values stay in the buffer of their fetch, each followed by a line feed, until they are needed in another form.
+Values stay in the buffer of the Fetch response until they are needed in another form. In that buffer, a line feed
+follows each value.
 """
 
 from __future__ import annotations
@@ -56,7 +57,7 @@ class ValueSpans(NamedTuple):
         return arrow_column(pa.large_binary(), present, ends, data)
 
     def concatenated(self) -> PackedValues:
-        """Copy the values into one buffer. Return it with their boundaries, starting at 0. This needs Numba."""
+        """Copy the values into one buffer. Return it with the values' boundary positions. This needs Numba."""
         kernels = load_kernels()
         assert kernels is not None
         data, ends = np.empty(int(np.maximum(self.sizes, 0).sum()), np.uint8), np.empty(len(self.sizes) + 1, np.int64)
@@ -124,19 +125,20 @@ class RecordColumns:
 
     @property
     def is_from_kernels(self) -> bool:
-        """Whether the Numba kernels decoded the records. If so, `spans` is available without copying."""
+        """Whether the records were decoded with Numba. If so, `spans` is available without copying."""
         return self._spans is not None
 
     @property
     def nullable_spans(self) -> ValueSpans | None:
-        """The positions of all values, including nulls, or None if the kernels did not decode the records."""
+        """The positions of all values, including nulls, or None if the records were not decoded with Numba."""
         return self._spans
 
     @property
     def spans(self) -> ValueSpans | None:
         """The positions of the values in one buffer, or None if a value is null.
 
-        It is also None for a short list of values, so that small tests do not wait for kernels to compile.
+        It is also None if there are only a few values in a Python list. This spares small tests the wait for Numba's
+        compilation.
         """
         if self._spans is not None:
             return self._spans if self._spans.sizes.min(initial=0) >= 0 else None
@@ -155,9 +157,9 @@ class RecordColumns:
         return data.data if count == len(self) else None
 
     def packed(self) -> PackedValues:
-        """Return a buffer of all values, each followed by a line feed, and their boundaries, starting at 0.
+        """Return a buffer of all values, and the values' boundary positions, starting at 0.
 
-        A null value is written as an empty value.
+        A line feed follows each value. A null value is written as an empty value.
         """
         if self._packed is None and self._spans is not None:
             self._packed = self._spans._replace(sizes=np.maximum(self._spans.sizes, 0) + 1).concatenated()

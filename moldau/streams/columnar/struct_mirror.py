@@ -27,8 +27,8 @@ _to_builtins = partial(msgspec.to_builtins, builtin_types=_NATIVE, enc_hook=writ
 class StructMirror:
     """Converts between a user's type and an equivalent msgspec Struct.
 
-    `struct` is that Struct, or `kind` itself if no conversion is needed. With `is_read`, a model's fields are named by
-    their validation aliases, and otherwise by their serialization aliases.
+    `struct` is that Struct, or the user's type `kind` if no conversion is needed. A pydantic model's fields are named
+    by their validation aliases if `is_read` is true, and otherwise by their serialization aliases.
     """
 
     def __init__(self, kind: Any, *, is_read: bool) -> None:

@@ -87,7 +87,8 @@ class SelectNode(StatelessNode):
         if self.extends or not all(name in given.schema for name in self.passed.values()):
             return None
         if later is None or not all(name in result.schema or name.startswith(RECORD_MARK) for name in later):
-            later = list(self.passed)  # whole values are needed; build them from columns if that is lossless
+            # Later steps need whole values. Build them from columns, if no information is lost that way.
+            later = list(self.passed)
             if not all(given.schema[name].is_exact for name in self.passed.values()):
                 return None
         return _with_fields_of(self.computed.values(), [self.passed[name] for name in later if name in self.passed])

@@ -36,8 +36,8 @@ class Switch:
     def run(self, results: ReplayResults, progress: Progress, since: Mapping[str, int | None]) -> None:
         """Store the new state, correct the outputs, and commit the offsets in `progress`.
 
-        `since` maps each stream output to the stream time from which it gets results. Pass the same value as to the
-        last `Replay`.
+        `since` has a stream time for each output topic of a stream. Only results from that time on are written to the
+        topic. It must be the same mapping that the last `Replay` was given.
         """
         comparison, storage, scope = self._comparison, self._storage, self._scope
         logger.info("rebuild: comparing the outputs")
@@ -58,13 +58,13 @@ class Switch:
         return self._comparison.stored.rebuilds + 1
 
     def _mark(self, names: list[str], since: Mapping[str, int | None]) -> None:
-        """Record in the manifest that these stages are being replaced, so that the program cannot start."""
+        """Store a note that these steps are being rebuilt, so that the program cannot start until that is finished."""
         stored = self._comparison.stored
         earlier = stored.unfinished or UnfinishedRebuild([], [], {})
         outputs = sorted({*earlier.outputs, *self._scope.table_outputs, *self._scope.stream_outputs})
         unfinished = UnfinishedRebuild(sorted({*earlier.stages, *names}), outputs, {**earlier.since, **since})
-        # A reset deletes the topics that the manifest lists as retired. List the new topics there for now, so that they
-        # are deleted even if the rebuild never finishes.
+        # List the new topics as retired for now. `moldau streams reset` deletes retired topics, so it can clean them up
+        # even if the rebuild never finishes.
         retired = sorted({*stored.retired, *self._scope.topics} - stored.topics)
         self._storage.save(replace(stored, unfinished=unfinished, retired=retired, rebuilds=self._next_number))
 

@@ -27,7 +27,7 @@ _DECODED_BYTES = 4 << 20  # the size limit of the cache of decoded values, measu
 class StreamTableJoin:
     """Joins a stream's records with the rows of a table.
 
-    The function `table` returns that table. It is always open when records arrive.
+    `table` is a function that returns the table. The table is always opened before the first record arrives.
     """
 
     def __init__(self, plan: JoinPlan, table: Callable[[], JoinTable | None], formats: TopicFormats) -> None:

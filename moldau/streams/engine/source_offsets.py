@@ -28,8 +28,8 @@ def has_reached(offsets: Offsets, ends: Offsets, topics: Collection[str]) -> boo
 class InputOffsets:
     """Collects the source offsets that an operator's upstream tasks (senders) have reported.
 
-    `partitions` has the number of senders of each input, and the caller keeps it current. The offsets are not stored,
-    because the senders repeat them.
+    `partitions` has the number of senders of each input, and the caller keeps it current. The offsets are kept only in
+    memory, because the senders report them repeatedly.
     """
 
     def __init__(self, plan: OperatorPlan, partitions: Mapping[int, int]) -> None:

@@ -1,8 +1,7 @@
 """Runs the stateless steps (filters, maps, sinks) on batches, and passes aggregations and joins to their task.
 
-A record that fails is reported, and the other records continue. A user's function runs once per record. When a row is
-updated, the function's result for the old value is read from a store instead of being computed again; see `retractions`
-and `removed_rows`.
+A record that fails is reported, and the other records continue. A user's function runs only once per record. To retract
+the old value of an updated row, the function's stored result is used; see `retractions` and `removed_rows`.
 """
 
 from __future__ import annotations
@@ -94,11 +93,11 @@ class StepRunner:
         self._forward = hand_over
         self._formats = formats
         self._evaluator = Evaluator()
-        self.sent: dict[Step, SentResults] = {}  # the stored results, by receiving step
-        # The indexes of the current batch's retractions for which every store in `sent` has a result.
+        self.sent: dict[Step, SentResults] = {}  # the results kept for later retraction, by receiving step
+        # The indexes of the retractions in the current batch whose earlier results are all stored in `sent`.
         self._stored_origins: set[int] = set()
-        # This filter is set only during a rebuild, which also skips side effects. It returns the records that a step
-        # may process, or None.
+        # During a rebuild, this function selects the records that a step may process, and returns None if there are
+        # none. While it is set, side effects are skipped.
         self.replay: Callable[[Step, ColumnBatch], ColumnBatch | None] | None = None
 
     def run(self, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
@@ -111,9 +110,9 @@ class StepRunner:
             self._run(step, batch, rejections)
 
     def _run_with_sent_results(self, root: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
-        """Run the steps after `root`, using stored results for the retractions.
+        """Run the steps after `root`. For a retraction, reuse the stored result instead of computing it again.
 
-        Afterwards, each receiving step in `self.sent` gets its new records together with those retractions.
+        The steps in `self.sent` get their input only at the end: the new records together with the retractions.
         """
         stores = [sent.results for sent in self.sent.values()]
         ids, signs = stores[0].ids(batch), cells(batch.frame, CHANGE, 1)
@@ -198,8 +197,9 @@ class StepRunner:
             case PeekNode() if self.replay is not None:
                 yield batch
             case PeekNode():
-                # If the peek function fails for a row, still pass the row on when a later operator takes retractions.
-                # The row's retraction will bypass the function and reach that operator, so the row must reach it too.
+                # If a later operator receives retractions, pass a row on even if the peek function fails for it. The
+                # row's retraction bypasses the function, so the operator would otherwise get a retraction for a row
+                # that it never had.
                 keeps_failed = step.is_updating and needs_retractions(step)
                 yield peeked(what.function, batch, rejections, keeps_failed=keeps_failed)
             case EncodeNode() if isinstance(what.output, RouteNode):
@@ -269,9 +269,9 @@ class StepRunner:
 
 
 def _skips_stored_rows(step: Step, plans: Sequence[SentPlan], batch: ColumnBatch) -> bool:
-    """Return whether old values can be dropped before `step`, because their results are stored.
+    """Return whether `step` can skip the old values of updated rows, because their results are stored.
 
-    `plans` describes the paths through `step` whose results are stored. Old values are kept in two cases:
+    `plans` describes the chains of steps whose results are stored. Old values are still needed in two cases:
 
     - A `map_record` step needs them to set the headers of tombstones.
     - The batch has updates that change only a timestamp or headers. The old values then show which later steps each
@@ -291,7 +291,7 @@ def _sinks_of(route: Step) -> list[SinkNode]:
 
 
 def _settled(batch: ColumnBatch, step: Step) -> ColumnBatch:
-    """Mark the rows that the stateless steps up to `step` have removed.
+    """Mark the table rows that a filter or another stateless step, up to `step`, has removed.
 
     The output of a stateful step is returned unchanged, because it already has these marks.
     """

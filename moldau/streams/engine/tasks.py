@@ -116,8 +116,8 @@ class Subtopology:
         self.policy = policy
         self.runner = StepRunner(write, self._forward, formats)
         self.sinks = self.runner.sinks
-        self.frontier = Frontier()  # how far the root's output was written at the last commit
-        self._newest = UNKNOWN  # the highest stream time in the root's output; not tracked for sources
+        self.frontier = Frontier()  # the time up to which the first step's results were written at the last commit
+        self._newest = UNKNOWN  # the highest stream time in the first step's output; not tracked for sources
         self._targets: dict[int, Target] = {}  # by the id of their step
         self._places: tuple[Timestamps, Timestamps]
         self._topics: pl.Series | None = None
@@ -138,7 +138,7 @@ class Subtopology:
         offsets: Timestamps,
         topics: pl.Series | None = None,
     ) -> None:
-        """Run the steps on a batch of the root's output.
+        """Run the steps on a batch that the first (root) step has produced.
 
         `partitions`, `offsets` and `topics` say where each input record was read. The batch's column ORIGIN holds
         indexes into them. An offset of -1 is unknown. Without `topics`, all records are from `policy.source.topic`.
@@ -213,8 +213,8 @@ class Subtopology:
     def _partial(self, aggregator: Aggregator, batch: ColumnBatch) -> PartialAggregates:
         """Compute the partial aggregates of a batch.
 
-        If a reduce function raises, the records are passed on separately. The table then applies them in order, and can
-        name the record that fails.
+        If a reduce function raises, each record becomes its own partial aggregate. The table then merges them in order,
+        so that the error can name the record that fails.
         """
         if not aggregator.what.reduces:
             parts = aggregator.partial(batch, places=self._places)
@@ -286,7 +286,7 @@ class StreamReader:
         self.flow.sinks.flush_tombstones(rejections)
 
     def _without_repeats(self, records: RecordColumns, kinds: Mapping[int, tuple[str, bytes | None]]) -> RecordColumns:
-        """Drop the rows that a capture connector sent again when it reread a table.
+        """Drop the rows that a CDC connector sent again when it reread a table.
 
         They are kept if the source has `repeated_rows` set.
         """
@@ -425,7 +425,7 @@ class SourceTask:
             stream.time.wait(fetched_ms)
 
     def reached(self, offset: int) -> None:
-        """Tell the table copies and repartition writers that all records before `offset` were fed."""
+        """Tell the writers of this task's internal topics that all records before `offset` were processed."""
         for copy in self.copies:
             copy.reached(offset)
         for stream in self.streams:

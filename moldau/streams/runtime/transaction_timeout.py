@@ -1,7 +1,7 @@
 """Increases the transaction timeout if processing between two commits takes longer than the timeout.
 
-Otherwise the broker would abort the same transaction again and again. At other times the timeout is short, because a
-killed process's transaction blocks readers for that long.
+Otherwise the broker would abort the same transaction again and again. Normally the timeout is kept short, because the
+open transaction of a killed process blocks readers until it times out.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ class TransactionTimeout:
             self.reset()
 
     def failed(self) -> None:
-        """Record a failed session, and increase the timeout if slow processing has repeatedly used it up."""
+        """Record a failure. Increase the transaction timeout if processing has repeatedly been too slow for it."""
         worked_s = self._take_worked_s()
         if worked_s * 1000 < 0.8 * self.ms:  # 80% already counts as too slow, because writing takes time too
             return

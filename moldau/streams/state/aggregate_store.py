@@ -34,7 +34,8 @@ class AggregateView:
         self._empty = empty
         self._windows = windows
         self.retired: dict[int, None] = {}  # hidden windows that are waiting to be deleted, oldest first
-        self._sorted: tuple[dict[int, LayeredFrame], list[int]] | None = None  # a `_windows` dict and its sorted starts
+        # A cache: (`_windows`, its sorted start times).
+        self._sorted: tuple[dict[int, LayeredFrame], list[int]] | None = None
 
     def __contains__(self, window: int) -> bool:
         return window in self._windows and window not in self.retired
@@ -90,7 +91,8 @@ class AggregateView:
     def range(self, window: int, start: Sequence[Any] = (), stop: Sequence[Any] = (), most: int = 100) -> pl.DataFrame:
         """Return the first `most` rows of a window with `start <= group < stop`, sorted by group.
 
-        A bound holds values for the leading group columns. An empty bound is open. An invalid bound raises ValueError.
+        `start` and `stop` hold values for the first group-by columns. An empty sequence means no limit. An invalid
+        bound raises ValueError.
         """
         names = self._aggregator.group
         low, high = self._key(start), self._key(stop)
@@ -265,8 +267,9 @@ class AggregateStore(AggregateView):
     def contents(self) -> tuple[Callable[[], Iterable[pl.DataFrame]], DiskStore | None]:
         """Return the state for a snapshot, directly after a commit.
 
-        Return a function that yields the rows, and the disk store or None. The function may run in another thread. If
-        the store has spilled, all rows are in the disk store, and the function yields nothing.
+        The result is a pair: a function that yields the rows, and the disk store or None. The function may run in
+        another thread. If any rows have been moved to disk, the disk store has all rows, and the function yields
+        nothing.
         """
         self.committed()
         if self._disk is not None:

@@ -1,7 +1,7 @@
 """Analyzes a Python file's variables: their scopes, where their values come from, and where they are changed.
 
-Fingerprints need this analysis, because a variable's value does not show whether it is a constant, a cache or a start
-time. This module reads only the source.
+A fingerprint is a hash that detects edits to a user's code. It needs this analysis, because a variable's value alone
+does not show whether it is a constant, a cache or a start time. This module reads only the source.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ _HOST_VARIABLES = {"HOSTNAME", "POD_NAME"}
 
 
 class Trait(Flag):
-    """Facts about a variable that decide how its value counts in a fingerprint."""
+    """Facts about a variable that decide how its value affects the hash that detects code edits."""
 
     NONE = 0
     REASSIGNED = auto()  # a function reassigns it while the program runs
@@ -69,7 +69,7 @@ class SourceFile:
         with parsing():  # hide the syntax warnings, which the import has already shown
             self.tree = ast.parse(text)
             self._compiled = set(_nested_code(compile(text, "", "exec", dont_inherit=True)))
-        self.imports: dict[Variable, tuple[str, str]] = {}  # the module and the name in it
+        self.imports: dict[Variable, tuple[str, str]] = {}  # (module, imported name), by variable
         # Each change is stored with the syntax node that makes it. The node is None if the change can happen at any
         # time.
         self.changes = defaultdict[Variable, list[tuple[Trait, ast.AST | None]]](list)
@@ -77,7 +77,7 @@ class SourceFile:
         self.parents = {child: node for node in ast.walk(self.tree) for child in ast.iter_child_nodes(node)}
         self._scope: dict[ast.AST, ast.AST] = {}
         self._bound = defaultdict[ast.AST, set[str]](set)
-        self._declared: dict[tuple[ast.AST, str], ast.AST] = {}  # `global` and `nonlocal`
+        self._declared: dict[tuple[ast.AST, str], ast.AST] = {}  # the scope of each `global` or `nonlocal` name
         self._assigned = defaultdict[Variable, list[ast.AST]](list)
         self._filled = defaultdict[Variable, list[ast.AST]](list)  # the values added to each container
         self._loops = defaultdict[Variable, list[ast.AST]](list)  # the iterables of each loop variable

@@ -8,8 +8,8 @@ log between the slot and the offset is read again. It must look like this:
 
     slot ... last captured transaction ... (no transaction) ... offset
 
-The connector confirms a position to the slot only after the records are in the topics. If the slot is past a captured
-transaction, the server cannot have been restored to a point before that transaction.
+The connector confirms a position to the slot only after the records are in the topics. A restore moves the slot back
+too. So if the slot is past a captured transaction, the server still has that transaction.
 
 The rows of a snapshot belong to no streamed transaction. Before it reads them, the connector therefore writes a logical
 message, called the *mark*. The check then expects the mark in the log, just like the last transaction.
@@ -93,8 +93,8 @@ class History:
     def can_resume(self, place: StreamPlace, position: Position, *, has_publication: bool) -> bool:
         """Return whether the stream can continue from the stored offset without losing changes.
 
-        If changes were lost and `snapshot.mode` allows no new snapshot, raise StoredStop or ConfigError instead of
-        returning False. This method may move `place` to where the stream must start.
+        If changes were lost, return False only if `snapshot.mode` allows a new snapshot. Otherwise raise StoredStop or
+        ConfigError. This method may modify `place`, the position at which the stream starts.
         """
         settings, log = self._settings, self._identify()
         slot = find_slot(self._connection, settings)
@@ -126,9 +126,9 @@ class History:
         return False
 
     def _stored_evidence(self, place: StreamPlace, position: Position, log: ServerLog) -> Evidence:
-        """Return the evidence stored in the offset, without the parts that no longer apply.
+        """Return the facts about the server's log that the offset stores, except those that no longer apply.
 
-        Offsets of Debezium and of older releases have no evidence, and are assumed to belong to this server.
+        Offsets of Debezium and of older releases store no such facts, and are assumed to belong to this server.
         """
         fresh = Evidence(log.system, self._settings.publication, place.lsn, place.lsn)
         if _FIELD not in position:
@@ -261,7 +261,7 @@ class History:
 def _reached(place: StreamPlace) -> int:
     """Return the LSN up to which the log has been read.
 
-    For an offset that Debezium wrote, the LSN of the last change is considered too.
+    For an offset that Debezium wrote, the LSN of the last change is used if it is higher.
     """
     return max(place.lsn, 0 if place.is_ours else place.change_lsn)
 
@@ -274,8 +274,8 @@ def _current_timeline(log: ServerLog) -> Timeline | None:
 def _why_diverged(log: ServerLog, evidence: Evidence, place: StreamPlace) -> str | None:
     """Return why the server's cluster, timeline or log end does not fit the stored offset, or None if they fit.
 
-    After a failover, the offset may lie in the abandoned part of the old timeline. If no record came from that part,
-    `place` is moved back to the start of the new timeline.
+    After a failover, the offset may be in a part of the old timeline that the new primary never received. That is
+    harmless if no record was captured from that part. `place` is then moved back to the start of the new timeline.
     """
     if log.system != evidence.system:
         return (

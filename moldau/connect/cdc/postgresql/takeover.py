@@ -1,8 +1,8 @@
 """Terminates the sessions that an earlier task of this connector has left, for example on a frozen worker.
 
 Such sessions hold the replication slot, and during a snapshot also table locks. They are recognized by their
-application_name. Two Connect clusters may have connectors of the same name, so the application_name also depends on a
-random id that is stored in the connector's offset.
+application_name, which is derived from the connector's name and a random id in its offset. The id is needed because two
+Connect clusters may have connectors of the same name.
 """
 
 from __future__ import annotations
@@ -33,7 +33,8 @@ def take_over(
 ) -> tuple[Connection, Position]:
     """Open the task's first connection, and terminate the sessions of the connector's previous task.
 
-    Return the connection, and the offset entry by which the next task finds this task's sessions.
+    Return the connection, and an entry to store in the offset. The next task uses that entry to find this task's
+    sessions.
     """
     if settings.previewing:  # a preview must not terminate the sessions of the running connector
         return connections.open(), {}

@@ -49,8 +49,8 @@ class JsonSchemaConverter(RegistryConverter):
     )
 
     def schema_text(self, schema: Schema, latest: CachedSchema | None) -> str:
-        # By default, allow additional properties only if the latest version does, because forbidding them later is
-        # incompatible. A new subject forbids them, because otherwise adding a field would be incompatible.
+        # By default, follow the subject's latest version: once additional properties are allowed, forbidding them is an
+        # incompatible change. In a new subject they are forbidden, so that adding a field later is a compatible change.
         is_open = latest is not None and _is_open(latest) if self.is_open is None else self.is_open
         mapping = JsonMapping(self.decimals == "NUMERIC", is_open, self.omits_nulls)
         json_schema = to_json_schema(schema, mapping)
@@ -104,7 +104,7 @@ class _JsonValueMapper(ValueMapper):
 
 
 class _JsonValueReader:
-    """Builds functions that convert non-null JSON values to Connect's. None means that no conversion is needed.
+    """Builds functions that convert non-null JSON values to Connect values, or None where no conversion is needed.
 
     Records are not validated by default. If a value is not the object or array that its schema expects, it is left
     unchanged.

@@ -1,6 +1,7 @@
 """Decides the order in which files with unread lines are read.
 
-The most recently modified log comes first. Within one log, the rotated files are read oldest first.
+A "log" here is a file together with its rotated predecessors. The most recently modified log comes first. Within one
+log, the files are read oldest first.
 """
 
 from __future__ import annotations
@@ -42,8 +43,7 @@ class Backlog:
     def read(self) -> list[LineBlock]:
         """Read one block of lines from each queued file, up to about POLL_BYTES in total.
 
-        A file must wait while an older file of the same log has unread lines, or while a search for such a file is
-        pending.
+        A file is skipped while one of its rotated predecessors has unread lines, or is still being searched for.
         """
         trackers, searches, now_ms = self._context.trackers, self._context.searches, self._context.clock.now_ms
         blocks: list[LineBlock] = []

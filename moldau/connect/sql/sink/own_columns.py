@@ -52,7 +52,7 @@ class OwnColumns:
     def is_repeated(self, field: str, row: Mapping[str, Any]) -> bool:
         """Return whether the row's `severity`, `message` or `timestamp` was parsed from this field's value.
 
-        Earlier releases removed a field only in that case.
+        Releases 0.2 and 0.3 removed exactly such fields from log records.
         """
         value, common = row[field], SOURCE_OF[field]
         if common == "severity":
@@ -68,7 +68,7 @@ class OwnColumns:
     def offset_ms(self, field: str, row: Mapping[str, Any]) -> int | None:
         """Return the UTC offset that explains the difference between a time field and the row's `timestamp`.
 
-        The field's time has no zone. Return None if no such offset exists.
+        This is for a field whose time has no zone. Return None if no UTC offset explains the difference.
         """
         own_ms, common_ms = self._millis(row[field]), self._millis(row.get("timestamp"))
         return None if own_ms is None or common_ms is None else zone_offset_ms(own_ms, common_ms)
@@ -84,7 +84,7 @@ class OwnColumns:
     def _is_written(self, table: SqlTable, field: str, default: str | None) -> bool:
         """Return whether a sample of the rows shows that the column already receives this log field.
 
-        That happens, for example, if a transform added the field in an earlier release.
+        An earlier release may have written the field after all, for example because a transform added it.
         """
         names = {name: column for name in (field, SOURCE_OF[field]) if (column := table.column(name)) is not None}
         query = sa.select(*map(self._db.column, names.values())).select_from(self._db.clause(table.name))

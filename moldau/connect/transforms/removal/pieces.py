@@ -1,8 +1,8 @@
 """Finds secrets and named values that continue from one record into the next, so that they are fully masked.
 
-A source splits a very long line into several records, called pieces. Nothing identifies a record as a piece, and a
-sink's transforms must recognize pieces too. They are consecutive records with the same key, and all but the last are
-long.
+A source connector splits a very long line into several records, called pieces. Pieces are not marked as such, and must
+be recognized in a sink's transforms too. Only two things are known: they are consecutive records with the same key, and
+all but the last are long.
 
 The end of each long text is therefore remembered, and searched again together with the next text. A task that starts in
 the middle of a split line does not know the line's beginning.
@@ -31,7 +31,7 @@ class SplitLines:
     """Remembers how each long text ended, because the next record of the same file or sender may continue it."""
 
     def __init__(self, *, follows_keys: bool = False) -> None:
-        """Start empty. With `follows_keys`, a private key that is logged line by line is followed across records."""
+        """Start with no remembered text. `follows_keys` also tracks PEM private keys that span several records."""
         self.endings: dict[Hashable, str] = {}
         self._follows_keys = follows_keys
 
@@ -66,7 +66,7 @@ class SplitLines:
         ]
 
     def _is_in_key(self, text: str) -> bool:
-        """Return whether the text ends inside a PEM private key, if such keys are followed."""
+        """Return whether the text ends inside a PEM private key. Without `follows_keys`, return False."""
         start = text.rfind("-----BEGIN ") if self._follows_keys else -1
         return start >= 0 and _KEY_BEGINS.match(text, start) is not None and text.find("-----END ", start) < 0
 

@@ -1,7 +1,7 @@
 """Finds the few log records in a batch whose JSON may repeat a removed field's value, for example in `message`.
 
-The other records only need their fields removed, which is many times faster. The search must miss nothing that `Copies`
-would mask.
+For all other records, it is enough to remove the field, which is many times faster. The search must find every record
+in which the class `Copies` would mask a value.
 """
 
 from __future__ import annotations
@@ -24,7 +24,8 @@ def suspect_rows(contents: Sequence[bytes], columns: Iterable[Sequence[bytes]], 
     `columns` holds, for each removed field, the bytes to search for in each row. `names` are the field names to look
     for in `name=value` pairs.
     """
-    # Always include the first row: it may continue a line of the previous batch, and it triggers the step's warnings.
+    # Always include the first row. It may continue a split line from the previous batch, and fully processing one row
+    # lets the transform log its warnings.
     suspects = {0}
     batch = b"".join(contents)
     for sign in _SIGNS:
@@ -65,5 +66,5 @@ def _searched_text(value: bytes) -> bytes:
     if value.startswith(b'"'):
         return value[1:-1]
     if value.startswith((b"[", b"{")):
-        return b""  # matches anything, so that a row with a removed list or object is always suspect
+        return b""  # matches anything, so a row with a removed list or object is always searched fully
     return _ABSENT if value == b"null" else value.rstrip(b"0").rstrip(b".") if b"." in value else value

@@ -92,7 +92,8 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
     def accepted(self, items: list[Item], response: HttpResponse) -> tuple[list[Item], str | None]:
         """Process the result of each item in a bulk response.
 
-        Return the items to keep queued, and an error message if their retry must wait for the backoff time.
+        Return the items that must be sent again, and an error message or None. With a message, the caller waits for the
+        backoff time before it retries.
         """
         results = bulk_results(response)
         if len(results) != len(items):
@@ -170,7 +171,8 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
     def _count_failure_store(self, item: Item) -> None:
         """Count and report a document that the cluster has put into its failure store.
 
-        The task does not fail, because the cluster has kept the document and would store it again at each restart.
+        The task does not fail, because the document is not lost. A restarted task would also send it again, and add a
+        duplicate to the failure store.
         """
         self.counts["failure_store_documents"] += 1
         self._remind(

@@ -4,9 +4,14 @@ A checkpoint records two offsets, called points, for each log. The recovery poin
 synced offsets, and survives a power loss. The written point also covers offsets that are not synced, so it is trusted
 only until the machine reboots. It limits the scan after `kill -9`.
 
-A checkpoint runs these steps strictly in order: write index entries and producer snapshots; wait for the sync of
-durable logs; periodically write the recovery points; write the written points. A crash between two steps leaves the
-older points and every file that they refer to.
+A checkpoint runs these steps strictly in order:
+
+1. Write the index entries and producer snapshots.
+2. Wait until the logs with `synced` durability are synced.
+3. Save the recovery points, if they are due.
+4. Save the written points.
+
+A crash between two steps leaves the older points, and every file that they refer to.
 
 A "page-cache log" is a log whose durability is `page-cache`: it acknowledges records without syncing them.
 If such a log has only a few new batches, the index and snapshot files are not rewritten, and recovery scans the
@@ -189,8 +194,8 @@ def _sync_each(files: Files, paths: list[str]) -> None:
 def encode_written_points(boot_id: str, recovery_points: bytes, points: PartitionOffsets) -> bytes:
     """Encode the file that records how far each log was written, though not necessarily synced.
 
-    It is valid only until the machine reboots, and only while the recovery point file has the content
-    `recovery_points`.
+    The file is valid only until the machine reboots. It also becomes invalid when the recovery point file changes;
+    `recovery_points` is the current content of that file.
     """
     head = f"{boot_id} {google_crc32c.value(recovery_points)}"
     return encode_lines([head, *(f"{topic} {partition} {offset}" for (topic, partition), offset in points.items())])
@@ -219,9 +224,9 @@ class UncheckpointedBytes:
     """Counts how much recovery would have to scan after a crash. Writes add to it and checkpoints reduce it."""
 
     written: int = 0  # bytes, since the directory was opened
-    cost: int = 0  # bytes written or scanned at startup, plus an overhead per batch
-    checkpointed: int = 0  # the cost as of the last checkpoint that is done
-    due: int = NEVER  # the cost at which the next checkpoint is taken
+    cost: int = 0  # bytes written, plus bytes scanned at startup, plus an overhead per batch
+    checkpointed: int = 0  # the value of `cost` at the last completed checkpoint
+    due: int = NEVER  # the value of `cost` at which the next checkpoint starts
 
 
 class Checkpointer:
@@ -237,7 +242,7 @@ class Checkpointer:
         exposure: UncheckpointedBytes,
     ) -> None:
         self._files = files
-        self._worker_files = FencedFiles(files)  # used to write the recovery points and the written points
+        self._worker_files = FencedFiles(files)  # used to write the two files of checkpointed offsets
         self._config = config
         self._worker = worker
         self._root = root
@@ -250,7 +255,8 @@ class Checkpointer:
         self._todo: list[PartitionLog] = []
         self._written: list[LogCheckpoint] = []
         self._filed: dict[PartitionLog, tuple[int, int]] = {}  # (generation, batch count) when last written
-        self._pointed: dict[PartitionLog, int] = {}  # the batch count when a checkpoint last skipped the files
+        # Each log's batch count at the last checkpoint that did not rewrite its index and snapshot files.
+        self._pointed: dict[PartitionLog, int] = {}
         self._unsynced_paths: dict[PartitionLog, dict[str, None]] = {}  # written files that are not synced yet
         self._stage = "idle"
         self._force_recovery = False
@@ -269,7 +275,10 @@ class Checkpointer:
 
     @property
     def files(self) -> FencedFiles:
-        """File access for background writes of checkpoints. `lower` revokes it, so that outdated writes fail."""
+        """The file access for writing checkpoints in the background.
+
+        When a log is truncated, `lower` disables this object, so that queued writes with outdated offsets fail.
+        """
         return self._worker_files
 
     @property
@@ -308,8 +317,10 @@ class Checkpointer:
     def set_recovery_point(self, key: Key, offset: int, then: Callable[[bool], None]) -> None:
         """Persist the recovery point of a log that is being moved into this directory.
 
-        Then call `then` with whether that succeeded. The recovery point must be durable before the log arrives.
-        Compaction leaves gaps between segments, and recovery accepts such gaps only below the recovery point.
+        Then call `then` with whether that succeeded.
+
+        The recovery point must be on disk before the log arrives. A compacted log can have gaps between its segments,
+        and recovery accepts gaps only below the recovery point.
         """
         self.recovery_points[key] = offset
         self.when_saved(then)
@@ -339,7 +350,7 @@ class Checkpointer:
         self.written_points.pop(key, None)
         self._call_soon(self.round_done)  # a checkpoint may be waiting for a sync of this log
         if self.recovery_points.pop(key, 0):
-            self.take(recovery=True)  # save now, so that a new log of that name cannot inherit the point
+            self.take(recovery=True)  # save now, or a new log of that name could inherit the recovery point
 
     def lower(self, log: PartitionLog, offset: int) -> None:
         """Lower the checkpointed offsets of `log` to `offset`, before it is truncated there. May raise OSError."""
@@ -362,7 +373,7 @@ class Checkpointer:
     def _lower_cleaned(self, key: Key, offset: int) -> None:
         """Record in the cleaner's checkpoints that the log is compacted at most up to `offset`.
 
-        Otherwise recovery would accept missing records after `offset` as a result of compaction.
+        Otherwise, if records after `offset` were lost, recovery would assume that compaction had removed them.
         """
         for name in (CLEANER_OFFSETS_FILE, REMOVAL_OFFSETS_FILE):
             cleaned = read_offsets(self._files, self._root, name)
@@ -403,7 +414,10 @@ class Checkpointer:
         return capture_checkpoint(log)
 
     def _captured(self, captures: list[LogCheckpoint], errors: list[OSError | None] | None, failure: object) -> None:
-        """Record which logs had their files written, then continue with the next logs or with the offsets."""
+        """Record which logs have had their index and snapshot files written.
+
+        Then continue with the next logs. After the last log, save the checkpoint's offsets.
+        """
         if self.stopped:
             self._end()
             return
@@ -422,9 +436,9 @@ class Checkpointer:
         self._write_points_when_synced()
 
     def _write_points_when_synced(self) -> None:
-        """Write the checkpoint's offsets, provided that all durable logs are synced up to them.
+        """Write the checkpoint's offsets, if all logs with `synced` durability are synced that far.
 
-        Otherwise do nothing: this method is called again after the next sync round.
+        Otherwise do nothing: this method is called again after the next sync.
         """
         ready: list[LogCheckpoint] = []
         for taken in self._written:
@@ -537,7 +551,7 @@ def _write_points(
 ) -> None:
     """Write the checkpoint files: the recovery points, if given, and how far each log was written.
 
-    Before that, `sync` makes the files durable that the recovery points depend on. Afterwards, the `stale` producer
+    First, `sync` is called to flush the files that the recovery points depend on. At the end, the `stale` producer
     snapshots are deleted. This runs on a thread.
     """
     if recovery is not None:

@@ -53,10 +53,12 @@ from moldau.core.log.remote.object_store import (
 class Writer(NamedTuple):
     """Identifies a cluster that wants to write to remote storage.
 
-    The *claim* is the file that names the owner of the storage location. `is_restored` means that the cluster was
-    restored from a backup or snapshot, and has not taken ownership since. `has_seen_claim` means that the cluster has
-    seen the claim since it last took ownership. `stamps` holds two timestamps: the last one that the cluster wrote into
-    the claim, and the next one. `started_ms` is the wall time at which this node started.
+    The *claim* is the file that names the owner of the storage location.
+
+    - `is_restored`: the cluster was restored from a backup or snapshot, and has not taken ownership since.
+    - `has_seen_claim`: the cluster has seen the claim since it last took ownership.
+    - `stamps`: the timestamp that the cluster last wrote into the claim, and the one that it will write next.
+    - `started_ms`: the wall-clock time at which this node started.
     """
 
     cluster_id: str
@@ -91,8 +93,8 @@ def require_known_stamp(claim: Claim, writer: Writer) -> None:
 def may_delete(claim: Claim, writer: Writer) -> bool:
     """Return whether this node may delete objects from remote storage.
 
-    The cluster must first have updated the storage's ownership file (`claim`) after this node started. Until then, the
-    node might be a clone that runs on a disk snapshot, and the original cluster might still need the objects.
+    Deleting is allowed once the storage's ownership file (`claim`) has been updated since this node started. Before
+    that, the node might be a clone started from a disk snapshot, and the original cluster might still need the objects.
     """
     return claim.stamp >= writer.started_ms or claim.generation >= writer.started_ms // 1000
 
@@ -101,9 +103,9 @@ def may_delete(claim: Claim, writer: Writer) -> bool:
 class Bucket:
     """Gives access to one cluster's objects in the store. All methods may raise RemoteError.
 
-    `transferred` is called with the size of each object, and may sleep to limit the rate. `check_store` is called
-    before this cluster writes, and may reject the store. Its argument tells whether the storage location already has an
-    owner.
+    `transferred` is called with the size of each transferred object, and may sleep to limit the rate. `check_store` is
+    called before this cluster writes, and raises if the store is unsuitable. Its argument says whether the storage
+    location already has an owner.
     """
 
     store: ObjectStore
@@ -119,9 +121,11 @@ class Bucket:
 
         A new claim is written if the location is unused, or if this cluster is taking it over.
 
-        Raise NotOwner if this cluster may not write. A node that `uploads` must also have the cluster's encryption
-        keys. The active controller passes `uploads=False` to confirm the claim and update its timestamp. It gets
-        Superseded if another copy of the cluster has written the claim.
+        Raise NotOwner if this cluster may not write. If `uploads` is true, this node must also have the cluster's
+        encryption keys.
+
+        The active controller passes `uploads=False`, to confirm the claim and update its timestamp. That call raises
+        Superseded if a clone of this cluster has written the claim.
         """
         for _ in range(2):
             with suppress(Conflict):  # retry if another node of this cluster has changed the claim meanwhile
@@ -131,7 +135,8 @@ class Bucket:
     def stored_claim(self, writer: Writer) -> tuple[Claim | None, str | None]:
         """Return the claim (the file that names the storage's owner) and its version, or two Nones if there is none.
 
-        Raise RemoteError if the store lacks a claim that the controller has seen, which suggests a wrong store.
+        Raise RemoteError if the claim is missing although the controller has seen it. This node is then probably
+        configured with the wrong store.
         """
         stored = self.store.get(CLAIM)
         claim = None if stored is None else decode(stored.content, Claim, CLAIM)
@@ -151,7 +156,8 @@ class Bucket:
         known, version = self.stored_claim(writer)
         claim = known
         if claim is None or (claim.token == writer.takeover and not writer.is_restored):
-            # Each new owner needs a higher `generation`. Using the time ensures that even if the old claim was lost.
+            # Each new owner needs a higher `generation` number. It is based on the time, so that it increases even if
+            # the old claim was lost.
             generation = max(self.clock.wall_ms() // 1000, 0 if claim is None else claim.generation + 1)
             checks = () if claim is None else claim.key_checks
             claim = Claim(writer.cluster_id, generation, writer.takeover, self.keys is not None, checks)
@@ -174,7 +180,7 @@ class Bucket:
         return None if stored is None else StoredManifest(decode(stored.content, Manifest, key), stored.version)
 
     def commit(self, path: str, manifest: Manifest, version: str | None) -> StoredManifest:
-        """Replace the manifest, and delete the folders that it does not list.
+        """Replace a partition's manifest, and delete the segment folders that it does not list.
 
         Raise Conflict if the stored manifest no longer has `version`.
         """
@@ -199,7 +205,8 @@ class Bucket:
     def abandoned(self, path: str, manifest: Manifest) -> list[Manifest]:
         """Return the old manifests that `set_aside` has saved.
 
-        They have the encryption keys for the folders in `manifest.kept`.
+        They hold the encryption keys of the segments in `manifest.kept`, which are still stored but are no longer part
+        of the log.
         """
         names = [name for name in self.store.folders(path) if name.startswith(ABANDONED)] if manifest.kept else []
         return [stored.manifest for name in sorted(names) if (stored := self.manifest(f"{path}/{name}")) is not None]
@@ -269,8 +276,8 @@ def _rewrapped(manifest: Manifest, ring: KeyRing) -> Manifest:
 def _with_key_check(claim: Claim, ring: KeyRing) -> Claim:
     """Add a test value for the current master key to the storage's ownership file (`claim`), and return the result.
 
-    Other nodes use the value to check that they have the same key. Raise NotOwner if the file has a value for a
-    different key of the same name, because other nodes could then not read this node's objects.
+    Other nodes use the value to check that they have the same key. Raise NotOwner if the file shows that they use a
+    different key under the same name. They could not read what this node uploads.
     """
     new = ring.new_key()
     name = new.partition(":")[0]

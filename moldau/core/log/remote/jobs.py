@@ -18,7 +18,7 @@ from moldau.core.log.remote.object_store import Conflict, RemoteError
 class Job(msgspec.Struct, frozen=True, tag=True):
     """An operation on remote storage. `result` is the type that `run` returns.
 
-    Jobs that set `writes` run in a separate process from the jobs that readers wait for.
+    Jobs with `writes = True` run in their own process, so that they do not delay downloads for consumers.
     """
 
     result: ClassVar[Any] = None
@@ -36,8 +36,8 @@ class JobRunner(Protocol):
 class LoadedManifest(NamedTuple):
     """The result of loading a manifest.
 
-    For a leader, one more field is set: `claim` is the record that this cluster owns the storage location, and
-    `refusal` says why the leader may not write there.
+    For a leader, either `claim` or `refusal` is set. `claim` is the file that names this cluster as the owner of the
+    storage location. `refusal` says why the leader may not write there.
     """
 
     stored: StoredManifest | None
@@ -62,7 +62,7 @@ class LoadManifest(Job, frozen=True):
         except RemoteError as error:  # a store that is full or owned by another cluster can still be read
             bucket.stored_claim(self.writer)
             return LoadedManifest(bucket.manifest(self.path), refusal=str(error))
-        # This node may be part of a copy of the cluster, which the controller has not detected yet.
+        # Check that no clone of this cluster has written to the storage. The controller may not have noticed that yet.
         require_known_stamp(claim, self.writer)
         return LoadedManifest(bucket.manifest(self.path), claim)
 
@@ -83,7 +83,7 @@ class CommitManifest(Job, frozen=True):
     abandoned: Manifest | None = None
 
     def run(self, bucket: Bucket, files: Files) -> StoredManifest:  # noqa: ARG002
-        """Write the new manifest, if this cluster may write. First save a backup of `abandoned`, if it is set."""
+        """Write the new manifest, if this cluster may write. First back up the old manifest in `abandoned`, if any."""
         bucket.claim(self.writer)
         if self.abandoned is not None:
             bucket.set_aside(self.path, self.abandoned)

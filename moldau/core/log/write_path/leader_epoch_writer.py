@@ -1,6 +1,7 @@
 """Writes leader epoch checkpoints in the background, for logs that are not synced after each append.
 
-A durable log does not need this writer, because the disk sync after each append also saves its leader epochs.
+A log with `synced` durability does not need this writer, because the disk sync after each append also saves its leader
+epochs.
 """
 
 from __future__ import annotations
@@ -40,7 +41,10 @@ class LeaderEpochWriter:
     def _saved(
         self, log: PartitionLog, epochs: LeaderEpochCache, version: int, _: object, failure: BaseException | None
     ) -> None:
-        """Allow checkpoints again after the leader epochs were written. After a failure, mark the epochs unsaved."""
+        """Unblock the log's checkpoints, which had to wait while its leader epochs were written.
+
+        If the write failed, mark the epochs as unsaved.
+        """
         log.checkpoint.unblock()
         if failure is not None and not isinstance(failure, FilesGone):
             logger.warning("%s: its leader epochs could not be saved: %s", log.directory, failure)

@@ -1,8 +1,10 @@
 """Detects a dead broker before its session expires, by connecting to its listener.
 
-A broker is probed when its heartbeats stop or a new controller takes over. If the connection is refused, the process
-has exited, and the broker is fenced at once. If the probe times out, the broker is considered hung and loses its
-leaderships. After a timeout or a lost connection, the broker is fenced only when its session expires.
+A broker is probed when its heartbeats stop or a new controller takes over. There are three kinds of failure:
+
+- The connection is refused. The process has exited, so the broker is fenced at once.
+- The probe times out. The broker is considered hung and loses its leaderships. It is fenced when its session expires.
+- The connection is lost. The broker is fenced when its session expires.
 
 If an address refuses connections although its broker is alive, the address must point to another machine. Such an
 address is not probed again.

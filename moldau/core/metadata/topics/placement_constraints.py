@@ -22,7 +22,7 @@ def moldau_configs(settings: Iterable[str]) -> list[str]:
 def is_moldau_broker(broker: BrokerImage) -> bool:
     """Return whether a broker runs Moldau.
 
-    Apache Kafka's brokers differ in that they also support older levels of metadata.version.
+    Apache Kafka's brokers are recognized by their support for older levels of metadata.version.
     """
     levels = broker.features.get(METADATA_VERSION)
     return levels is None or levels.lowest >= METADATA_LEVEL

@@ -114,7 +114,7 @@ async def probe_controller(ask: Ask, id: int, address: NodeAddress, stored: Stor
     me = ReplicaKey(stored.meta.node_id, stored.meta.directory_id)
 
     async def pre_vote(epoch: int, end: LogEnd, to: ReplicaKey = _ANYONE) -> Any:
-        """Send a pre-vote that claims the log end `end`, and return the result. Raise _NoResponse on failure."""
+        """Send a pre-vote as if this node's log ended at `end`, and return the result or raise _NoResponse."""
         sending = RaftRequest(RaftRequestType.PRE_VOTE, Voter(to), epoch)
         response = await ask(address, raft_messages.election_request(sending, stored.meta.cluster_id, me, end, ()))
         if isinstance(response, RequestFailure):

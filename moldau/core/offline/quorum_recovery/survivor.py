@@ -109,8 +109,9 @@ class StoppedNode:
         """
         copy = self._keep_copy(copy_id)
         marker = f"{self.own.directory}/{self_formatted.FILE}"
-        # Remove the marker file that says that this node formatted its own directory. A node with that marker shuts
-        # down when other nodes present a different cluster id, and the lost nodes may return empty with a new id.
+        # Remove the marker file which says that this node formatted its own directory. With that marker, the node would
+        # shut down when other nodes present a different cluster id. That could happen here, because the lost nodes may
+        # come back with empty disks and a new cluster id.
         if self._files.exists(marker):
             self._files.unlink(marker)
         id = snapshot.SnapshotId(source.end.offset + OFFSET_JUMP, max(source.epoch, self.own.epoch) + EPOCH_JUMP)

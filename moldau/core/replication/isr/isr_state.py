@@ -60,7 +60,7 @@ class IsrTimeouts(NamedTuple):
     """The times after which a follower is removed from the ISR."""
 
     lag_max_ms: int  # for a follower that lags
-    silence_max_ms: int  # for a follower that does not fetch while acknowledgements wait
+    silence_max_ms: int  # for a follower that has stopped fetching while producers wait for acks
 
 
 class IsrChange(NamedTuple):
@@ -192,7 +192,7 @@ class IsrState:
         self._end_offset = end_offset
 
     def expansion(self, high_watermark: int) -> IsrChange | None:
-        """Propose adding a follower that has caught up to the ISR. Return the change, or None."""
+        """Propose adding a caught-up follower to the ISR. Return the change, or None."""
         if self.pending is not None or self.handing_over:
             return None
         self.successor = UNKNOWN
@@ -243,7 +243,7 @@ class IsrState:
     def without_silent(self, leader_end: int, now_ms: int, silence_max_ms: int, least: int) -> IsrChange | None:
         """Propose removing lagging followers that have stopped fetching. Return the change, or None.
 
-        At least `least` replicas must remain in the ISR.
+        `least` is the minimum number of replicas that must remain in the ISR.
         """
         if self.pending is not None or len(self.isr) <= least:
             return None

@@ -61,7 +61,7 @@ class AccessCheck:
     def reaches(self, operation: AclOperation, resource: AclResourceType, name: str) -> bool:
         """Return whether a permission on the cluster also covers this resource.
 
-        For a tenant's user, it covers only the tenant's own resources.
+        For a tenant's user, a cluster permission covers only the tenant's own resources.
         """
         return self._authorizer.reaches(self._principal, operation, resource, name)
 

@@ -35,7 +35,7 @@ class NameFields(NamedTuple):
 
     own: tuple[tuple[str, AclResourceType], ...]  # fields that are names
     lists: tuple[tuple[str, AclResourceType], ...]  # fields that are lists of names
-    inside: tuple[tuple[str, bool, NameFields], ...]  # nested structs: field, is a list, their layout
+    inside: tuple[tuple[str, bool, NameFields], ...]  # nested structs, as (field, is a list, the struct's fields)
     messages: tuple[tuple[str, str], ...]  # pairs of an error message field and its error code field
 
 
@@ -81,8 +81,8 @@ class ResponseRedactor:
     Lists in the response may be shared with the server's state, so they are replaced and never modified. `requested`
     returns the names in the request, and `topics` holds the existing topics by name.
 
-    A word that occurs in `request` is never hidden. Otherwise a client could test whether a topic exists, by sending
-    its name in a value that an error message repeats.
+    A word that occurs in `request` is never hidden. Otherwise a client could test whether a topic exists: it would make
+    an error message repeat the name, and see whether that message is hidden.
     """
 
     __slots__ = ("_find_requested", "_request", "_requested", "_sent", "_topics", "_visibility")

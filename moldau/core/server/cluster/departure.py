@@ -7,9 +7,10 @@
 The node acts only on a request that arrives while it runs. A restart therefore cancels an interrupted departure, and a
 later node with the same id ignores a leftover request.
 
-A node may be removed while it is down. It then takes step 3 when the controller rejects its registration, and can
-return only with the REJOIN setting. A node that was running when it was removed also writes NOTICED_FILE. Such a node
-can return as soon as LEFT_FILE is deleted.
+If a node is removed while it is down, the controller rejects its next registration, and the node then takes step 3. It
+can return only with the REJOIN setting.
+
+If a node is removed while it runs, it also writes NOTICED_FILE. Such a node can return as soon as LEFT_FILE is deleted.
 """
 
 from __future__ import annotations
@@ -73,7 +74,7 @@ class Departure:
         return self._files.exists(f"{self._directory}/{NOTICED_FILE}")
 
     def registered(self) -> None:
-        """Forget an earlier departure."""
+        """Delete the marker file of an earlier removal, now that this node has rejoined the cluster."""
         if self.asks_to_return:
             self._files.unlink(f"{self._directory}/{NOTICED_FILE}")
 

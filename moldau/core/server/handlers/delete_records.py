@@ -2,9 +2,9 @@
 
 A partition that is named twice gets one result, for its last entry.
 
-Deviations: the handler waits for uncommitted records, so that an acks=1 producer can delete its own records. It
-responds only once the new log start offsets are on disk, so that no restart brings the records back. The request's
-timeout also applies to that write, and is raised to at least half a second. Results are in request order.
+Deviations: the handler first waits until the records are committed, so that an acks=1 producer can delete what it has
+just written. It responds only once the new log start offsets are on disk, so that no restart brings the records back.
+The request's timeout also applies to that write, and is raised to at least half a second. Results are in request order.
 """
 
 from __future__ import annotations
@@ -127,7 +127,7 @@ def _deleted_everywhere(partition: Partition, begins: int, deadline_ms: int) -> 
 class LogStartOffsetsSaved(Pending[bool]):
     """Completes when one directory has saved its log start offsets, or on timeout.
 
-    If they were not saved the partitions get an error, because a restart could bring their records back.
+    If the offsets were not saved, the partitions get an error, because a restart could bring their records back.
     """
 
     __slots__ = ("_parts", "_timer")

@@ -94,7 +94,7 @@ class LagSecondsMetrics:
         yield from position_lines(names.GROUP_LAG_SECONDS, positions, lambda position: _age(position, seen, now_ms))
 
     def _chosen(self, moved: list[GroupOffset]) -> list[GroupOffset]:
-        """Return the offsets to look up in this scrape, taking turns if there are too many."""
+        """Return the offsets to look up in this scrape. If there are too many, the rest wait for later scrapes."""
         if len(moved) <= LOOK_UPS_MAX:
             return moved
         start = self._turn % len(moved)
@@ -129,8 +129,8 @@ def _is_local(position: GroupOffset) -> bool:
     if replica is None or replica.closed or replica.log.offline:
         return False
     if max(position.offset, replica.log.earliest_offset) < replica.log.start_offset:
-        # The record is in remote storage. Only the leader reads it, because it has probably downloaded it for the
-        # group.
+        # The record is in remote storage. Only the leader reads it, because the leader has probably downloaded it
+        # already for the group's consumers.
         return isinstance(replica, Partition)
     return position.offset < replica.log.end_offset
 

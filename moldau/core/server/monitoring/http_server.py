@@ -31,7 +31,7 @@ PAUSE_S = 0.001
 PLAIN = "text/plain; charset=utf-8"
 
 
-# A `Pending` piece adds no text; generation resumes when it completes.
+# A piece of a response body. A `Pending` adds no text, and pauses the response until it completes.
 BodyPiece = str | Pending[Any]
 
 
@@ -221,7 +221,7 @@ class MonitoringHttpConnection(asyncio.Protocol):
             self._next = self._server.loop.call_soon(self._continue)
 
     def _end_pieces(self) -> None:
-        """Stop generating a streamed response and free its slot."""
+        """Stop generating a streamed response, so that it no longer counts against the limit on such responses."""
         if self._waiting is not None:
             self._waiting.abandon()
             self._waiting = None

@@ -40,7 +40,7 @@ class BackupTimes:
         return NEVER if self.taken_ms is None else self.clock.monotonic_ms() - self.taken_ms
 
     def head_starts_ms(self) -> HeadStarts | Pending[HeadStarts]:
-        """Return, for each other live broker, by how many ms its backup of share group state preceded this broker's.
+        """Return how many ms earlier than this broker each other live broker backed up its share group state.
 
         A broker's value is None if it has no backup or does not respond.
         """

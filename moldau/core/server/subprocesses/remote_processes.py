@@ -47,8 +47,8 @@ class RemoteProcesses:
 class _Child:
     """One child process for tiered storage, started on demand. Its jobs fail if it dies.
 
-    A job is sent only when the child has a free thread and the pipe has room. This saves memory after a start, when
-    every partition commits its manifest: the broker and the child would otherwise each hold a copy of all manifests.
+    A job is sent only when the child has a free thread and the pipe has room. This saves memory at startup, when every
+    partition writes its manifest. If all jobs were sent at once, both processes would hold a copy of every manifest.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, role: str, config: RemoteConfig) -> None:
@@ -143,7 +143,8 @@ class _Child:
     def _stop_when_idle(self, last_id: int = -1) -> None:
         """Stop the child if it has had no job since the last check, or else check again later.
 
-        Each check takes an id from the jobs' counter, so consecutive ids mean that no job came in between.
+        Checks and jobs take their ids from the same counter. So if this check's id directly follows `last_id`, no job
+        came in between.
         """
         id = next(self._ids)
         if id == last_id + 1 and not self._jobs:

@@ -22,7 +22,8 @@ from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.quotas.throttling import bytes_read, throttled_fetch_response
 from moldau.core.server.tenant_limits.account import MAX_FETCH, TenantAccount
 
-# One response holds at most a quarter of the tenant's bytes per second, so that its consumers take turns.
+# A response is limited to the bytes that the tenant may fetch in a quarter of a second, so that its consumers take
+# turns.
 FETCHES_PER_SECOND = 4
 # Give up the search for a trailing partial batch after this many batches. With so many batches, each is small, so a
 # partial one wastes little.
@@ -39,9 +40,9 @@ def limit_fetch(account: TenantAccount, request: Any) -> None:
 
 
 def limit_share_fetch(account: TenantAccount, request: ShareFetchRequest) -> None:
-    """Cap a ShareFetch before it is handled, to no records at all if the tenant is far over its rate.
+    """Limit the size of a ShareFetch before it is handled. A tenant that is far over its rate gets no records.
 
-    The response cannot be emptied afterwards, because that would use up delivery attempts of its records.
+    Removing records from the response afterwards would not work: they would already count as delivered.
     """
     limit_fetch(account, request)
     if account.far_ahead(account.fetched):

@@ -1,4 +1,4 @@
-"""Declares how each API is served to tenants, and wraps handlers with the declared name mapping.
+"""Declares which APIs tenants may use, and in which fields the tenant's prefix is added and removed.
 
 Tenants cannot use an API that has no declaration, or that has an undeclared field. Examples:
 
@@ -50,8 +50,9 @@ log = logging.getLogger("moldau.server")
 
 # Passes a request to the next step. It returns a decoded response or a Pending response, never encoded bytes.
 Serve = Callable[[Any], Any]
-# Called with the scope, the request and the next step. A step may respond by itself. In the next step's response, it
-# may modify only the structs that the mapping has copied.
+# One stage in handling a tenant's request. It is called with the scope, the request and the next step, and may respond
+# without calling that step. A response may share structs with the broker's state, so a step may modify only the structs
+# that were copied during the name mapping.
 Step = Callable[[TenantScope, Any, Serve], Any]
 # Installs a fast path in a tenant's endpoint. The last argument is the original handler, without name mapping.
 Tune = Callable[[ApiEndpoint, TenantView, Handler], None]
@@ -92,9 +93,9 @@ def declare(
 ) -> None:
     """Declare how the API of the request class `message` is served to tenants.
 
-    `request` and `response` say how fields are mapped, by their full paths, and override the automatic mapping. `plain`
-    is a space-separated list of the fields that need no mapping, in either message. The end of a field's path is enough
-    there, such as "member_id" or "configs.name".
+    `request` and `response` say what kind of name a field holds, by the field's full path. They override the automatic
+    choice. `plain` is a space-separated list of the request and response fields that are passed on unchanged. In
+    `plain`, the end of a path is enough, such as "member_id" or "configs.name".
     """
     api = APIS[schema_of(message).key]
     endings = plain.split()
@@ -117,7 +118,7 @@ def declare(
 
 
 def reject(*messages: type[Any]) -> None:
-    """Declare that tenants get CLUSTER_AUTHORIZATION_FAILED for these APIs about the real cluster."""
+    """Declare that tenants get CLUSTER_AUTHORIZATION_FAILED for these APIs, which concern the whole cluster."""
     for message in messages:
         _add(ApiMapping(APIS[schema_of(message).key], True, {}, {}))
 
@@ -135,7 +136,7 @@ def declared() -> Mapping[int, ApiMapping]:
 
 
 def rejection(api: ApiSpec, request: Any, version: int, code: ErrorCode, message: str | None = None) -> Any:
-    """Return a response that rejects a whole request, or raise CloseConnection if none is possible."""
+    """Return a response that rejects a whole request. Raise CloseConnection if the API has no such response."""
     answer = error_response(api, request, version, code, message)
     if answer is None or getattr(request, "acks", None) == 0:
         raise CloseConnection(f"a tenant's {api.name} request was rejected: {message or code.name}")
@@ -157,7 +158,7 @@ class MappedResponse(Pending[Any]):
         answer.then(self._completed)
 
     def _completed(self, value: Any) -> None:
-        """Map the completed response for the tenant, or close the connection if the mapping fails."""
+        """Rewrite the completed response for the tenant, or close the connection if that fails."""
         scope = self._scope
         try:
             value = self._change(scope, value)
@@ -190,7 +191,7 @@ def _not_for_tenants(api: ApiSpec, ctx: RequestContext, request: Any, version: i
 
 
 def map_endpoint(endpoint: ApiEndpoint, view: TenantView) -> None:
-    """Wrap the handler of a tenant's endpoint in the API's name mapping, or in a rejection."""
+    """Wrap an endpoint's handler so that it adds and removes the tenant's prefix, or rejects a forbidden API."""
     api, handler = endpoint.api, endpoint.handle
     mapping = declared().get(api.key)
     if mapping is None or mapping.rejected or mapping.undeclared:
@@ -203,7 +204,10 @@ def map_endpoint(endpoint: ApiEndpoint, view: TenantView) -> None:
 
 @cache
 def mappers(key: int, version: int) -> tuple[MessageMapper | None, MessageMapper | None]:
-    """Return the functions that map an API version's requests and responses. All tenants share them."""
+    """Return the functions that translate tenants' names in the requests and responses of an API version.
+
+    All tenants share these functions.
+    """
     mapping = declared()[key]
     return (
         message_mapper(mapping.api.request, version, mapping.request, inward=True),
@@ -223,7 +227,7 @@ def _mapped_handler(mapping: ApiMapping, version: int, view: TenantView, handler
         return codec.decoder(api.response, version)(answer, 0, len(answer))[0] if type(answer) is bytes else answer
 
     def own(scope: TenantScope, answer: Any) -> Any:
-        """Map a response to the tenant's own names."""
+        """Replace the stored names in a response with the names that the tenant uses."""
         if type(answer) is bytes:
             answer = decoded(answer)
         if outward is None or type(answer) is not response:

@@ -68,9 +68,10 @@ class ErrorTexts:
     def _is_secret(self, word: str) -> bool:
         """Return whether a word in an error message names another owner's topic and must be hidden.
 
-        A word that the client sent is never hidden, because the client could then test which topics exist. Only words
-        with '.' or '_' are checked, because other topics appear only in messages about name collisions, such as `a.b`
-        with `a_b`.
+        A word that the client itself sent is never hidden, because hiding it would reveal that such a topic exists.
+
+        Only words with '.' or '_' are checked. Other owners' topics appear only in messages about name collisions, such
+        as `a.b` with `a_b`.
         """
         if ("." not in word and "_" not in word) or word not in self._image.topics_by_name:
             return False

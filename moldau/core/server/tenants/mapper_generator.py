@@ -4,7 +4,7 @@ The code is generated, like the codecs, because looping over the fields would ta
 request.
 
 A struct is copied before it is changed, because responses may be cached or share lists with the broker's state. The
-top-level message and its mapped lists are always copied, so that later steps may modify them.
+top-level message and its lists with names are copied even if nothing changes, so that later code may modify them.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from moldau.core.protocol.schema import FieldSpec, schema_of
 from moldau.core.server.tenants.fields import TEXTUAL, FieldKind, unchanged
 from moldau.core.server.tenants.scope import TenantScope
 
-# Maps a message or struct. Returns None if the tenant must not see it.
+# Translates the names in a message or struct. Returns None if the tenant must not see that struct.
 MessageMapper = Callable[[TenantScope, Any], Any]
 
 _FUNCTION = """
@@ -59,8 +59,8 @@ def message_mapper(
 ) -> MessageMapper | None:
     """Generate the function that translates the names in one version of a message. Return None if it has no names.
 
-    `kinds` holds each field's mapping by path. With `inward`, the tenant's names become stored names. Without it,
-    stored names become the tenant's names.
+    `kinds` says what kind of name each field holds, by the field's path. With `inward`, the names that the tenant uses
+    become the stored names, which have the tenant's prefix. Without `inward`, the direction is reversed.
     """
     fields = schema_of(message).fields
     names: dict[str, Any] = {"Message": message}
@@ -87,7 +87,7 @@ def message_mapper(
 
 
 def _step(field: FieldSpec, *, outermost: bool) -> str:
-    """Return the source code that maps one field."""
+    """Return the source code that translates a tenant's names in one field."""
     if field.item is None:
         return (_VALUE if field.struct is None else _STRUCT).format(field.name)
     arguments = "scope, item, given" if field.item.struct is None else "scope, item"

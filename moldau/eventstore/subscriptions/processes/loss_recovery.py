@@ -1,4 +1,4 @@
-"""Matches the stored steps of a process with the events that exist now, to detect repeats and data loss.
+"""Compares what a workflow has handled with the events that exist now, to detect repeats and data loss.
 
 A process is one instance of a process manager's workflow. A step is its handling of one event or timeout, called the
 trigger. A stream and a version do not identify an event, because a restore or a restarted stream can reuse them.
@@ -28,7 +28,7 @@ _CLOCK_SKEW_MS = 60_000
 
 
 class Unhandled(NamedTuple):
-    """The ids with which a process stores its handling of a new event or timeout.
+    """The ids under which a workflow instance records that it handles a new event or timeout.
 
     `id` is the id of the step's final record. `key` and `command_names` have the same meaning as in `Step`.
     """
@@ -40,22 +40,24 @@ class Unhandled(NamedTuple):
 
 @dataclass(eq=False)
 class StepHistory:
-    """Checks a process's stored steps against the events that triggered them."""
+    """Checks a workflow instance's records of handled events (its steps) against those events."""
 
     parts: StoreParts
     log: StepLog
     basis: Basis
 
     async def unhandled(self, id: str, head: Head, trigger: Trigger) -> Unhandled | None:
-        """Return the ids for storing that process `id` handles an event or timeout, or None if it already has.
+        """Return the record ids to use when workflow instance `id` handles an event or timeout.
 
-        The record's id is normally `trigger.id`. After a data loss, that id may be taken by a step that was undone, or
-        by a step for a lost event. A new id is then derived from it.
+        Return None if the instance has already handled it.
+
+        The record's id is normally `trigger.id`. After a data loss, an obsolete record may already have that id. A new
+        id is then derived from `trigger.id`.
         """
         if head.step is None:
             return Unhandled(trigger.id)
         if trigger.part and (first := await self.log.find(id, structs.replace(trigger, part=0).id)):
-            # The process may have handled the whole event before an upcaster began to split it.
+            # An upcaster now splits this event into several. It may have been handled earlier, as one event.
             whole = decode_step(first).trigger
             if not whole.is_split and head.step.keeps(first.version) and await self._is_step_of(first, trigger):
                 return None
@@ -71,7 +73,7 @@ class StepHistory:
         return result
 
     async def require_same_split(self, id: str, last: Step | None, trigger: Trigger) -> None:
-        """Raise NeedsOperator if an upcaster has changed this event's number of parts since the process saw it."""
+        """Raise NeedsOperator if an upcaster now splits this event differently than when the workflow handled it."""
         newest = None if last is None else last.newest_events.get(trigger.partition)
         if newest is None or newest.offset < trigger.offset:
             return
@@ -83,7 +85,7 @@ class StepHistory:
                 return
 
     async def _is_step_of(self, record: StoredEvent, trigger: Trigger) -> bool:
-        """Return whether a stored step handled this trigger, rather than an earlier event with the same version."""
+        """Return whether a workflow's `record` is about this event, and not an earlier event with the same version."""
         known = decode_step(record).trigger.digest
         if known and trigger.digest:
             return known == trigger.digest
@@ -95,7 +97,10 @@ class StepHistory:
         return not (page.start_offset and page.events and page.events[0].time_ms > record.time_ms + _CLOCK_SKEW_MS)
 
     async def event(self, trigger: Trigger) -> StoredEvent | None:
-        """Return the trigger's record, or None if its stream was deleted. Raise EventsDeleted if it is missing."""
+        """Return the stored event that `trigger` refers to, or None if its stream was deleted.
+
+        Raise EventsDeleted if the event is missing.
+        """
         log = self.parts.log
         if trigger.version == DELETED_VERSION:
             events = (await log.fetch(trigger.partition, trigger.offset)).events
@@ -127,10 +132,10 @@ class StepHistory:
         return await self.basis.loss({trigger.partition: Place(trigger.offset + 1, trigger.anchor)})
 
     async def before_loss(self, id: str, last: Step, version: int) -> tuple[Step | None, int, list[int]]:
-        """Find the point from which a process continues after a data loss.
+        """Find the point from which a workflow instance continues after a data loss.
 
-        Return the last completed step that the loss does not affect, that step's version, and the versions of the later
-        steps that must run again.
+        A step is the instance's handling of one event or timeout. Return three values: the last completed step that the
+        loss does not affect, that step's version, and the versions of the later steps that must run again.
         """
         redo = [at for at in reversed(last.redo) if not await self._loss_of((await self.log.at(id, at)).trigger)]
         for at in filter(last.keeps, range(version, 0, -1)):

@@ -3,8 +3,9 @@
 A "process" here is one instance of the manager's workflow. An event or timeout is "parked" if it was set aside after a
 failure. A timeout fires at or after its time, by the clock of the host that owns the partition.
 
-Pending timeouts are listed in the table `NAME/TOPIC_ID/timeouts/PARTITION` of `TOPIC-processes`, so a new owner finds
-them without reading any process. An entry is only a reminder: the process's own stream decides whether it fires.
+Pending timeouts are listed in the table `NAME/TOPIC_ID/timeouts/PARTITION` of `TOPIC-processes`. A partition's new
+owner thus finds them without loading every process. An entry is only a reminder: the timeout fires only if the
+process's own state still has it.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ logger = logging.getLogger("moldau.eventstore")
 
 _SPARE_ENTRIES = 64  # cancelled timeouts that the heap may hold before it is rebuilt
 _SHRINK_EVERY_S = 60.0
-_CHECKED_MAX = 10_000  # process ids that `recover` remembers
+_CHECKED_MAX = 10_000  # how many workflow instance ids `recover` remembers
 
 
 class Reminder(msgspec.Struct, frozen=True):
@@ -63,8 +64,9 @@ class ProcessPartition(Handling):
         stream = f"{steps.prefix}/timeouts/{worker.partition}"
         self._reminders = StreamTable[Reminder](steps.log, stream, Reminder, self._remember, steps.basis.note)
         self._backlogs = [backlog_table(worker.context, partition) for partition in range(steps.parts.log.partitions)]
-        self._held: set[str] = set()  # processes with a parked event in any partition
-        self._holds_all = False  # whether all timeouts wait, because a parked event's process is unknown
+        self._held: set[str] = set()  # the workflow instances with a failed (parked) event in any partition
+        # If true, all timeouts wait, because a failed event could belong to any workflow instance.
+        self._holds_all = False
         self._waiting: dict[str, Reminder] = {}  # due timeouts that wait for a parked event
         self._shrinker = Shrinker(steps, worker.partition, worker.context.options.keep_finished)
 
@@ -94,9 +96,10 @@ class ProcessPartition(Handling):
         await self._steps.discard(entry.lane, trigger, self._schedule)
 
     async def recover(self, start: Start) -> None:
-        """Undo the steps that depend on lost records, in each workflow instance that has run since the checkpoint.
+        """Undo any workflow progress that was based on records that the log has lost.
 
-        The check cannot wait until an instance gets its next event, because there may never be one.
+        Each workflow instance that has run since the checkpoint is checked now. The check cannot wait for the
+        instance's next event, because there may never be one.
         """
         steps, checked = self._steps, set[str]()
         steps.is_recovering |= start.follows_loss
@@ -114,7 +117,7 @@ class ProcessPartition(Handling):
                     await steps.check(id, self._schedule)
 
     async def run(self) -> None:
-        """Fire timeouts as they become due, and delete the stored steps of finished workflow instances.
+        """Fire timeouts as they become due, and delete the stored history of finished workflow instances.
 
         With `once`, handle only what is due now.
         """
@@ -123,7 +126,7 @@ class ProcessPartition(Handling):
             now = self._steps.clock()
             await self._wait_for_events()
             is_repairing = any(reminder.name == REPAIR for reminder in self._reminders.values())
-            # After a data loss, poll twice, because a repeated step may set a timeout that is already due.
+            # After a data loss, poll twice, because a handler that runs again may set a timeout that is already due.
             for _ in range(2 if is_repairing else 1):
                 await self._poll(now)
                 if self._firing:

@@ -56,7 +56,7 @@ class TableRows:
     def emit(self, old: pl.DataFrame | None, changed: pl.DataFrame, headers: bytes | None = None) -> None:
         """Emit the results of the changed rows.
 
-        If old values are wanted, each result is preceded by an UPDATE_BEFORE for the matching row of `old`.
+        With `emits_old_values`, the previous result from `old` is emitted first, as an UPDATE_BEFORE.
         """
         aggregator = self.aggregator
         results = aggregator.finish(changed, self._fail_group)
@@ -74,7 +74,7 @@ class TableRows:
         self._results(_marked(self.aggregator.finish(rows, ignore_failure), ChangeKind.DELETE), None)
 
     def drop_expired(self, parts: pl.DataFrame) -> int:
-        """Count the records behind these partial aggregates as dropped, and return their number."""
+        """Count the input records of these partial aggregates as dropped, and return their number."""
         records, last = int(parts[RECORDS].sum()), parts.row(-1, named=True)
         self._policy.dropped[EXPIRED] += records
         if last[OFFSET] is not None and last[OFFSET] >= 0:  # The older format has no offset.
@@ -82,7 +82,10 @@ class TableRows:
         return records
 
     def combined(self, rows: pl.DataFrame, combine: Callable[[pl.DataFrame], pl.DataFrame]) -> pl.DataFrame:
-        """Merge the stored slices of each window with `combine`. Report and omit the groups for which it raises."""
+        """Return `combine(rows)`, which merges the partial aggregates of each window.
+
+        If `combine` raises for some groups, report these groups and leave them out.
+        """
         try:
             return combine(rows)
         except RECORD_ERRORS as error:

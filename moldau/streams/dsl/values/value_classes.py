@@ -66,7 +66,8 @@ def fields_of_class(cls: Any) -> tuple[ValueField, ...] | None:
 
 def _model_field(name: str, info: Any) -> ValueField:
     """Convert pydantic's description of a field to a `ValueField`."""
-    # Keep only a decimal's scale from the metadata. The rest are validators, which the values have already passed.
+    # Keep only a decimal's scale from the metadata. The other entries are validators, and the values are already
+    # validated.
     places = [meta.decimal_places for meta in info.metadata if getattr(meta, "decimal_places", None) is not None]
     kind = _runtime_type(info.annotation)
     kind = Annotated[kind, msgspec.Meta(extra={"scale": places[0]})] if places else kind

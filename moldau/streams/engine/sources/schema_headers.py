@@ -14,7 +14,7 @@ from moldau.streams.columnar.records import RecordColumns
 def with_schema_prefixes(records: RecordColumns, *, of_keys: bool, of_values: bool) -> RecordColumns:
     """Move schema ids from the headers to the front of the keys and values.
 
-    The headers are removed, because the results have other schemas and must not inherit them.
+    The headers are removed. Otherwise the program's output records, which have other schemas, would inherit them.
     """
     if (headers := records.headers) is None:
         return records

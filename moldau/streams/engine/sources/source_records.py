@@ -81,5 +81,5 @@ def framed(records: RecordColumns, source: SourceNode | TableSource) -> RecordCo
 
 
 def _is_captured(records: RecordColumns) -> bool:
-    """Return whether any record has the header that a change capture connector sets."""
+    """Return whether any record has the header that a CDC connector sets."""
     return records.headers is not None and records.headers.bin.contains(WRITER_HEADER.encode()).any()

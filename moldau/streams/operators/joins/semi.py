@@ -39,9 +39,9 @@ class SemiJoinOperator(StreamJoinOperator):
             self._retracted.append(self._alone(LEFT, unmatched))
 
     def _is_awaited(self, side: int) -> bool:
-        """Return whether rows of `side` must be kept for the other side.
+        """Return whether the rows of `side` must stay stored, because the other side may need them again.
 
-        This is the case for right rows that can be retracted. After a retraction, a left row needs the remaining right
-        rows to find out whether it still has a partner.
+        This is true for the right side if its rows can be retracted. After a retraction, the remaining right rows show
+        whether a left row still has a partner.
         """
         return side == RIGHT and self._node.sides[RIGHT].is_updating

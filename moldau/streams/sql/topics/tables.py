@@ -86,8 +86,8 @@ class DeclaredTable:
             self.time_column = self._time_column(*statement.options["timestamp"])
         required = [declaration.name for declaration in declarations if declaration.is_required]
         form = self._take_format()
-        # In these two cases, the reader never has to guess whether a string in a JSON column is JSON text. If the
-        # columns come from the registry, a string field becomes a TEXT column.
+        # For change events and for columns from the registry, the reader need not guess whether a string in a JSON
+        # column is JSON text. With the registry, a string field always becomes a TEXT column.
         has_decoded_json = "changes" in self.options or not statement.columns
         self.rows = SqlRows(
             "Row",
@@ -99,9 +99,9 @@ class DeclaredTable:
             key_form=self.options.get("key_format", JSON),
             schema=schema,
         )
-        # `significant` lists the columns whose change needs a rebuild. Start with only the key and time columns, so
-        # that adding an unused column needs none. In a table with a primary key and declared columns, all columns
-        # count, and `FieldEdits` handles changes to them.
+        # Editing a column in `significant` requires a rebuild. At first these are only the key and time columns, so an
+        # unused column can be added without a rebuild. The exception is a table with a primary key and declared
+        # columns: all its columns are significant, and `FieldEdits` handles their edits.
         if schema is not None or not self.primary_key:
             self.rows.significant = {*self.primary_key, *filter(None, [self.time_column])}
 
@@ -116,7 +116,7 @@ class DeclaredTable:
     def versions(
         self, columns: Mapping[str, str], needed: set[str], translation: Translation, time_column: str
     ) -> Relation:
-        """Read a keyed table for a lookup of the row as of `time_column`."""
+        """Read a keyed table with its earlier row versions. `time_column` says when each version became valid."""
         return self._relation(self.stream(self._time_column(time_column, None)), columns, needed, translation)
 
     def stream(self, time_column: str | None) -> Stream:

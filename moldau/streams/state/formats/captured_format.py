@@ -19,9 +19,9 @@ ROW_PREFIX, REMOVALS_KEY = b"r", b"s"
 class EventOrigin(msgspec.Struct, array_like=True, frozen=True):
     """Where an event is in its table's history.
 
-    `writer` is a checksum of the connector's name, and `table` is a checksum of the table's name. `snapshot` is the id
-    in the event's `SnapshotMark`. Each of these is 0 if unknown. `order` is `ChangeEvent.order` if the event has one,
-    and otherwise starts with the record's timestamp.
+    `writer` is a checksum of the connector's name, and `table` is a checksum of the table's name. `snapshot` is the
+    snapshot id in the event's header (`SnapshotMark`). Each of these is 0 if unknown. `order` is a sort key:
+    `ChangeEvent.order` if the event has one, or else a key that starts with the record's timestamp.
     """
 
     writer: int
@@ -43,7 +43,7 @@ class RowChange(msgspec.Struct, array_like=True, tag=0):
 class SnapshotProgress(msgspec.Struct, array_like=True, tag=1):
     """Reports that a source partition has sent `counted` more rows of a snapshot.
 
-    After the partition's last row, `total` is the snapshot's row count over all partitions.
+    In the report after the partition's last row, `total` is the snapshot's row count over all partitions.
     """
 
     origin: EventOrigin
@@ -87,9 +87,9 @@ class OpenSnapshot(msgspec.Struct, array_like=True):
 class Removals(msgspec.Struct, array_like=True):
     """Tracks the truncates and snapshots that remove rows.
 
-    `cutoffs` are the positions of these truncates and snapshots. A row that was last written before a cutoff counts as
-    removed, and is deleted from the store gradually. `cursor` is the next key to check, or None if no deletion is in
-    progress.
+    `cutoffs` are the positions of these truncates and snapshots in the table's history. A row that was last written
+    before a cutoff counts as removed at once. A gradual scan then deletes such rows from the store. `cursor` is the
+    next key of that scan, or None if no scan is in progress.
     """
 
     snapshots: dict[tuple[int, int], OpenSnapshot] = {}  # by writer and id

@@ -80,8 +80,9 @@ class Snapshot:
         self.place = Place("", 0)
         if not settings.previewing:
             self.place = begin_snapshot(settings, server, self._connection, catalog.captured)
-        # List the tables after the transaction has begun, so that none is missed. A table created in between either
-        # looks empty, or its read fails and the snapshot continues in a new transaction.
+        # List the tables after the transaction has begun, so that none is missed. The list may then have a table that
+        # is newer than the transaction. Such a table either looks empty, or reading it fails and the snapshot continues
+        # in a new transaction.
         tables = [table for table in catalog.captured() if settings.snapshots(table) and table not in self._done]
         self._tables = sorted(tables, key=lambda table: table != progress.table)
         self._partial = catalog.describe(progress.table) if progress.table else None
@@ -102,8 +103,9 @@ class Snapshot:
     def filter(self, table: Table) -> IsRead | None:
         """Return a function that tells whether the snapshot has already sent a row of this table.
 
-        When a snapshot resumes, the binlog is first read up to the snapshot's new position. Only changes of rows that
-        were already sent are written then. Return None if all changes of the table must be written.
+        An interrupted snapshot resumes at a later binlog position, and the connector first catches up to that position.
+        Meanwhile it sends only the changes of rows that were already sent, because the snapshot will read the other
+        rows. Return None if all changes of the table must be sent.
         """
         settings, progress = self._settings, self.progress
         if table.id in self._done or not settings.snapshots(table.id) or settings.snapshot_select(table.id):
@@ -166,8 +168,8 @@ class Snapshot:
     def _begin_tables(self, last: CapturedTable | None) -> list[SourceRecord]:
         """Record that the snapshot of the table `last` begins, and return the records that must precede its rows.
 
-        Tables that were queried before `last` and had no rows are recorded as begun and ended. If `last` is None, that
-        applies to all queried tables that are not recorded yet.
+        An empty table has no row to trigger this call. So the start and end of each empty table before `last` are
+        recorded here too. Pass None to record all remaining empty tables.
         """
         settings, records = self._settings, []
         while self._opened:
@@ -227,7 +229,7 @@ class Snapshot:
     def _lock(self, table: TableId) -> bool:
         """Take a table's metadata lock, which blocks DDL. Return False if the table no longer exists.
 
-        The binlog then shows later whether the table was dropped or renamed.
+        A missing table was dropped or renamed, which the connector learns later from the binlog.
         """
         select = f"SELECT 1 FROM {quoted(*table)} LIMIT 0"
         if self._connection.try_rows(select, NO_SUCH_TABLE, NO_SUCH_DATABASE) is None:

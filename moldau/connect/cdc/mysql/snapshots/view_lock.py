@@ -3,8 +3,8 @@
 MariaDB reports the position without a lock. On MySQL, writers are blocked while the view is opened. Table locks are
 tried before the global read lock, because they do not wait for readers, and managed services allow them.
 
-Writers also queue behind a lock request that is still waiting. Each attempt therefore waits only one second, and a
-pause follows it.
+A lock request blocks new writers even while it is still waiting. So each attempt gives up after one second, and is
+followed by a pause.
 """
 
 from __future__ import annotations
@@ -86,8 +86,8 @@ def _block_writers(locker: Connection, tables: Sequence[TableId]) -> bool:
         return True
     denial = None
     try:
-        # First check that each table can be locked alone. Each LOCK TABLES releases the previous lock. A request for
-        # all tables at once would keep some of them locked while it waits for a busy one.
+        # First check that each table can be locked by itself; each LOCK TABLES releases the previous lock. Without this
+        # check, the request for all tables could hold some of them while it waits for a busy table.
         locks = [f"{quoted(*table)} READ" for table in tables]
         if all(_lock(locker, f"LOCK TABLES {listed}") for listed in dict.fromkeys([*locks, ", ".join(locks)])):
             return True
@@ -97,8 +97,8 @@ def _block_writers(locker: Connection, tables: Sequence[TableId]) -> bool:
         denial = error
     locker.rows("UNLOCK TABLES")
     # Fall back to the global read lock, which is granted even under constant writes. Do not request it while a long
-    # statement runs. The request flushes all tables, and that would block the statement's table for everyone until the
-    # statement ends, even if the request times out.
+    # statement runs, because the request flushes all tables. Nobody could then use that statement's table until the
+    # statement ends, even if our request times out.
     try:
         return not _has_long_statement(locker) and _lock(locker, "FLUSH TABLES WITH READ LOCK")
     except pymysql.MySQLError as error:

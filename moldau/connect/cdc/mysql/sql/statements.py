@@ -58,8 +58,8 @@ def _status_number(status: bytes, code: int, size: int) -> int:
 class Statement(NamedTuple):
     """A parsed statement. `kind` is CREATE, ALTER, DROP, TRUNCATE, DATABASE, DML, or else the first word.
 
-    For a DATABASE statement or a function call, `tables` has one entry with the database and an empty table name. For
-    an UPDATE or DELETE, it has every name that might be a table.
+    For a statement on a whole database, or a call of a stored function, `tables` has one entry: the database and an
+    empty table name. For an UPDATE or DELETE, `tables` has every name that might be a table.
     """
 
     kind: str

@@ -50,11 +50,12 @@ class ColumnType(NamedTuple):
     schema: Schema
     parse: Parser
     form: str = ""
-    # The text of the field's default if the column's default is a function call, such as nextval().
+    # The text to use as the field's default when the column's default is a function call, such as nextval().
     zero: bytes | None = None
     length: int | None = _INT32_MAX
     scale: int | None = 0
-    # The placeholder for an unchanged value. If this is None, the placeholder is derived from the schema.
+    # The placeholder for a value that PostgreSQL omits because it is unchanged. If this is None, the placeholder is
+    # derived from the schema.
     placeholder: Any = None
     exact_prefix: bytes = b""  # only texts that begin with this prefix are parsed without losing information
 

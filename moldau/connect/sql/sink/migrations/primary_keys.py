@@ -38,7 +38,7 @@ logger = logging.getLogger("moldau.connect")
 
 
 class Sweep(NamedTuple):
-    """The snapshot state of the records that are being written, as set by `gone_rows`."""
+    """Describes how the current records relate to a snapshot of the source table. The module `gone_rows` sets it."""
 
     progress: SnapshotProgress | None = None
     are_late: bool = False  # whether the records are older than the snapshot that is in progress
@@ -52,7 +52,7 @@ class _KeyChange(NamedTuple):
     keys: Sequence[str]
     types: Types
     record: SinkRecord
-    snapshot: KeySnapshot | None  # None unless a snapshot sends all rows again
+    snapshot: KeySnapshot | None  # the snapshot that sends all rows again, if there is one
     lacks_key: bool  # whether the rows, including this batch's, would violate the new key
     is_optional: bool
 
@@ -79,8 +79,8 @@ class PrimaryKeys:
     def differs(self, table: SqlTable, keys: Sequence[str], record: SinkRecord) -> bool:
         """Return whether the table's primary key would have to change to match the key fields `keys`.
 
-        The result is False if there is a unique index on these fields. A table without a primary key needs one only if
-        two conditions hold: upserts require a unique index, and a snapshot will refill the table.
+        No change is needed if there is a unique index on these fields. If the table has no primary key, the result is
+        True only if upserts require a unique index and a snapshot will refill the table.
         """
         columns = frozenset(table.column(key) or key for key in keys)
         if not keys or table.traits.is_view or columns in table.traits.unique:
@@ -101,7 +101,7 @@ class PrimaryKeys:
         return any(key.columns == columns and not moment.is_after(key.seen) for key in former_keys)
 
     def can_apply(self, table: SqlTable, change: RowChange) -> bool:
-        """Return whether a row change that uses an old primary key has all columns that the table now needs."""
+        """Return whether a row change from before a primary key change has all the columns that the table now needs."""
         if change.fields is None:
             return all(map(table.column, change.key))
         return self.of(table) <= {table.column(field) for field, value in change.fields.items() if value is not None}
@@ -118,8 +118,8 @@ class PrimaryKeys:
     def is_stale(self, table: SqlTable, change: RowChange) -> bool:
         """Return whether the sink may replace the table's primary key.
 
-        It may if schema evolution is enabled, and the key appears to have been copied from the source rather than
-        chosen by the user.
+        Two conditions must hold. Schema evolution must be enabled. And the key must appear to be copied from the source
+        table, rather than chosen by the user.
         """
         if not self._options.evolves or table.name in self._unalterable:
             return False
@@ -128,7 +128,7 @@ class PrimaryKeys:
         return bool(migrations.former_keys) or self.of(table) <= {*map(table.column, fields), *table.traits.required}
 
     def current(self, name: TableName, records: Sequence[SinkRecord]) -> Sequence[SinkRecord]:
-        """Return the records, except those from before the snapshot that set the table's current key."""
+        """Drop the records that are older than the snapshot at which the table's key changed, and return the rest."""
         snapshot = self._stored.get(name).key_snapshot
         if snapshot is None:
             return records
@@ -141,7 +141,7 @@ class PrimaryKeys:
         return later is not None and later.id > snapshot
 
     def without_awaiting(self, records: Sequence[SinkRecord]) -> list[int]:
-        """Return the indexes of the records that must be written although their key is not the table's primary key.
+        """Return the indexes of the records to write, among records whose key differs from the table's primary key.
 
         The other records can be skipped, because a later snapshot of the source table includes their changes.
         """
@@ -190,8 +190,8 @@ class PrimaryKeys:
     def _migrate(self, change: _KeyChange) -> None:
         """Record the former primary key and set the new one, in a separate transaction.
 
-        The batch is rolled back before this method runs. Any SQL that an error suggests therefore applies to the
-        table's committed state.
+        The current batch was rolled back before this call. So if an error suggests SQL to the user, that SQL fits the
+        table as the user sees it.
         """
         name, stop = change.table.name, None
         self._stored.create(name)

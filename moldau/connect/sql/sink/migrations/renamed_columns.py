@@ -1,4 +1,4 @@
-"""Renames a target table's columns as its source did, and clears a dropped column whose name is reused.
+"""Applies a source table's column renames to the target table, and clears dropped columns whose names are reused.
 
 A step is one rename or drop in the source, as listed in the header `moldau.renames`. A dropped column stays in the
 target with its values. The user may already have applied a step by hand, which the sink tries to detect from the
@@ -62,8 +62,8 @@ class RenamedColumns:
         # Returns whether a topic other than the given one also writes to the table.
         self.is_shared: Callable[[TableName, str], bool] = lambda _table, _topic: False
         self._described_for: dict[TableName, Migrations] = {}
-        # The field names that now belong to a different source column, by table. The keys of older records still have
-        # the former column's type, so they must not decide the type of the target column.
+        # By table: the field names that now belong to a different source column. Older records may still have the
+        # former column's type in their keys. That type must not be used for the target column.
         self._reused: dict[TableName, Collection[str]] = {}
 
     def follow(
@@ -71,7 +71,7 @@ class RenamedColumns:
     ) -> Sequence[SinkRecord]:
         """Return the records with their fields renamed to the table's current column names.
 
-        A record is left out if its key column has since changed to a type that cannot store the record's key.
+        A record is left out if its key no longer fits the key column, because that column's type has changed.
         `snapshot` is the id of the latest snapshot that the sink has seen.
 
         Raise NeedsMigration if the table must be altered first, and ValueError for an invalid header.
@@ -147,7 +147,7 @@ class RenamedColumns:
     def _take_back(self, name: TableName, batch: _Batch) -> None:
         """Undo a change of a column's type, after the source database was restored from an older backup.
 
-        No header announces such a restore. It is recognized by the types in the source's new snapshot.
+        No header announces such a restore. The sink notices it because the source's new snapshot has the earlier type.
         """
         with self._tables.alterations.locked(name):
             self._tables.alterations.await_batches()
@@ -165,7 +165,7 @@ class RenamedColumns:
     def _has_others(self, table: SqlTable, migrations: Migrations, batch: _Batch) -> bool:
         """Return whether the table may have rows that a snapshot of this source table would not rewrite.
 
-        That is the case if other source tables share it, or if it keeps a log of changes.
+        That is the case if other source tables are written to the same table, or if the table is a log of all changes.
         """
         is_shared = len({step.topic for step in migrations.steps}) > 1 or self.is_shared(table.name, batch.topic)
         return is_shared or self._options.insert_mode == "insert" or self._options.pk_mode in ("none", "kafka")
@@ -212,7 +212,8 @@ class RenamedColumns:
     ) -> UnusableTable | None:
         """Apply the source's next renames to the target table, and record them in `migrations`.
 
-        If the user has to run the statements, store the plan and return the error to raise.
+        If the sink may not make the change itself, store the planned renames, and return an error that tells the user
+        which SQL to run.
         """
         if table is None:  # There is nothing to rename. The table will be created with the new names.
             _complete(migrations, Plan(list(steps), [], []))
@@ -251,8 +252,8 @@ class RenamedColumns:
         """Return a plan and the column renames for as many of the steps as can be applied together.
 
         A step is one rename or drop of a source column. If the target table lacks the step's old column, the user is
-        assumed to have applied the step by hand. If the table has both the old and the new column, their values are
-        merged here.
+        assumed to have applied the step by hand. If the table has both the old and the new column, this method merges
+        their values at once.
         """
         columns, stale = list(table.columns), dict.fromkeys(dropped)
         renames: list[tuple[str, str | None]] = []
@@ -264,15 +265,15 @@ class RenamedColumns:
                 stale[step.old] = None
             elif old is None:
                 if step.new in stale and self._options.evolves and (new := names.column(step.new)) is not None:
-                    # Skip the check if the batch has the old field. Its column can then be missing only because the
-                    # user has renamed it: the sink creates a column for each field.
+                    # The sink creates a column for each field. So if the batch has the old field and its column is
+                    # missing, the user must have renamed the column, and no check is needed.
                     if step.old not in batch.former_names:
                         if renames:  # apply the earlier renames before examining the rows
                             break
                         self._require_empty(table, new, step)
                 else:
                     stale.pop(step.new, None)
-            # Only the case has changed. The sink needs no rename, because it ignores case when it looks up columns.
+            # The two names differ only in letter case, which the sink ignores when it looks up columns.
             elif (new := names.column(step.new)) == old:
                 # Rename it in PostgreSQL anyway, because the case matters for the user's queries.
                 is_visible = self._db.family == "postgresql" and self._options.evolves
@@ -363,8 +364,8 @@ class RenamedColumns:
         # The user has already renamed the column, and added a new column with the old name.
         if has_values and step.old in fields and not self._has_values(table, old):
             return False
-        # Merge only if NULLs are unambiguous. If a row has NULL in the old column and a value in the new column, either
-        # could be the more recent.
+        # Merge only if it is clear which column is current. For a nullable field, it is not: a NULL in the old column
+        # could be newer than a value in the new column.
         if not has_values or step.id.endswith(READ_AGAIN_SUFFIX) or (schema is not None and not schema.optional):
             name, source, target = self._db.quote(table.name), self._db.quote(old), self._db.quote(new)
             self._db.execute(f"UPDATE {name} SET {target} = {source} WHERE {source} IS NOT NULL")

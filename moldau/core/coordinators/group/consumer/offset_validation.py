@@ -11,7 +11,7 @@ def validate_offset_commit(group: ConsumerGroup, request: OffsetCommitParams) ->
     """Return the error code for an offset commit to a KIP-848 group, or NONE if it is allowed.
 
     A member may commit at its current epoch, or at an older epoch in which it already owned the partitions. A commit
-    without a member is allowed if the group is empty or the commit is transactional.
+    without a member id is allowed if the group is empty or the commit is transactional.
     """
     if request.generation < 0 and not group.subscriptions:
         return ErrorCode.NONE

@@ -41,9 +41,10 @@ from moldau.core.server.handlers.common.fetch_reader import (
 
 # A response to a follower waits up to this many loop iterations (tens of microseconds each) for more records.
 GATHERING_TURNS = 8
-ALONE_MAX = 4  # Stop waiting after this many waits in a row that brought no more records.
-# A session that has stopped waiting tries it again after this many responses. The number is odd because records may
-# arrive in pairs. With an even number, every try could fall on the second record of a pair, and gain nothing.
+ALONE_MAX = 4  # Stop delaying responses after this many delays in a row have brought no more records.
+# A session that has stopped delaying its responses tries a delay again after this many responses. The number is odd
+# because records may arrive in pairs. With an even number, every try could follow the second record of a pair, when no
+# further record is coming.
 ALONE_TRIES = 31
 WEIGHT_DUE = 200  # bytes of memory that a waiting request needs for each partition to be read
 
@@ -71,7 +72,8 @@ def fetch_in_session(ctx: RequestContext, request: FetchRequest, version: int) -
         session.waiter.replaced()
     now_ms = ctx.services.replicas.now_ms
     if not sessions.update(session, request.topics, request.forgotten_topics_data, now_ms):
-        # A session without partitions ends. A session that grew too large starts over, if the cache has room.
+        # The session has ended, because it is empty or too large. If it is too large, the error makes the client start
+        # again with a full fetch.
         return FetchResponse(error_code=ErrorCode.FETCH_SESSION_ID_NOT_FOUND) if session.partitions else None
     session.epoch = next_epoch(epoch)
     session.set_follower_epoch(request.replica_state.replica_epoch)
@@ -113,7 +115,7 @@ def _name_of(ctx: RequestContext, topic_id: bytes) -> str:
 
 
 class IncrementalFetchReader:
-    """Reads the due partitions of a fetch session, which are those that changed or were requested."""
+    """Reads only those partitions of a fetch session that have changed or that the request names."""
 
     __slots__ = ("answers", "enough", "reading", "session")
 
@@ -152,8 +154,8 @@ class IncrementalFetchReader:
         answers += unknown
         if reading.syncing:
             reading.wait_for_sync()
-        # The follower's offset could not be recorded yet, and the follower will not send it again. It is taken from the
-        # session later.
+        # The follower's offset could not be recorded yet, and an incremental fetch does not repeat an unchanged offset.
+        # So the offset that the session has stored is recorded later.
         if reading.offset_unrecorded:
             session.invalidate_offsets()
         self.enough = failed or reading.size >= reading.bytes_min or len(unknown) == len(session.partitions)
@@ -281,9 +283,9 @@ class DelayedIncrementalFetch(Pending[FetchResponse | SinglePartitionFetchRespon
     def _gather(self, log: PartitionLog, first_end: int, turns: int) -> None:
         """Respond to a follower once no more records are waiting to be written.
 
-        Each response has a high fixed cost on the leader and its followers, so waiting for more records helps when
-        producers write concurrently. With a single producer it only adds latency, so the session stops waiting after
-        `ALONE_MAX` waits that gained nothing.
+        Each response has a high fixed cost on the leader and its followers. When producers write concurrently, a short
+        wait lets one response carry more records. With a single producer, the wait only adds latency. So the session
+        stops waiting after `ALONE_MAX` waits that brought no records.
         """
         if turns and log.end_offset > log.written_offset:
             self._loop.call_soon(self._gather, log, first_end, turns - 1)

@@ -57,15 +57,15 @@ class _Match(NamedTuple):
     guard: Expr | None
 
     def guarded(self, keys: list[Expr]) -> list[Expr]:
-        """Return the left join keys, changed so that a row that fails the guard gets a null key."""
+        """Return the left join keys, with a null key for each row that fails the left-side conditions (`guard`)."""
         return keys if self.guard is None else [when(self.guard).then(keys[0]), *keys[1:]]
 
 
 class _KeyedScan(NamedTuple):
     """A read of a table with a primary key, possibly followed by filters and computations.
 
-    `columns` maps each field that is an unchanged column to that column. `filter` is a condition on non-key columns, if
-    there is one.
+    `columns` has the table column for each field that is passed through unchanged. `filter` is a condition on non-key
+    columns, if there is one.
     """
 
     table: DeclaredTable
@@ -91,8 +91,8 @@ class _Versions:
 def build_asof_join(node: Join, needed: set[str], translation: Translation) -> Relation:
     """Add the steps of an ASOF JOIN, and return its relation.
 
-    If the right side is a keyed table, the join looks up the table's history. Otherwise it becomes the DSL's as-of
-    join, which can discard old rows only if it compares the event times of both sides.
+    If the right side is a keyed table, each left row is looked up in that table's earlier row versions. Otherwise the
+    DSL's `join_asof` is used. That join keeps all rows forever, unless it compares the event times of both sides.
     """
     if node.kind not in ("inner", "left"):
         raise SqlError("ASOF RIGHT JOIN and ASOF FULL JOIN are not supported: use ASOF LEFT JOIN", node.at)
@@ -252,7 +252,7 @@ def _look_up(
 
 
 def _lookup_time(order: Comparison, scan: _KeyedScan, translation: Translation) -> Expr:
-    """Return an expression for the latest version time that satisfies an ASOF JOIN's inequality."""
+    """Return an expression for an ASOF JOIN's lookup time: the latest time that satisfies its inequality."""
     left = uncast(order.left)
     time, is_epoch = translation.compiled(left), field_type(translation.type_of(left)) is FieldType.INT
     if order.operator == ">":
