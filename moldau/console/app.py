@@ -180,7 +180,8 @@ def _failed(
         session.notices.append(("bad", f"You were logged out: {message}"))
         return _to_login(site, target, request)
     if request.headers.get("hx-request"):
-        # An htmx fragment cannot show an error: ignore a failed auto-refresh, otherwise load the whole page.
+        # An htmx fragment cannot show an error. Ignore the error of an automatic refresh. For any other request, make
+        # the browser load the whole page.
         is_refresh = "x-refresh" in request.headers
         return Response(
             status_code=204,
@@ -265,7 +266,7 @@ def _try_login(site: Site, target: ConsoleCluster, session: BrowserSession, form
 
 
 def _accepted(candidates: Sequence[Connection]) -> Connection:
-    """Return the first connection whose login the broker accepts, or raise the most informative rejection."""
+    """Return the first connection that can log in. If none can, raise the most informative error."""
     rejections: list[MoldauError] = []
     for connection in candidates:
         try:

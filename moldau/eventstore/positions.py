@@ -4,8 +4,8 @@ A position has these text forms:
 
 3,0,5@0f6c…   the offsets, then the topic's id in hex
 3,0,5         without an id: accepted for any topic with as many partitions
-3,0,5@0f6c…~2.9ab1…,,4.77e0…   with the anchors of the first and third partition
-0,0,5@0f6c…!be43   the position of a write, with a checksum of its id
+3,0,5@0f6c…~2.9ab1…,,4.77e0…   with anchors (the last record read) for partitions 0 and 2
+0,0,5@0f6c…!be43   the position after a write, with a checksum of the write's id
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ def stream_hash(stream: str) -> int:
 
 
 class Anchor(NamedTuple):
-    """Identifies a record, even if another record gets its offset after a restore.
+    """Identifies a record by checksums, because another record can get its offset after a backup is restored.
 
     Attributes:
         offset: The offset of the record.
@@ -94,8 +94,8 @@ class Position(_Offsets):
     Attributes:
         offsets: The next offset of each partition, by partition number.
         topic_id: The id of the topic. If it is empty, the position is not checked against the store's topic id.
-        anchors: For each partition, the last record that was read. Without one, a restore may go unnoticed.
-        write_checksum: In the position of a write, the checksum by which `wait_for` recognizes it. Otherwise empty.
+        anchors: For each partition, the last record that was read. It is used to detect a restored backup.
+        write_checksum: A checksum of the write that returned this position, or empty. `wait_for` checks it.
 
     Example:
         >>> position = Position.parse("3,0,5")
@@ -106,7 +106,7 @@ class Position(_Offsets):
     topic_id: str = ""
     write_checksum: str = ""
     _anchors: tuple[Anchor | None, ...] = ()
-    # The last record that was read. Its anchor is computed only on demand, because few positions are ever stored.
+    # The last record that was read. Its checksums are computed only on demand, because few positions are ever stored.
     _record: StoredEvent | None = None
 
     def __new__(cls, offsets: tuple[int, ...], topic_id: str = "", anchors: tuple[Anchor | None, ...] = ()) -> Self:
@@ -120,7 +120,7 @@ class Position(_Offsets):
 
     @property
     def anchors(self) -> tuple[Anchor | None, ...]:
-        """The last record read in each partition, or None. A reader uses these records to detect a restore."""
+        """The last record read in each partition, or None. Readers use it to detect that a backup was restored."""
         anchors = list(self._anchors or (None,) * len(self.offsets))
         if (record := self._record) is not None:
             anchors[record.partition] = newer(anchors[record.partition], Anchor.of(record))
@@ -159,7 +159,7 @@ class Position(_Offsets):
         return position
 
     def of_write(self, id: str) -> Position:
-        """Return these offsets as the position of a write. For internal use.
+        """Return a position with these offsets and the checksum of a write's id. For internal use.
 
         Args:
             id: The id of the write that ends at these offsets.

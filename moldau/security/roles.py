@@ -1,7 +1,8 @@
 """Translates roles, such as `reader` or `connector`, to ACLs and back.
 
-A grant consists of parts, such as "the reader reads `orders`". Each part creates the ACLs that it needs, plus a marker:
-an ACL on a name such as `role:reader::topics:orders`. No topic can have such a name, so a marker permits nothing.
+Granting a role gives a user several permissions (`RolePart`), such as reading the topic `orders`. Each permission is
+stored as the ACLs that it needs, plus a marker. A marker is a dummy ACL on a name such as `role:reader::topics:orders`.
+No topic can have such a name, so a marker permits nothing.
 
 The markers record which roles are granted, and therefore which ACLs are still needed. Because they are ordinary ACLs,
 they work with Apache Kafka, and are exported, backed up and separated by tenant. This module does no I/O.
@@ -43,8 +44,9 @@ _OWN = (*_READ, *_PRODUCE, AclOperation.DESCRIBE_CONFIGS)
 # Operations on a resource. A name that ends in `*` is a prefix.
 _Right = tuple[Sequence[AclOperation], AclResourceType, str]
 
-# The rights that each option of each role grants. Each function takes the grant's name and one value of the option. The
-# entry `name` has the rights that depend only on the grant's name.
+# Maps each role and option to a function that returns the rights to grant. Its arguments are the name in the grant,
+# such as a connector's name, and one value of the option. The rights under the key `name` depend only on the first
+# argument.
 _RIGHTS: dict[str, dict[str, Callable[[str, str], list[_Right]]]] = {
     READER: {
         "topics": lambda _, topic: [(_READ, _TOPIC, topic)],
@@ -91,7 +93,7 @@ _MARKER = re.compile(r"(?:(?P<tenant>[a-z0-9-]+)\.)?role:([a-z-]+):([^:]*):([a-z
 
 
 class RolePart(NamedTuple):
-    """One option value of a granted role, such as one topic of a reader.
+    """One permission within a granted role, such as a reader's permission for one topic.
 
     If an operator grants a role to a tenant's user, `tenant` is that tenant's name. It is then added as a prefix to the
     resource names.
@@ -153,7 +155,7 @@ def parts_to_grant(principal: str, entry: Mapping[str, Any], tenant: str = "") -
 def parts_to_revoke(principal: str, entry: Mapping[str, Any], existing: Iterable[AclBinding]) -> list[RolePart]:
     """Return the granted permissions of a role that `entry` selects for revocation.
 
-    An entry without values selects the whole role. Raise ValueError if it is invalid.
+    An entry that lists no topics or other resources selects the whole role. Raise ValueError if the entry is invalid.
     """
     role, name, values = _checked(principal, entry)
     held = [part for part in granted(existing) if part[:2] == (principal, role) and name in ("", part.name)]

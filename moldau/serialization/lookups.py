@@ -1,7 +1,8 @@
 """Runs requests to a schema registry with caching, failover and back-off.
 
-A request runs on a thread of its own, so a registry that hangs delays the caller by `BLOCK_S` at most. The caller
-then gets RegistryUnavailable, keeps its consumer group or transaction alive, and finds the result on a later call.
+A request runs on a thread of its own, so a registry that hangs delays the caller by `BLOCK_S` at most. The caller then
+gets RegistryUnavailable, and can keep its consumer group or transaction alive. The request continues, and a later call
+gets its result.
 """
 
 from __future__ import annotations
@@ -24,8 +25,8 @@ logger = logging.getLogger("moldau.registry")
 
 BLOCK_S: Final = 2.0
 _POLL_S: Final = 0.1  # the retry delay for callers while a request is running
-# A "not found" response normally needs a second request to confirm it. That request is skipped if an earlier confirmed
-# "not found" expired at most this long ago.
+# A "not found" response must normally be confirmed by a second request. For this long after a confirmed "not found" has
+# expired from the cache, one request is enough.
 _VERDICT_S: Final = 10.0
 _MISSING: Final = (40401, 40402, 40403)  # the error codes for an unknown subject, version and schema
 _FINAL: Final = (409, 413, 422)  # These HTTP statuses mean that the request is invalid, so no other registry is tried.
@@ -75,8 +76,9 @@ class RegistryLookups:
     def get(self, key: Hashable, request: Callable[[RegistryClient], _T], ttl_s: float = math.inf) -> _T:
         """Return the cached result of `request`, and run the request if the result is missing or expired.
 
-        An expired result is still used while the registry is unavailable. Raise RegistryUnavailable, SchemaNotFound, or
-        RegistryRejected if the request itself is invalid.
+        An expired result is still used while the registry is unavailable. Without any result, raise
+        RegistryUnavailable. Raise SchemaNotFound if no registry has the schema, and RegistryRejected if the request is
+        invalid.
         """
         with self._lock:
             lookup = self._lookups.get(key) or self._add(key)

@@ -72,10 +72,11 @@ class CachedSchema:
 class SchemaCache:
     """A thread-safe cache in front of a schema registry. Close it, or use it as a context manager.
 
-    Methods block for a few seconds at most, and then raise RegistryUnavailable. The constructor sends no request.
+    If the registry does not respond within a few seconds, methods raise RegistryUnavailable. The constructor sends no
+    request.
 
-    `clients` replaces the clients that the settings describe. `follows_migrations` is for schemas of database tables:
-    an incompatible change is then registered as a migration.
+    `clients` are used instead of the registry clients from the settings. Set `follows_migrations` if the schemas
+    describe database tables. An incompatible schema is then registered as a table migration.
     """
 
     def __init__(
@@ -102,8 +103,9 @@ class SchemaCache:
     def schema(self, schema_id: int | str, topic: str = "") -> CachedSchema:
         """Return the schema with this id or GUID. Raise InvalidData if the registry does not have it.
 
-        Pass the record's `topic`, because the same id may mean another schema in another tenant's topic. If the record
-        may be a dead letter, pass `wire_format.schema_topics(topic, headers, data)`.
+        Pass the record's `topic`, because schema ids are unique only within a tenant. A dead letter has the schema id
+        of its original topic. For a possible dead letter, pass the result of `wire_format.schema_topics(topic, headers,
+        data)` as `topic`.
         """
 
         def fetch(client: RegistryClient) -> CachedSchema:
@@ -174,10 +176,11 @@ class SchemaCache:
     ) -> CachedSchema:
         """Return the registered schema with which to write to a topic.
 
-        This is the schema in `text`, registered first if the settings allow it. `use.latest.version` and
-        `use.schema.id` select a schema from the registry instead; `text` may then be None. `record_name` replaces the
-        schema's name in the subject name strategy. Raise a ConfigError, such as SchemaRejected, if there is no usable
-        schema.
+        Normally, this is the schema in `text`. It is registered first if the settings allow that. With the setting
+        `use.latest.version` or `use.schema.id`, the schema comes from the registry instead, and `text` may be None.
+
+        The subject name strategy uses `record_name`, if given, instead of the schema's own name. Raise a ConfigError,
+        such as SchemaRejected, if there is no usable schema.
         """
         settings, references = self.settings, tuple(references)
         local = None if text is None else self.parsed(kind, text, references)
@@ -282,7 +285,8 @@ def _check_compatible(
 ) -> CachedSchema:
     """Return `chosen`, or raise SchemaRejected if the writer cannot use that schema.
 
-    It must be of type `kind`. With `is_strict`, it must also be able to read data of the writer's `own` schema.
+    The schema must be of type `kind`. With `is_strict`, it must also be able to read data that was written with the
+    schema `own`.
     """
     if chosen.kind != kind:
         raise SchemaRejected(f"schema {chosen.id} is of type {chosen.kind}, not {kind}")

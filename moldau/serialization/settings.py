@@ -155,9 +155,9 @@ class SerializerSettings:
     ) -> Self:
         """Parse and validate serializer settings. Raise ConfigError if they are invalid or name no registry.
 
-        `client_settings` are the Kafka client's settings, with librdkafka's names. The client's CAs are always
-        inherited. Its login is inherited only for the registry in MOLDAU_REGISTRY, or if the credentials source asks
-        for it.
+        `client_settings` are the Kafka client's settings, with librdkafka's names. The client's CAs are always used for
+        the registry too. The client's login is used only if the registry's address comes from MOLDAU_REGISTRY, or if
+        the credentials source is SASL_INHERIT or SASL_OAUTHBEARER_INHERIT.
         """
         texts = dict(_renamed(key, _text(value)) for key, value in given.items() if value is not None)
         for key in _STORE_TYPES:

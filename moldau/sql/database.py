@@ -197,7 +197,7 @@ class Database:
     def _configuration(self) -> dict[str, Any]:
         """Return the DuckDB settings that enforce the limits.
 
-        If the database is not locked to read-only queries, also create a folder for DuckDB's temporary files.
+        Also create a folder for DuckDB's temporary files, except in a database that allows only read-only queries.
         """
         limits = self.limits
         settings: dict[str, Any] = {"temp_directory": "", "disabled_optimizers": DISABLED_OPTIMIZERS}

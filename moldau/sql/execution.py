@@ -1,11 +1,13 @@
 """Runs one SQL statement, and restarts it until its tables and their columns are known.
 
-A table is opened when DuckDB reports it as missing. Its columns are inferred from a sample, so the statement starts
-again if they prove incomplete. For that reason, no row is returned before the statement has ended.
+A table is opened when DuckDB reports it as missing. Its columns are inferred from a sample of its records. If other
+records need more columns or wider types, the statement starts again. For that reason, no row is returned before the
+statement has ended.
 
-One case needs extra care. Normally a scan notices that an inferred type is too narrow. But DuckDB skips a scan whose
-condition is impossible for that type, such as `n * 2 = 3` for an integer. So if DuckDB has optimized away part of the
-plan, the types are checked against the records before the statement runs.
+A type that is too narrow is normally detected while the table is scanned. But DuckDB skips the scan if the condition is
+impossible for the inferred type. For example, `n * 2 = 3` cannot hold for an integer, although a record outside the
+sample may have 1.5. So if DuckDB has optimized away part of the plan, the types are checked against the records before
+the statement runs.
 """
 
 from __future__ import annotations
@@ -98,7 +100,7 @@ class Execution:
     def _omits_scans(self) -> bool:
         """Return whether DuckDB has optimized away part of the plan.
 
-        A skipped scan cannot notice that an inferred column type is too narrow.
+        This matters because inferred column types are verified only while a table is scanned.
         """
         reads_nothing = (
             self._kind in ("EXPLAIN", "PREPARE") or _DESCRIBES.match(self._text) or _NO_ROWS.search(self._text)
@@ -107,7 +109,7 @@ class Execution:
             return False
         try:
             plans = self._run.engine.execute(f"EXPLAIN (FORMAT JSON) {self._text}", self._parameters).fetchall()
-        # Ignore the error here. The statement itself will fail too, and its message will not mention EXPLAIN.
+        # Ignore the error of EXPLAIN. The statement will fail in the same way when it runs, with a clearer message.
         except duckdb.Error:
             return False
         return any('"EMPTY_RESULT"' in plan for _, plan in plans)
@@ -144,7 +146,8 @@ class Execution:
         table = self._tables[name] = self._catalog.open(self._run, name)
         if table.inference and _DESCRIBES.search(self._text):
             table.inference.complete()
-        # These checks look at files. A locked database skips them, so that a query cannot learn which files exist.
+        # These checks look at files. Skip them if queries are restricted (`is_locked`), so that a query cannot learn
+        # which files exist.
         if not self._run.limits.is_locked:
             reject_piped_input(self._text)
             if table.inference and has_lasting_effects(self._text, self._kind):

@@ -4,7 +4,8 @@
     route("PUT", "/connectors/{name}/pause", pause, on_cluster(AclOperation.ALTER))
     route("GET", "/tables/{name}", table, any_user)     # the handler checks or filters by `request.caller`
 
-A route without a rule is denied to everybody. Without logins no rule applies, and `request.caller` may do everything.
+A route without a rule is denied to everybody. If logins are turned off, the rules are not checked, and `request.caller`
+has all permissions.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ _CHALLENGE = {"WWW-Authenticate": 'Basic realm="moldau", charset="UTF-8"'}
 
 
 def anyone(_request: RestRequest) -> None:
-    """Allow every request. A caller who does not log in has no permissions."""
+    """Allow every request, even without a login. An anonymous `request.caller` still has no ACL permissions."""
 
 
 def any_user(_request: RestRequest) -> None:

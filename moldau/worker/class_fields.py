@@ -21,7 +21,8 @@ ROW_FORMAT = "__row_format__"  # the attribute in which a generated class of SQL
 class Field(NamedTuple):
     """A field of a class.
 
-    `key` is the field's name or index in the class's JSON. It is None if the JSON is just this field's value.
+    `key` is the field's name in a JSON object, or its index in a JSON array. It is None if the class is encoded as the
+    bare value of this field.
     """
 
     name: str

@@ -70,9 +70,10 @@ def platform_use() -> PlatformUse:
 
 
 def running_platform(fallback: str, section: str = "bootstrap") -> RunningPlatform | None:
-    """Return the platform that `moldau up` runs in this folder, if it has `section`. Otherwise return None.
+    """Return the platform that `moldau up` runs in this folder, or None.
 
-    If the platform is stopped or lacks the section, print a note that the command uses `fallback`.
+    `section` names the service that the command needs, such as "registry". If the platform is stopped or lacks that
+    service, print a note that the command uses `fallback`, and return None.
     """
     use = platform_use()
     if use.is_overridden:
@@ -202,7 +203,7 @@ def _knows_other_address(platform: RunningPlatform, settings: Mapping[str, str])
 
 
 def platform_url(section: str) -> str | None:
-    """Return the address of a service such as "connect", if the command uses `moldau up`'s platform. Else None."""
+    """Return the address of a service of `moldau up`, such as "connect", or None if the command does not use it."""
     platform = platform_use().platform
     return None if platform is None else platform.addresses.get(section)
 

@@ -25,8 +25,8 @@ from moldau.core.base.errors import ErrorCode
 
 _RETRY_S = 0.25
 _DEFAULT = -1
-# These errors are ignored when creating a topic that connects two of the platform's services. The services may run as a
-# user with other rights, and they report an authorization error themselves.
+# These errors are ignored when creating a topic that one service writes and another reads. A missing right need not be
+# a problem, because the services may run as another user. If they lack the right too, they report that themselves.
 _TOLERATED = (ErrorCode.TOPIC_ALREADY_EXISTS, ErrorCode.TOPIC_AUTHORIZATION_FAILED)
 
 
@@ -54,8 +54,8 @@ def apply_resources(connection: Connection, wanted: DeclaredState, links: Collec
     planned = plan(wanted.items, current, ())
     if planned.problems:
         raise PlanRejected("\n  ".join(["no topic, user, ACL or quota was changed:", *planned.problems]))
-    # Do not record these resources in the ledger of `moldau apply`. `moldau apply --prune` deletes only recorded
-    # resources, so it cannot delete the platform's.
+    # Do not add these resources to the list of resources that `moldau apply` manages. `moldau apply --prune` could
+    # otherwise delete them.
     applier = Applier(connection, cluster, None, None)
     applier.check(planned.changes)
     done = [f"skipped: {difference}" for difference in planned.skipped]

@@ -74,8 +74,14 @@ class TenantState:
 class PasswordSource:
     """Where a user's password comes from.
 
-    The source is the first line of a `file`, an environment `variable`, a file that is generated once (`made`), or the
-    `text` of a Kubernetes Secret. Without any source, the user must already exist.
+    There are four possible sources:
+
+    - `file`: the first line of a file.
+    - `variable`: an environment variable.
+    - `made`: a file with a password that is generated once.
+    - `text`: the content of a Kubernetes Secret.
+
+    Without any source, the user must already exist.
     """
 
     file: str = ""

@@ -47,7 +47,7 @@ def accepted_mechanisms(connection: Connection, client_id: str) -> tuple[str, ..
 def most_specific(rejections: Sequence[E]) -> E:
     """Return the most informative error after several SASL mechanisms have rejected one password.
 
-    If the user has no credentials for a mechanism, its error only says that the password is wrong. A mechanism for
-    which the user does have credentials may give the real reason, such as a suspended tenant.
+    A mechanism for which the user has no credentials only reports a wrong password. Another mechanism may report the
+    real reason, such as a suspended tenant.
     """
     return next((error for error in rejections if not _WRONG_PASSWORD.search(str(error))), rejections[0])

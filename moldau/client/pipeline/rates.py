@@ -10,7 +10,10 @@ FORGET_S = 15.0  # after a longer gap between samples, the earlier samples are d
 
 
 class RateTracker:
-    """Computes each counter's rate over the last `window_s`, or since the previous sample if that is older."""
+    """Computes each counter's rate over the last `window_s` seconds.
+
+    If two samples are further apart than that, the rate covers the time between them.
+    """
 
     def __init__(self, window_s: float = WINDOW_S) -> None:
         self._window_s = window_s

@@ -33,9 +33,9 @@ class PlacementImpossible(ValueError):
 class ClusterLayout:
     """A cluster's replicas, disks and placement constraints, from which a reassignment is planned.
 
-    `replicas` assumes that the running reassignments have finished. `directories` has the log directories of each
-    running broker. `confined` maps topics to the only brokers that can host them. `audit_topics` must stay on their
-    brokers.
+    `replicas` has the assignment as it will be once the running reassignments have finished. `directories` has the log
+    directories of each running broker. `confined` maps topics to the only brokers that can host them. The topics in
+    `audit_topics` are moved only if necessary, and never just to balance the load.
     """
 
     state: ClusterState
@@ -55,9 +55,10 @@ class ClusterLayout:
     ) -> Plan:
         """Plan replica moves for `topics`, or for all topics.
 
-        Replicas move off the brokers in `without`, and off brokers that are down. With `only_drains`, only the replicas
-        on the brokers in `without` move. Raise NotFound for an unknown topic or broker, and PlacementImpossible if no
-        plan exists.
+        `without` lists the brokers to empty. Normally, replicas also move off brokers that are down. With
+        `only_drains`, the plan does nothing but empty the listed brokers.
+
+        Raise NotFound for an unknown topic or broker, and PlacementImpossible if no plan exists.
         """
         if missing := set(topics).difference(topic.name for topic in self.state.topics):
             raise NotFound(f"topic {min(missing)} does not exist")
@@ -100,7 +101,8 @@ class ClusterLayout:
     ) -> list[Broker]:
         """Describe the brokers for the planner, with their disk usage adjusted for running reassignments.
 
-        Brokers in `without` are leaving. Other brokers that are down get the state `absent`.
+        The brokers in `without` get the state LEAVING. Any other broker that is down gets the state that is passed as
+        `absent`.
         """
         arriving: Counter[int] = Counter()
         releasing: Counter[int] = Counter()

@@ -81,16 +81,16 @@ class AssignedTasks:
                     errors=view.errors,
                     progress=view.progress,
                 )
-                # UNASSIGNED would tell the other workers that the task is released.
+                # Do not report UNASSIGNED, because the other workers would conclude that they may start the task.
                 state = TaskState.RESTARTING if view.state is TaskState.UNASSIGNED else view.state
                 statuses[task_key(task_id)] = self._context.status(state, view.trace, details)
         return statuses
 
     def new_topics(self) -> Iterator[TopicRecord]:
-        """Yield a status record for each topic that a task uses, if the topic has not been reported yet.
+        """Yield a record for each topic that a task has used and that the status topic does not list yet.
 
-        Once a topic has been reported, it is removed from `task.topics`. So after a user resets the list of active
-        topics, a topic reappears only if a task uses it again.
+        A topic that is already listed is removed from `task.topics`. This matters when a user resets the connector's
+        list of active topics: the topic then reappears only if a task uses it again.
         """
         state = self._context.statuses.state
         for task_id, assigned in self._tasks.items():
@@ -112,7 +112,8 @@ class AssignedTasks:
     def _is_released(self, task_id: TaskId) -> bool:
         """Return whether the task is free to start, because no other live worker holds it.
 
-        A previous owner that is alive gets time to commit. A dead owner is fenced when the task starts.
+        If the task's previous worker is still alive, it gets time to commit its offsets. If it is dead, starting the
+        task fences it.
         """
         status, membership = self._context.statuses.state.latest(task_key(task_id)), self._context.membership
         return status is None or not status.is_held(membership.members - {membership.name})

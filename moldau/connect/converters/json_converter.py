@@ -164,8 +164,8 @@ class JsonConverter(Converter):
     def _uses_exact_decoder(self, contents: Sequence[bytes | None]) -> bool:
         """Return whether to read this batch with the decoder that keeps all digits of numbers.
 
-        The exact decoder is always correct, but slow for numbers with fractions. If a sample of the batch has few such
-        numbers, it is chosen at once. Otherwise the whole batch is scanned for numbers that need it.
+        The exact decoder is always correct, but slow for numbers with fractions. It is used if a sample of the batch
+        has few such numbers. Otherwise it is used only if a scan of the whole batch finds a number that needs it.
         """
         if not self.exact_numbers:
             return False

@@ -1,8 +1,10 @@
 """Joins the parts into which Docker splits a log line above 16 KiB.
 
 The parts may arrive over several connections, out of order, or twice. They are kept as bytes, because Docker may split
-within a character. If an incomplete line waits too long or takes too much memory, the parts that have arrived are
-passed on. Each run of consecutive parts then becomes one *piece*.
+within a character.
+
+If an incomplete line waits too long or takes too much memory, it is passed on in *pieces*. For example, if only the
+parts 1, 2 and 4 have arrived, one piece has the parts 1 and 2, and another has part 4.
 
 The caller supplies the time. Nothing here is thread-safe.
 """
@@ -28,9 +30,9 @@ class PartMarks(NamedTuple):
 
 
 class JoinedLine(NamedTuple):
-    """A line, or a piece of a line, that was joined from consecutive parts.
+    """A line that was joined from the parts into which Docker split it. It may be only a piece of the line.
 
-    `envelope` has the other fields of the part that arrived first.
+    `envelope` holds the record's fields other than the text. They come from the part that arrived first.
     """
 
     sender: str
@@ -120,11 +122,14 @@ class PartialLines:
         return released
 
     def waiting(self, sender: str, names: Iterable[tuple[str, ...]]) -> list[WaitingLine]:
-        """Return the named lines of a sender that are still incomplete. Each name is a `PartMarks.line`."""
+        """Return the lines of `sender` that are listed in `names` and still incomplete.
+
+        A name is a `PartMarks.line`.
+        """
         return [line for name in names if (line := self._lines.get((sender, *name))) is not None]
 
     def advance(self, elapsed_ms: int) -> list[JoinedLine]:
-        """Advance the clock, and give up on the split lines that have waited too long. Return what arrived of them."""
+        """Advance the clock, and stop waiting for the split lines that have timed out. Return their pieces so far."""
         overdue = [key for key, line in self._lines.items() if self._now_ms - line.active_ms >= self.wait_ms]
         # Advance the clock only after the check, because a part may have arrived at the very end of the interval.
         self._now_ms += elapsed_ms
@@ -136,7 +141,7 @@ class PartialLines:
         return [joined for line in lines if not line.is_released for joined in self._release(line.key)]
 
     def _release(self, key: tuple[str, ...]) -> Iterator[JoinedLine]:
-        """Stop waiting for a split line. Join each run of consecutive parts that have arrived, and yield it."""
+        """Stop waiting for a split line, and yield what has arrived. Parts with consecutive numbers are joined."""
         line = self._lines.pop(key)
         self.size -= line.size
         line.is_released = True

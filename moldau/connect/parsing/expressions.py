@@ -6,8 +6,8 @@ may be compiled once for each.
 - The Python version is tried on a record's first line, and on all lines only as a last resort.
 - The Onigmo version may match anywhere in the whole record.
 
-If both match, the Python result is normally used. The Onigmo result is used if the pattern has `(?m)`, or if that
-result only adds text from later lines.
+If both match, the Python result is normally used. The Onigmo result is used in two cases: the pattern has `(?m)`, or
+the results differ only in that Onigmo's fields continue on later lines.
 """
 
 from __future__ import annotations
@@ -78,7 +78,8 @@ class Expression:
         self._own_sources = [source]
         self.python: _Reading | None = None
         self._read()
-        # If Python accepts the pattern, its outer slashes may be part of a path. Keep them for Onigmo too.
+        # In a valid Python pattern such as /api/, the outer slashes may be literal text and not delimiters. Treat them
+        # as literal in Onigmo's syntax too.
         if self.python and source.endswith("/") and not _ANCHORED_IN_SLASHES.fullmatch(source):
             self._bare_source = source
         self._asks_for_lines = _ASKS_FOR_LINES.search(self._bare_source) is not None
@@ -96,9 +97,11 @@ class Expression:
     def in_first_line(self, text: str, first_line: str) -> _Capture | None:
         """Match a record's first line in Python's syntax, and return the fields and the match, or None.
 
-        The pattern may also match the whole text in Onigmo's syntax. That match is preferred if its fields only add
-        text from later lines, or if the pattern has `(?m)`. A pattern that was not compiled for Python always uses
-        Onigmo's match.
+        A match of the whole text in Onigmo's syntax is preferred in these cases:
+
+        - It has the same fields, except that some continue on later lines.
+        - The pattern has `(?m)`.
+        - The pattern was not compiled in Python's syntax.
         """
         if self.python is None:
             return self.onigmo and self.onigmo.capture(text)
@@ -221,7 +224,7 @@ def has_doubtful_slashes(pattern: Pattern) -> bool:
 def _continues(whole: Mapping[str, Any], of_first_line: Mapping[str, Any]) -> bool:
     """Return whether the fields matched in a whole record agree with the fields matched in its first line.
 
-    A field agrees if it is equal, or only continues on further lines.
+    Two values agree if they are equal, or if the value from the whole record only has additional lines.
     """
     return all(
         value is None or whole.get(name) == value or str(whole.get(name)).startswith(f"{value}\n")

@@ -1,6 +1,7 @@
 """Parses the text log layouts of common programs and logging libraries, for `parser=auto`.
 
-A date without a century or a year is parsed only in layouts that define the order of its numbers.
+A date such as 11/12/26 is ambiguous. Dates without a century or a year are therefore parsed only in layouts where the
+order of the numbers is known.
 
 Quantifiers are bounded or possessive, so matching takes time linear in the line's length. Groups are never possessive,
 because Python before 3.11.5 matches possessive groups wrongly.

@@ -47,7 +47,8 @@ _ZONE = (
     rf"|(?:UTC|GMT)[+-]\d\d?(?::?\d\d)?|{_REGION}|{'|'.join(NAMED_ZONES)})(?!\w))?"
 )
 
-# Each format captures the day and the clock separately: the start of the minute is cached, and the rest is added.
+# Each format has separate groups for the date and for the hour and minute. Their conversion is cached, so only the
+# seconds must be added for each line.
 ISO = rf"(?P<day>\d{{4}}[-/]\d\d[-/]\d\d)[T _]{{1,2}}{_CLOCK}{_ZONE}"
 ACCESS = rf"(?P<day>\d\d/[A-Z][a-z]{{2}}/\d{{4}}):{_CLOCK}{_ZONE}"
 _YEAR = r"(?: (?P<year>(?:19|20)\d\d)(?!\w))?"
@@ -70,7 +71,8 @@ _LEADING_EPOCH = re.compile(r"(?:type=\w+ msg=audit\()?(1\d{9}\.\d{3})")
 class TimestampParser:
     """Parses timestamps into epoch milliseconds.
 
-    A time without a zone is in `zone`. A time without a year gets `year`, or else the most recent year that fits.
+    A time without a zone is in `zone`. A date without a year gets `year` if that is set. Otherwise it gets the latest
+    year in which it is at most a day in the future.
     """
 
     def __init__(self, zone: tzinfo | None, now_ms: Callable[[], int], year: int | None = None) -> None:
@@ -139,8 +141,8 @@ class TimestampParser:
     def of_parts(self, year: str | None, month: int, day: str, clock: str, *more: str | None) -> int | None:
         """Return the epoch milliseconds for a date that is given as year, month and day, or None if it is invalid.
 
-        `more` has the remaining arguments of the method `of`. A two-digit year means 20xx. If that puts the time more
-        than a day into the future, return None.
+        `more` is passed on to the method `of`. A two-digit year is read as 20xx, and is invalid if the result is more
+        than a day in the future.
         """
         if not 1 <= month <= 12:
             return None

@@ -25,11 +25,11 @@ def require_source_rights(
 ) -> None:
     """Raise KafkaException if a source lacks a permission that it needs.
 
-    The worker's login reads the offsets, and the connector's login writes.
+    The offsets are read with the worker's credentials, and the records are written with the connector's.
     """
     topic = config.given.get("topic", "")
-    # These rights are certain to be needed only by built-in connectors. A connector that the user wrote may store no
-    # offsets, and its setting `topic` may not mean a Kafka topic.
+    # Require these rights only for built-in connectors. A user's connector may store no offsets, and its setting
+    # `topic` may not mean a Kafka topic.
     is_known = bool(topic) and ":" not in config.given.get("connector.class", "")
     warning = _SHARED if offsets_topic == SHARED_TOPIC else ""
     reading = [RequiredAcl("read,create,describe-configs", TOPIC, offsets_topic, warning=warning)]
@@ -51,7 +51,7 @@ def require_sink_rights(
 ) -> None:
     """Raise KafkaException if a sink lacks a permission that it needs.
 
-    The connector's login reads the topics, and the worker's login writes dead letters.
+    The topics are read with the connector's credentials, and dead letters are written with the worker's.
     """
     rights = [RequiredAcl("read", GROUP, config.client.get("group.id", group))]
     require_permissions(

@@ -1,6 +1,6 @@
 """Buffers the records of a topic partition, sorted into the files that the S3 sink will write.
 
-All open files of a partition are written together, so that one offset describes the commit.
+All open files of a partition are written together. A single offset therefore says which records have been committed.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from moldau.connect.s3.formats import Chunk, FileFormat, Mixed
 # The errors for a value that cannot be written. A value that is nested too deeply raises RecursionError.
 UNWRITABLE = (ValueError, TypeError, ArithmeticError, RecursionError)
 
-_CHUNK_BYTES = 64  # the memory of a chunk besides its content
+_CHUNK_BYTES = 64  # the memory overhead of one chunk of encoded records
 _CANDIDATES = 16  # how many of a directory's newest files are tried before another file is opened
 _INFIXES = {"values": "", "keys": ".keys", "headers": ".headers"}
 _TEXT = Schema("string", optional=True)
@@ -30,18 +30,18 @@ Shapes = dict[str, Any]  # The schema or type of each stored part of a record: v
 
 
 class Piece(NamedTuple):
-    """Records for the same file."""
+    """A group of encoded records that will be written to the same file."""
 
     directory: tuple[str, str]
     stem: str  # The object key, without extension, to use if these records start a new file.
-    chunks: dict[str, Chunk]  # by part: values, keys, headers
+    chunks: dict[str, Chunk]  # the records' encoded values, keys and headers, under those three names
     first: int
     last: int
     records: int
 
 
 def chunks_of(records: Sequence[SinkRecord], formats: Mapping[str, FileFormat]) -> dict[str, Chunk]:
-    """Encode the records into one chunk for each stored part: values, keys and headers.
+    """Encode the records' values, keys and headers into separate chunks, as far as the sink stores them.
 
     Tombstones get no chunk of values. Raise one of UNWRITABLE if the records cannot be written to one file.
     """
@@ -155,10 +155,10 @@ class PartitionBuffer:
         self.records += piece.records
 
     def _file_for(self, piece: Piece) -> _OpenFile:
-        """Return an open file that can take the piece's records, opening a new file if necessary."""
+        """Return an open file for the records in `piece`. Open a new file if none is suitable."""
         files = self._files.setdefault(piece.directory, [])
         shapes = self._shapes.setdefault(piece.directory, [])
-        # Use only a file that ends before this piece begins, so that its records stay in offset order.
+        # Use only a file whose last offset is not after the first new record, so that the file stays in offset order.
         index = _place(piece.chunks, shapes, self._formats, lambda index: files[index].last <= piece.first)
         if index == len(files):
             files.append(_OpenFile(piece.stem, {part: [] for part in piece.chunks}, piece.first))

@@ -199,8 +199,8 @@ class S3Sink(S3Settings, BatchingSink, FingerprintingSink):
     def close(self, partitions: Sequence[TopicPartition]) -> None:
         """Release the partitions, and try to store their buffered records first.
 
-        Records can still be in the buffers after a task has failed. Storing them matters if their topic was deleted,
-        because they could then not be read again.
+        After a task has failed, records can still be in the buffers. Normally they would be read again, but that is
+        impossible if their topic was deleted.
         """
         for writer in [self._writers.pop(place) for place in partitions if place in self._writers]:
             if self._is_healthy:  # Store nothing if an earlier request or `put` failed partway.

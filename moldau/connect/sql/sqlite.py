@@ -128,8 +128,8 @@ class SQLite(Database):
     def jdbc_time(self, table: SqlTable, time: Column, column: TypeEngine[Any], at: datetime) -> Any:
         """Convert the instant `at` to a value that can be compared with the time column.
 
-        If the column holds text, return its latest value that is not after `at`. Otherwise return milliseconds since
-        1970.
+        If the column holds text, return the column's latest value at or before `at`. Otherwise return `at` as
+        milliseconds since 1970.
         """
         del column
         # SQLite compares text character by character, so the time must be in the column's own format.
@@ -149,7 +149,10 @@ class SQLite(Database):
         return value
 
     def is_before(self, column: Column, now: Any) -> sa.ColumnElement[bool]:
-        """Return the SQL condition that a row's time is before `now`. Numeric times always pass."""
+        """Return the SQL condition that a row's time is before `now`.
+
+        It is always true for a time stored as a number.
+        """
         # Exclude the current second, which may still get more rows because CURRENT_TIMESTAMP has whole seconds. Numeric
         # times cannot be compared with `now`, because their unit is unknown.
         return sa.or_(sa.func.typeof(column) != "text", sa.func.strftime("%Y-%m-%d %H:%M:%f", column) < now)

@@ -43,7 +43,7 @@ class MissingFields:
         }
 
     def look_at(self, values: Iterable[Any]) -> None:
-        """Note the fields of the next keys or values."""
+        """Record which fields occur in these record keys or values."""
         for value in values:
             if not self.unseen:
                 return
@@ -86,8 +86,8 @@ class MissingFields:
 def _is_match(field: NamedField, matches: Callable[[str], bool], name: str) -> bool:
     """Return whether the name of a record's field matches `field`, which comes from a transform's settings.
 
-    In `name`, nesting levels are separated by NUL instead of dots. A dotted setting then matches a nested field only if
-    `field.is_nested` is set.
+    In `name`, NUL separates the levels of a nested field. A setting such as `user.id` matches such a nested field only
+    if `field.is_nested` is set.
     """
     if field.is_nested:
         name = name.replace("\0", ".")

@@ -21,9 +21,9 @@ INTEGER_BITS = {"int8": 8, "int16": 16, "int32": 32, "int64": 64}
 
 
 class SchemaCache(Generic[T]):
-    """Remembers `derive(schema, *more)` by the schema's identity.
+    """Caches the result of `derive(schema, *more)` for each schema object.
 
-    Converters and sinks also cache by identity, so equal input must give the same object.
+    Returning the same object each time matters, because converters and sinks key their own caches by `id(schema)`.
     """
 
     def __init__(self, derive: Callable[..., T]) -> None:

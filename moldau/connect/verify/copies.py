@@ -73,7 +73,7 @@ class Copy:
         """
         self._target = target
         self._route = route
-        self._restored: set[str] = set()  # the fields for which the sink takes values from `moldau.texts`
+        self._restored: set[str] = set()  # the fields whose values the sink takes from the header `moldau.texts`
         self._unfit: set[str] = set()  # fields whose value from `moldau.texts` did not fit into their column
         self._options = options
         self._ignored = ignored
@@ -207,7 +207,7 @@ class Copy:
                 self._normalizers = list(map(self._normalizer, self.columns))
 
     def confirm_origins(self) -> None:
-        """Convert a sample of rows, to find out early whether the connectors change the text of a key."""
+        """Convert a sample of rows, to learn early whether a key's text differs between source and target."""
         for feed in self.feeds:
             for _ in self.source_rows(feed, "1 = 1", SAMPLE_ROWS):
                 pass
@@ -223,7 +223,10 @@ class Copy:
         return all(feed.shape.constants is not None and None not in feed.origins for feed in self.feeds)
 
     def source_texts_sql(self, feed: Feed) -> list[str]:
-        """Return a source table's SQL expressions for the compared columns. This requires `hashes_on_servers`."""
+        """Return the SQL expressions that read the compared columns from a source table.
+
+        Call this only if `hashes_on_servers` is true.
+        """
         reader, origins, constants = feed.table.reader, feed.shape.origins, feed.shape.constants or {}
         return [
             reader.columns[origins[field]].text_sql
@@ -239,9 +242,9 @@ class Copy:
 
     @property
     def shared_key(self) -> list[str] | None:
-        """The target table's primary key, if source and target can be split into the same key ranges, or else None.
+        """The target table's primary key if both sides can be compared in ranges of that key, or else None.
 
-        This requires a single source table whose key sorts in the same way.
+        This requires a single source table whose key sorts in the same way as the target's.
         """
         source, key = self.feeds[0].table.reader, list(self.reader.key)
         origins = dict(zip(self.columns, self.feeds[0].origins, strict=False))
@@ -257,9 +260,9 @@ class Copy:
         return map(self._normalized if any(self._normalizers) else tuple, rows)
 
     def source_rows(self, feed: Feed, condition: str, limit: int | None = None) -> Iterator[Texts]:
-        """Yield the rows that the sink should have written for the source rows that match a condition.
+        """Read the source rows that match `condition`, and yield them as the sink should have written them.
 
-        Set `origins_failed` if the connectors turn out to change the text of a key.
+        Set `origins_failed` if a key turns out to have a different text in the target than in the source.
         """
         checked = [(index, name) for index, name in enumerate(feed.origins) if name is not None]
         rows = feed.table.rows([feed.table.reader.columns[name].text_sql for _, name in checked], condition, limit)
@@ -308,8 +311,8 @@ class Copy:
     def _stored(self, shape: Shape, column: str, field: str | None, values: Sequence[Any]) -> Sequence[str | None]:
         """Return the texts that a column would hold after the sink has written these values.
 
-        If the column cannot hold one of the values, the list is halved repeatedly to find that value. It then gets a
-        special text, so that its row is reported as different.
+        If a value does not fit the column, it is found by bisection and replaced with a special text. Its row is then
+        reported as different.
         """
         if column not in self._table.columns or not values:
             return list(map(texts.text, values))
@@ -345,7 +348,7 @@ class Copy:
         return source, target
 
     def _collect(self, rows: Iterable[Texts], wanted: Collection[Texts], into: RowsByIdentity) -> None:
-        """Add the wanted rows to `into` by their identity, with a digest for each of their other columns."""
+        """Add each row whose key is in `wanted` to `into`, with a digest for each of its other columns."""
         for row in rows:
             if (identity := row[: self.width]) in wanted:
                 into[identity].append(tuple([texts.digest([value]) for value in row[self.width :]]))

@@ -104,7 +104,10 @@ def _reachable(starts: Iterable[str], edges: Iterable[EdgeKey]) -> set[str]:
 
 
 def _within_limit(nodes: list[str], edges: list[EdgeKey], nodes_max: int) -> set[str]:
-    """Return the nodes that fit the map's limits. Pipelines are added one by one, so only the last can be cut off."""
+    """Return as many nodes as the map's limits allow.
+
+    Connected groups of nodes are added one after another, so at most one group is incomplete.
+    """
     neighbours = neighbours_of(edges)
     taken: set[str] = set()
     edge_count = 0

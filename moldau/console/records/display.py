@@ -279,7 +279,7 @@ def pretty(content: DisplayContent) -> str:
 def as_object(record: DisplayRecord, *, raw: bool = False) -> Mapping[str, Any]:
     """Return a record in the format of `moldau consume --output ndjson`, without masked data.
 
-    With `raw`, keys and values keep their bytes even if a schema or a format decodes them.
+    With `raw`, keys and values are exported as their original bytes, even if they could be decoded.
     """
     shown: dict[str, Any] = {
         "topic": record.topic,

@@ -18,8 +18,8 @@ CELL_SHOWN = 100
 class RecordRow(NamedTuple):
     """A record's row in the record list.
 
-    `cells` has three items for each extra column: the field's path, its text or HTML, and its value as a literal for
-    filters.
+    `cells` has an entry for each extra column. An entry holds the field's path, its text or HTML, and its value as a
+    literal for filters.
     """
 
     record: DisplayRecord

@@ -53,7 +53,7 @@ class LineSplitter:
         self.lines = 0  # the number of lines returned so far
         self._name = name
         self._longest = longest
-        self._head: bytes | None = b""  # the first bytes, buffered until it is clear whether they are a mark
+        self._head: bytes | None = b""  # the first bytes, buffered until a byte order mark can be recognized
         self._encoding = "utf-8"
         self._decoder: codecs.IncrementalDecoder | None = None
         self._rest: list[bytes] = []  # pieces of a line that has not ended

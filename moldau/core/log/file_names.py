@@ -27,7 +27,7 @@ SEGMENT_SUFFIXES = (LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX, TRANSACTION_IND
 
 EPOCHS_FILE = "leader-epoch-checkpoint"
 PARTITION_FILE = "partition.metadata"
-VERSIONS_FILE = "moldau-versions"  # the index of earlier releases; it is deleted, never read
+VERSIONS_FILE = "moldau-versions"  # the stream index that earlier releases wrote; it is deleted, never read
 STREAM_RUN_PREFIX = "moldau-streams-"
 ORIGINAL_SUFFIX = ".original"  # a damaged segment as it was before recovery truncated it
 DAMAGE_FILE = "moldau-damaged"
@@ -35,14 +35,14 @@ FIRST_COPY_FILE = "moldau-first-copy"
 RESTORED_FILE = "moldau-restored"
 REMOTE_START_FILE = "moldau-remote-start"
 REMOTE_RESTORED_FILE = "moldau-remote-restored"
-REMOTE_CACHE_DIRECTORY = "remote-log-index-cache"  # Kafka's name, because Kafka rejects unknown directories
+REMOTE_CACHE_DIRECTORY = "remote-log-index-cache"  # Kafka's name, so that Kafka can still open the log directory
 META_FILE = "meta.properties"
 RECOVERY_POINTS_FILE = "recovery-point-offset-checkpoint"
 START_OFFSETS_FILE = "log-start-offset-checkpoint"
 HIGH_WATERMARKS_FILE = "replication-offset-checkpoint"
 WRITTEN_POINTS_FILE = "moldau-written-point-checkpoint"
 CLEANER_OFFSETS_FILE = "cleaner-offset-checkpoint"
-REMOVAL_OFFSETS_FILE = "moldau-removal-offset-checkpoint"  # how far deleted streams have been removed
+REMOVAL_OFFSETS_FILE = "moldau-removal-offset-checkpoint"  # progress in removing the records of deleted streams
 SEGMENTS_FILE = "moldau-segments-checkpoint"
 CLEAN_SHUTDOWN_FILE = ".kafka_cleanshutdown"
 LOCK_FILE = ".lock"
@@ -84,7 +84,7 @@ def deleted_directory(topic: str, partition: int, unique: bytes) -> str:
 
 
 def deleted_stem(topic: str, partition: int) -> str:
-    """Return the prefix, up to the last dot, that the names of a partition's deleted directories share."""
+    """Return the name that a partition's directory gets when it is deleted, without the random id and the suffix."""
     return deleted_directory(topic, partition, bytes(16)).rpartition(".")[0]
 
 

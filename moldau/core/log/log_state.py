@@ -1,6 +1,6 @@
-"""Holds the parts of a partition log's state that the writer, the checkpoints and replication change.
+"""Holds a partition log's mutable state for writes, checkpoints and replication.
 
-Any module may read the attributes of these classes, but must change them only through their methods, on the loop.
+Any module may read the attributes of these classes. Change them only through their methods, and only on the event loop.
 """
 
 from __future__ import annotations
@@ -57,8 +57,9 @@ class CheckpointState:
     # The next two fields are tuples, because empty lists would cost memory for each idle partition.
     captured: tuple[LogSegment, ...] = ()  # segments whose indexes a checkpoint is writing
     snapshots: tuple[tuple[int, bytes], ...] = ()  # unwritten snapshots, with their offsets
-    snapshot_offsets: dict[int, bool] = field(default_factory=dict)  # by offset: whether the file is known to be valid
-    blockers: int = 0  # background jobs during which no checkpoint may touch the log's files
+    # Maps the offset of each snapshot file to whether the file is known to be valid.
+    snapshot_offsets: dict[int, bool] = field(default_factory=dict)
+    blockers: int = 0  # the number of background jobs that keep checkpoints away from the log's files
 
     def block(self) -> None:
         """Keep checkpoints away from the log's files until `unblock` is called."""
@@ -121,8 +122,9 @@ class ReplicaState:
 
     replicated_offset: int = LONG_MAX  # the offset that all in-sync replicas have reached; LONG_MAX without followers
     under_replicated: bool = False  # an assigned replica is out of sync: compaction keeps tombstones and markers
-    last_watermark: int = 0  # the high watermark from the replica's previous role or from the checkpoint
-    recovered_end: int = -1  # the end offset after a crash, which may have lost uncheckpointed records
+    # The high watermark as of the last change between leader and follower, or from the checkpoint.
+    last_watermark: int = 0
+    recovered_end: int = -1  # the end offset after crash recovery; later records may have been lost
     min_truncation_offset: int = LONG_MAX  # the lowest end offset since `reset_truncation`
 
     def mark_replicated(self, offset: int) -> None:

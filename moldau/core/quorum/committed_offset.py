@@ -30,7 +30,7 @@ WRITE_INTERVAL_MS = 1000
 
 
 class CommittedBatch(NamedTuple):
-    """A committed batch that every legitimate leader has. `before` is the log end just before it."""
+    """A committed batch that every legitimate leader has. `before` is where the log ended before this batch."""
 
     before: LogEnd
     batch: bytes
@@ -109,7 +109,8 @@ class CommittedOffsetFile:
         """Record that the file was written, and schedule the next write after a pause."""
         if error is not None:
             log.warning("%s cannot be written: %s", self._path, error)
-        self._written = offset  # set even after a failure, so that the retry waits for the next commit
+        # Set this even after a failure, so that the write is retried only when the offset advances.
+        self._written = offset
         self._owner.host.after(WRITE_INTERVAL_MS, self._write_again)
 
     def _write_again(self) -> None:

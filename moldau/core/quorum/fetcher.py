@@ -108,7 +108,10 @@ class QuorumFetcher:
         links.send(address, request, partial(self._on_response, self._round, address), timeout_ms, "metadata")
 
     def _address(self) -> NodeAddress | None:
-        """Return where to send the next fetch: to the leader, or to other known nodes if it is unknown or failing."""
+        """Return the address for the next fetch.
+
+        Use the leader, or another node if the leader is unknown or failing.
+        """
         quorum = self._quorum
         leader = quorum.address_of(quorum.raft.leader_endpoints)
         if leader is not None and self._failures % 2 == 0:
@@ -177,7 +180,7 @@ class QuorumFetcher:
             self._update_due_ms = 0  # check again before the next fetch
             return None
         self._warn_if_join_is_late()
-        if known is not None:  # first remove the voter entry of this node's previous directory
+        if known is not None:  # this node is still a voter under its old directory id, so remove that voter first
             return RemoveRaftVoterRequest(cluster_id, *known.key)
         listeners = [Listener(*endpoint) for endpoint in mine.endpoints]
         return AddRaftVoterRequest(cluster_id, quorum.config.request_timeout_ms, *mine.key, listeners, False)
@@ -268,7 +271,7 @@ class QuorumFetcher:
     def _compare(self, anchor: CommittedBatch, partition: PartitionData) -> None:
         """Halt this node if the leader's response shows that it lacks the committed batch `anchor`.
 
-        If the leader has replaced that offset by a snapshot, nothing can be compared and the leader is accepted.
+        If that batch is already part of the leader's snapshot, it cannot be compared. The leader is then accepted.
         """
         theirs = next(iter(read_batches(bytes(partition.records or b""), cut_tail=True)), None)
         same = theirs is not None and bytes(theirs.data()) == anchor.batch
@@ -296,7 +299,7 @@ class QuorumFetcher:
             quorum.adopt_leader_watermark(partition.high_watermark)
 
     def _truncate(self, epoch: int, end_offset: int) -> None:
-        """Truncate this log at the point where it diverges. In the leader's log, `epoch` ends at `end_offset`."""
+        """Truncate this log where it diverges from the leader's log, in which `epoch` ends at `end_offset`."""
         quorum = self._quorum
         local = quorum.log
         known, end = local.leader_epochs.end_offset_for(epoch, local.end_offset)

@@ -14,7 +14,8 @@ from moldau.core.protocol.stored.raft import (
     VotersRecordVoter,
 )
 
-# Levels of kraft.version: 0 has static voters, 1 keeps them in the log with their directory ids.
+# The levels of kraft.version. At level 0, the voters are fixed in the settings. At level 1, they are stored in the log
+# with their directory ids.
 STATIC_VOTERS = 0
 DYNAMIC_VOTERS = 1
 
@@ -100,7 +101,10 @@ class VoterHistory:
     __slots__ = ("_sets",)
 
     def __init__(self, first: VoterSet, offset: int = -1) -> None:
-        """Start with the voter set `first`. `offset` is -1 if it comes from the settings or from formatting."""
+        """Start the history with the voter set `first`, whose record is at `offset` in the log.
+
+        `offset` is -1 if the set comes from the settings, or was given when the storage was formatted.
+        """
         self._sets = [(offset, first)]
 
     @property

@@ -1,7 +1,8 @@
-"""Throttles the replicas that the balancer adds. The throttle follows the metadata and needs no topic configs.
+"""Limits how fast data is copied to the replicas that the balancer adds. No topic configs are needed.
 
-Bytes that are produced to a moving partition are allowed on top of the rate, because the new replica might otherwise
-never catch up. The leader measures these bytes. The new replica uses the traffic estimate from the balancer's plan.
+A new replica must copy faster than producers write, or it would never catch up. The partition's produce traffic is
+therefore allowed in addition to the configured rate. The leader measures this traffic. The new replica uses the
+estimate from the balancer's plan.
 """
 
 from __future__ import annotations
@@ -24,11 +25,11 @@ class MoveThrottle:
         self._node_id = node_id
         self._rate = 0
         self._sending, self._receiving = ReplicationThrottle(CREDIT_MS), ReplicationThrottle(CREDIT_MS)
-        self._ends: dict[tuple[bytes, int], EndMark] = {}  # the log end up to which produced bytes were credited
+        self._ends: dict[tuple[bytes, int], EndMark] = {}  # each partition's log end at the last `allow_produced`
 
     @property
     def piece_bytes(self) -> int:
-        """The size of a fetch. It grows with the rate, so that round trips do not become the limit."""
+        """The number of bytes per fetch. A higher rate uses larger fetches, so that latency does not slow the move."""
         return min(max(self._receiving.rate // PIECES_PER_SECOND, PIECE_BYTES_MIN), PIECE_BYTES_MAX)
 
     def set_rate(self, rate: int) -> None:

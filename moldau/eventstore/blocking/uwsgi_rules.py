@@ -1,7 +1,8 @@
 """Detects the uWSGI configurations in which a store's thread would deadlock a worker or stall.
 
 uWSGI forks in C without telling Python. If another thread holds or waits for the GIL at that moment, the worker
-deadlocks before any Python code runs. In the process that forks, no thread may therefore outlive a call.
+deadlocks before any Python code runs. In the process that forks, each call to a store must therefore stop its threads
+before it returns.
 """
 
 from __future__ import annotations

@@ -57,7 +57,7 @@ class EventCodec:
     """
 
     def __init__(self, events: EventTypes, upcast: Mapping[str, Upcast]) -> None:
-        """Raise TypeError or ValueError if a type has no unique name or cannot be stored."""
+        """Set up the codec. Raise TypeError or ValueError if an event type has no unique name or cannot be stored."""
         self.names = stored_names(events)
         self.upcast = dict(upcast)
         self.personal_types = frozenset(kind for kind in self.names if check_markers(kind))
@@ -74,7 +74,8 @@ class EventCodec:
             if kind not in self._tagged:
                 self._named[name] = NamedType(kind, name, self._tag_field, discreet=self.discreet)
                 tag = tag_of(kind)
-                if tag is not None and tag not in self._classes and tag not in upcast:  # Older events may use the tag.
+                # Older events may have been stored with the msgspec tag as their type name.
+                if tag is not None and tag not in self._classes and tag not in upcast:
                     self._named[tag], self._classes[tag] = self._named[name], kind
         self._tags = frozenset(self._tagged.values())
         self._with_factories = frozenset(filter(has_factories, self.names))
@@ -187,7 +188,8 @@ class EventCodec:
                 return event
             if type(data) is MaskedUpcast:
                 return copy.deepcopy(data.result)  # `evolve` may change an event in place
-            if name not in self._named and name not in self.upcast:  # other producers may omit the header
+            # Other producers may omit the header with the type name.
+            if name not in self._named and name not in self.upcast:
                 name = self.name_in(data) or name
             if name in self._named or name not in self.upcast:
                 return self._decode_current(name, data)
@@ -254,7 +256,7 @@ class EventCodec:
         return events
 
     def type_of(self, stored: StoredEvent) -> str:
-        """Return the stored name of a record's type. Other producers may omit the header."""
+        """Return the stored name of a record's event type, from its header or else from its JSON."""
         return stored.type or self.name_in(stored.data)
 
     def name_in(self, data: bytes) -> str:

@@ -64,7 +64,7 @@ class TopicLog:
 
     `partitions` applies only when the topic is created. With 0, the topic must already exist and is not altered.
 
-    `operations` are the ACL operations that the error message suggests if access to the topic is denied.
+    If access to the topic is denied, the error message suggests granting the ACL operations in `operations`.
     """
 
     def __init__(
@@ -95,8 +95,8 @@ class TopicLog:
         )
         self._streams = BrokerStreams(self, self._topic, connection, self._losses, index)
         self._is_checked = True  # whether the brokers check versions
-        # Whether the store was migrated from Kafka, and so has no version checks. It is set for auxiliary topics,
-        # because they may be empty and then show no sign of their origin.
+        # Whether the store was migrated from Kafka, and so has no version checks. A store's auxiliary topics need this
+        # flag, because their origin cannot be detected while they are empty.
         self._came_from_kafka = False
         self._kafka: KafkaStreams | None = None
         self._watch: VersionWatch | None = None
@@ -139,7 +139,7 @@ class TopicLog:
         self.identity = topic.id.hex()
 
     async def create(self) -> None:
-        """Create the topic unless it exists, with conditional append if the brokers have it."""
+        """Create the topic if it is missing. Turn on conditional append if the brokers support it."""
         topic, factor = self._topic, self._replication_factor
         try:
             await create_topic(topic, self.partitions, factor, self._configs)

@@ -33,8 +33,11 @@ def require_same_types(connection: Connection, tables: Sequence[Table], owner: H
 
     If they differ, discard the connection and raise DatabaseUnavailable.
 
-    A prepared statement keeps the old types of its parameters. After a column changed from integer to text, it would
-    store "007" as 7. Call this after the writes, because their locks prevent further type changes until the commit.
+    A prepared statement keeps the old types of its parameters. After a column has changed from integer to text, the
+    statement would store "007" as 7.
+
+    Call this function after writing to the tables. The transaction then holds locks that prevent further type changes
+    until it commits.
     """
     if connection.dialect.name != "postgresql":
         return

@@ -3,8 +3,8 @@
 The lag counts events rather than offsets, and is measured once a second. In two cases it is just an upper bound: if the
 checkpoint has moved since the last measurement, and if the backlog is too large to count.
 
-If the view's code has changed since the view was built, a warning is listed among the errors. That warning affects
-neither the state nor the health check.
+If the projection's code has changed since its view was built, a warning is listed among the errors. That warning
+affects neither the reported state nor the health check.
 """
 
 from __future__ import annotations
@@ -47,8 +47,8 @@ class _Backlog(NamedTuple):
 class ProjectionStatus:
     """The status of a running projection. The event loop updates it, and the HTTP listener's threads read it.
 
-    If the projection reads several stores, `topic` is the first store's topic, and a position is the concatenation of
-    all stores' offsets.
+    A projection may read several event stores. `topic` is then the first store's topic, and a position lists the
+    offsets of all stores, one store after another.
     """
 
     def __init__(self, name: str, topic: str, tables: Sequence[str], other_topics: Sequence[str] = ()) -> None:
@@ -133,7 +133,7 @@ class ProjectionStatus:
         position = self._position[self._first_partitions.get(record.topic, 0) if record else 0 :]
         if record is None or record.partition >= len(position):
             return bool(position)
-        # A lag of 0 counts too. If the record's offset was not reached by then, the topic was recreated without it.
+        # A projection without lag is past the record too. Its offset can be lower only if the topic was recreated.
         return position[record.partition] > record.offset or self.report().lag == 0
 
 
@@ -146,8 +146,8 @@ def _offsets_between(position: Sequence[int], end: Sequence[int]) -> int | None:
 async def _backlog(log: EventLog, position: Sequence[int], end: Sequence[int]) -> _Backlog:
     """Count the events between `position` and `end`, reading at most a few pages.
 
-    Subtracting the offsets would give too much, because internal records, transaction markers and aborted events have
-    offsets too. Any offsets that remain unread count as events.
+    The difference of the offsets would be too high, because internal records, transaction markers and aborted events
+    have offsets too. If the range is too long to read, each remaining offset counts as one event.
     """
     offsets = _offsets_between(position, end)
     if offsets is None:

@@ -26,7 +26,7 @@ class Replay:
 
     def __init__(self, intake: Intake, view: ViewDatabase, bridge: Bridge) -> None:
         self._intake, self._view, self._bridge = intake, view, bridge
-        # The last fetched page. It is cached, because parked events tend to be close together.
+        # The records from the last fetch. They are cached, because parked events tend to be close together.
         self._page: dict[tuple[str, int, int], StoredEvent] = {}
 
     async def run(self) -> None:
@@ -42,12 +42,12 @@ class Replay:
                 log_parked(self._intake, row.stream, row.stream_version, error)
 
     def _next(self) -> Any:
-        """Return the next parked row whose replay or discard was requested, or None."""
+        """Return the row of the next parked (failed) event that is to be replayed or discarded, or None."""
         with self._view.database.transaction() as connection:
             return self._intake.parked.next_requested(connection)
 
     async def _read(self, row: Any) -> list[Record]:
-        """Read and decode the record that a parked row points to. Return an empty list if its stream was deleted."""
+        """Read and decode the record of a parked (failed) event. Return an empty list if its stream was deleted."""
         input, place = self._intake.inputs[row.topic_id], (row.topic_id, row.event_partition, row.event_offset)
         if place not in self._page:
             page = await input.reader(row.event_partition, row.event_offset).read(advances=True)
@@ -64,14 +64,14 @@ class Replay:
     def _release(self, row: Any, records: list[Record], connection: Connection, lineage: Lineage) -> list[Recorded]:
         """Remove an event from the view's failed (parked) events, and return the decoded events to apply.
 
-        Also update `lineage`, the record of what the view was built from.
+        Also update `lineage`, which tracks the view's sources and its number of parked events.
         """
         self._intake.parked.release(connection, row)
         lineage.parked -= 1
         return self._intake.note(self._intake.inputs[row.topic_id], lineage.sources[row.topic_id], records)
 
     def _keep(self, row: Any, error: str, connection: Connection, _lineage: Lineage) -> list[Recorded]:
-        """Keep an event parked with a new error, and return no events to apply."""
+        """Store a new error for a failed event, which stays set aside. Return an empty list of events to apply."""
         self._intake.parked.keep(connection, row, error)
         return []
 

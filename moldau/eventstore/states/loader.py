@@ -3,8 +3,8 @@
 Only small immutable states are cached. Any other state is built twice for each command: once for `decide`, which may
 change it, and once to apply the new events.
 
-Long streams are read page by page, with a memory limit. The limit does not apply in a transaction, which keeps all the
-events that it needs to rebuild a mutable state.
+Long streams are read page by page, with a memory limit. In a transaction there is no limit, because all events are kept
+in case a mutable state must be rebuilt.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class _Start(NamedTuple):
     state: Callable[[], Any]
     version: int = 0
     events: Sequence[StoredEvent] = ()
-    basis: object = None  # the `StreamPage.basis` at the time of caching
+    basis: object = None  # `StreamPage.basis` when this was cached; it changes if the log loses records
     snapshot: Snapshot | None = None
     joined: bytes = b""  # the cached events as one JSON array, or empty
 
@@ -123,8 +123,8 @@ class StateLoader:
         The command `id` and the queries in `others` are looked up in the same request. If they show that the command
         was already handled, the returned state is None.
 
-        `rebuilds` is how often the caller will call the result's `rebuild` at most. If it is given, the memory for
-        events is limited. Otherwise all events that `rebuild` needs are kept.
+        `rebuilds` is the maximum number of times that the caller will call `LoadedState.rebuild`. If it is given, only
+        a limited amount of events is kept in memory. Otherwise all events that a rebuild needs are kept.
         """
         parts = self._parts
         if parts.privacy is not None:
@@ -231,8 +231,8 @@ class StateLoader:
     def remember(self, decider: Decider[Any, Any], stream: str, state: Any, version: int, origin: LoadedState) -> bool:
         """Cache a state that was derived from `origin`, and return whether it was cached.
 
-        A mutable or large state is not cached. Neither is a state whose personal data may have been erased with
-        `forget` since `origin` was loaded.
+        A mutable or large state is not cached. Nothing is cached either if personal data may have been erased since
+        `origin` was loaded, because the state could still contain that data.
         """
         if origin.generation != self._current_generation():
             return False

@@ -1,4 +1,4 @@
-"""Turns a partition's records into deliveries for handlers, and collects the events for a replay.
+"""Turns a partition's records into deliveries (events on their way to a handler), also for replays.
 
 An event whose handler fails may be parked: set aside until it is replayed or discarded. Later events of the same stream
 or process manager instance may have to wait for it.
@@ -27,7 +27,7 @@ from moldau.eventstore.subscriptions.parking import Parked
 
 logger = logging.getLogger("moldau.eventstore")
 
-_COLLECTED_MIN = 16  # the minimum number of waiting events to collect for each parked event
+_COLLECTED_MIN = 16  # a replay may collect at least this many deliveries for each parked event
 
 
 class Deliveries:
@@ -49,7 +49,8 @@ class Deliveries:
     async def of(self, stored: StoredEvent) -> list[Delivery]:
         """Decode a record, and return a delivery for each of its events that has a handler.
 
-        A record that cannot be decoded or correlated still gets a delivery, which fails later and is parked.
+        A delivery is also returned if decoding or the `correlate` function fails. That delivery fails when it is
+        handled, and its event is then parked (set aside).
         """
         run = self._run
         if run.process_id is None and run.parts.codec.type_of(stored) not in run.parts.codec.upcast:
@@ -83,7 +84,10 @@ class Deliveries:
         return None if lane is None else Delivery(stored, lane, part, parts=parts)
 
     async def replay_problem(self, entry: Parked, *, has_begun: bool) -> str:
-        """Return why the running code cannot replay a parked event, or "" if it can or the event is gone."""
+        """Return why the running code cannot replay a parked (failed) event.
+
+        Return "" if there is no obstacle, or if the event no longer exists.
+        """
         (page,) = await self._run.parts.log.read_streams([StreamQuery(entry.stream, entry.version - 1, entry.version)])
         if not page.events or (stored := page.events[0]).offset != entry.offset:
             return ""
@@ -124,7 +128,7 @@ class Deliveries:
         after, upto = entry.version - 1, None if entry.holds_stream else entry.version
         while after != upto:
             (page,) = await self._run.parts.log.read_streams([StreamQuery(entry.stream, after, upto)])
-            # A stream query does not work after a deletion, so scan the partition instead.
+            # If the stream or the parked record was deleted, a stream query does not work. Scan the partition instead.
             if page.version == DELETED_VERSION or page.start_offset > entry.offset:
                 stop = end if entry.holds_stream else entry.offset + 1
                 async for delivery in self._scan(entry.offset, stop, entry.stream):
@@ -140,7 +144,10 @@ class Deliveries:
             after = page.events[-1].version
 
     async def collect(self, entries: Sequence[Parked], end: int) -> dict[str, list[Delivery]]:
-        """Return the first few deliveries to replay for each parked event, by key, from a single scan of the log."""
+        """Scan the log once, and collect the first few events to replay for each parked (failed) event.
+
+        These are the parked event and the events that wait behind it. The result is keyed by `entry.key`.
+        """
         waiting: dict[str, list[Delivery]] = {entry.key: [] for entry in entries}
         candidates: dict[str | int, list[Parked]] = {}
         for entry in entries:
@@ -158,8 +165,8 @@ class Deliveries:
     ) -> AsyncIterator[Delivery]:
         """Yield a parked (set-aside) event, then the later events for the same process manager instance.
 
-        The events may be from any stream. `collecting` supplies the first deliveries. If their number has reached the
-        limit, the log is scanned for the rest.
+        The events may be from any stream. `collecting` is the pending result of `collect`, which holds a limited number
+        of them. If there may be more, the log is scanned for the rest.
         """
         collected = await collecting
         first = collected[entry.key]
@@ -171,7 +178,9 @@ class Deliveries:
                     yield delivery
 
     def _limit(self, entries: int) -> int:
-        """Return how many deliveries to collect per parked event, if `entries` events share the buffer."""
+        """Return how many events `collect` may buffer for each parked (failed) event, if there are `entries`
+        of them.
+        """
         return max(_COLLECTED_MIN, self._run.options.buffer // max(1, entries))
 
     async def _scan(self, offset: int, end: int, stream: str | None = None) -> AsyncIterator[Delivery]:

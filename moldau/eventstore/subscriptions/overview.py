@@ -1,6 +1,7 @@
-"""Lists a topic's subscriptions and parked events, for tools that do not have the application's code.
+"""Lists a topic's subscriptions and their parked (failed and set aside) events.
 
-The functions block, and must not be called on an event loop.
+These functions are for tools that do not have the application's code. They block, and must not be called on an event
+loop.
 """
 
 from __future__ import annotations
@@ -46,7 +47,8 @@ def subscriptions_of(connection: Connection, topic: str, *, count_records: bool 
 
     Raise NotFound if the topic does not exist.
 
-    `count_records` fetches unread batches, within the limits of `record_counts`, to make the lag exact.
+    With `count_records`, the unread batches are fetched and their records counted, to make the lag exact.
+    `record_counts` limits how much is fetched.
     """
 
     async def read(log: EventLog) -> list[SubscriptionSummary]:
@@ -94,7 +96,7 @@ def request_parked(
     stream: str | None = None,
     version: int | None = None,
 ) -> int:
-    """Mark a subscription's parked events for replay or discard, and return their number.
+    """Request that a subscription replays or discards its parked (failed) events. Return how many there are.
 
     Raise NotFound if the subscription has never run.
     """

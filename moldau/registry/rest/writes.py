@@ -172,8 +172,8 @@ class WriteHandlers:
     def _wait_for_leader(self, deadline: float) -> None:
         """Sleep briefly before the next attempt to reach a leader.
 
-        Raise RegistryError if the deadline has passed or too many writes are already waiting. That limit keeps threads
-        free for reads.
+        Raise RegistryError if the deadline has passed. Also raise it if too many writes are already waiting, so that
+        some threads stay free for reads.
         """
         if time.monotonic() > deadline or not self._waiting.acquire(blocking=False):
             raise RegistryError(errors.NO_LEADER, "There is currently no leader; retry the request")

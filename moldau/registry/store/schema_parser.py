@@ -25,7 +25,7 @@ class SchemaParser:
         self._parse = lru_cache(CACHE_MAX)(parse)
 
     def for_state(self, state: RegistryState) -> SchemaParser:
-        """Return a parser for another state that shares this parser's cache.
+        """Return a parser for another registry state. Both parsers share one cache.
 
         Sharing gives all tenants one memory limit. It is safe because the cache is keyed by complete schema texts.
         """

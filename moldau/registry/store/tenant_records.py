@@ -1,6 +1,6 @@
 """Translates a tenant's records to and from their stored form in `_schemas`.
 
-Stored names are in contexts that start with the tenant's prefix:
+In the stored form, each name is moved into a schema context that identifies the tenant. For the tenant `red`:
 
     orders-value           :.__tenant.red.ID:orders-value
     :.lab:orders-value     :.__tenant.red.ID.lab:orders-value

@@ -49,7 +49,7 @@ def content_of(state: RegistryState, version: SchemaVersion) -> SchemaContent:
 
 
 def shared_state(owner: RegistryState, topic: str, alias: str) -> RegistryState:
-    """Build a state with the schemas of the owner's `topic`, renamed for a reader that calls it `alias`.
+    """Return a registry state with the schemas of a shared `topic`. Its subjects are named after `alias`.
 
     Soft-deleted versions are included, because old records need them.
     """
@@ -69,7 +69,8 @@ def shared_state(owner: RegistryState, topic: str, alias: str) -> RegistryState:
             references.append(reference._replace(subject=referenced(target)))
             if (used := owner.version(target, reference.version)) is not None:
                 waiting.append((referenced(target), used))
-        # Store the original digest, so that renaming the references does not change the GUID that records carry.
+        # A schema's GUID comes from its digest, which would change when the references are renamed. Keep the original
+        # digest, because existing records carry that GUID.
         fields = {**version.fields, "md5": base64.b64encode(version.digest).decode()}
         shared[name, version.version] = replace(version, subject=name, references=tuple(references), fields=fields)
     return RegistryState.of(shared.values())

@@ -1,10 +1,10 @@
 """Queues audit events until they are written. The queue is bounded and never blocks.
 
-Events that do not fit are dropped and counted. With `moldau.audit.when.full=refuse`, the broker rejects logins and
-administrative requests before that happens.
+Events that do not fit are dropped and counted. With `moldau.audit.when.full=refuse`, the broker instead starts to
+reject logins and administrative requests before the queue overflows.
 
 Denials and failed logins may use at most half of the queue, and are rate-limited for each address. A repeated denial is
-logged once a minute. So a flood of them neither displaces other events nor fills the disk.
+logged once a minute. These limits keep a flood of failures from displacing other events or filling the disk.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from moldau.security.audit.config import ALL, DENIED, OFF, REFUSE, AuditConfig
 from moldau.security.audit.events import AuditEventFactory, AuditEventType, as_json
 
 MINUTE_MS = 60_000
-ADDRESSES_MAX = 10_000  # the most addresses with their own counter; any others share one
+ADDRESSES_MAX = 10_000  # at most this many addresses get their own counter; all others share one counter
 DENIALS_MAX = 2_000  # distinct denials remembered per minute
 OTHERS = "others"
 

@@ -7,8 +7,9 @@
                                               *                          the prefix User:red/
     cluster                                   kafka-cluster              unchanged; it means the virtual cluster
 
-A tenant can list and delete an ACL only if its resource has this stored form and its principal belongs to the tenant.
-So a tenant cannot remove a DENY that the cluster's operator has put on the real wildcard `*`. This module does no I/O.
+A tenant can list and delete an ACL only if both its resource and its principal belong to the tenant. For example, a
+tenant cannot remove a DENY that the cluster's operator has set on the cluster-wide wildcard `*`. This module does no
+I/O.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ USER_TYPE = "User:"
 
 
 def _prefix(tenant: Tenant, resource: int) -> tuple[str, str]:
-    """Return the name prefix of a resource type as the tenant sees it, and as it is stored."""
+    """Return the prefix of a resource type's names as the tenant sees it and as stored, such as ("", "red.")."""
     if resource == AclResourceType.CLUSTER:
         return "", ""
     if resource == AclResourceType.USER:
@@ -56,7 +57,7 @@ def own_resource(tenant: Tenant, resource: int, name: str, pattern: int) -> tupl
 def stored_filter_name(tenant: Tenant, resource: int, name: str) -> str:
     """Add the tenant's prefix to the resource name of an ACL filter.
 
-    Filters for users, the cluster or any resource type keep their name.
+    The name stays unchanged if the filter's resource type is USER, CLUSTER or ANY.
     """
     return _filter_prefix(tenant, resource) + name
 

@@ -108,8 +108,8 @@ def _rule(text: str) -> PrincipalMappingRule | None:
 def _literal_where_no_group(template: str, groups: int) -> str:
     """Escape each reference in a replacement, such as `$7`, that names a group which the pattern lacks.
 
-    Kafka inserts the backslashes at positions from the original text, so all but the first land too early. This
-    function copies that quirk, so that user names come out the same as in Kafka.
+    Kafka does not account for the backslashes that it has already inserted, so each backslash after the first is placed
+    too far left. This function reproduces that bug, so that user names come out the same as in Kafka.
     """
     if not groups:
         return template

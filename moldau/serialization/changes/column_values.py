@@ -117,7 +117,7 @@ def key_part(column: ColumnType, value: Any) -> Any:
 
 
 def conversion(column: ColumnType, wanted: mi.Type) -> Conversion | None:
-    """Return a function that converts a column's non-null values so that their JSON decodes as `wanted`.
+    """Return a function that prepares a column's non-null values for being decoded from JSON as `wanted`.
 
     Return None if the values need no conversion.
     """
@@ -167,9 +167,9 @@ def _conversion(column: ColumnType, wanted: mi.Type) -> Conversion | None:
 
 
 def captured_fields(column: ColumnType, wanted: mi.Type) -> Conversion | None:
-    """Return a function that converts, in place, the dates, times and decimals that `wanted` declares.
+    """Return a function that converts a column's dates, times and decimals to their types in `wanted`.
 
-    Return None if there is nothing to convert.
+    Nested fields are converted in place. Return None if there is nothing to convert.
     """
     wanted = shapes.single_type(wanted)
     if isinstance(wanted, mi.StructType) and column.fields:

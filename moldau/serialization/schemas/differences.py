@@ -12,9 +12,9 @@ class SchemaDifference(NamedTuple):
     `str()` returns the registry's message. `kind` is Confluent's name for the difference, and `path` is its location in
     the reader's schema.
 
-    `field` is the location in a record, such as `lines[].price`, or empty for the whole value. `written` and `read` are
-    the type, symbols or limit that the writer's and the reader's schema have at that location. `causes` are the
-    differences inside a union's branch.
+    `field` is the location in a record, such as `lines[].price`, or empty for the whole value. `written` is what the
+    writer's schema has there: a type, enum symbols or a limit. `read` is the same for the reader's schema. `causes` are
+    the differences inside a union's branch.
     """
 
     kind: str

@@ -1,8 +1,8 @@
 """Derives an Avro schema from a Python type.
 
-Avro matches records and enums by name. So if a field exists in the subject's latest version, its type keeps the name
-that it has there, and renaming a Python class does not change the schema. The units of timestamps and the scales of
-decimals are also kept from the latest version.
+Avro matches records and enums by name, so renaming a Python class must not rename them. If a field exists in the
+subject's latest version, the name of its type is taken from that version. So are the units of timestamps and the scales
+of decimals.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ class _AvroDerivation:
         self._defined: dict[AvroName, tuple[object, NamedType]] = {}
 
     def derive(self, info: mi.Type, before: AvroType | None, path: str) -> AvroType:
-        """Return the Avro type for a Python type. `before` is the type at this place in the latest version."""
+        """Return the Avro type for a Python type. `before` is the same field's type in the latest registered schema."""
         others, nullable = shapes.alternatives(info)
         earlier = before.branches if isinstance(before, AvroUnion) else [before] if before else []
         branches = [AvroType(kind="null")] * nullable + [self._one(member, earlier, path) for member in others]
@@ -80,7 +80,7 @@ class _AvroDerivation:
     def _one(self, annotated: mi.Type, earlier: list[AvroType], path: str) -> AvroType:
         """Return the Avro type for a Python type that is not a union.
 
-        `earlier` has the Avro types that the subject's latest version allows at this place.
+        `earlier` lists the types that the same field has in the latest registered schema.
         """
         info = shapes.bare(annotated)
         by_kind: dict[str, Any] = {branch.kind: branch for branch in earlier}
@@ -128,9 +128,10 @@ class _AvroDerivation:
         return self._defined.setdefault(name, (symbols, AvroEnum(name=name, symbols=symbols)))[1]
 
     def _name(self, meaning: object, before: NamedType | None, wanted: str) -> AvroName:
-        """Choose the name of a record or enum. Reuse its name from the latest version or this schema if possible.
+        """Choose the name of a record or enum, reusing an existing name if possible.
 
-        `meaning` is the class or the list of symbols that the name stands for.
+        `meaning` is the Python class or the list of symbols to name. It may already have a name in the latest
+        registered schema, or elsewhere in this schema.
         """
         if before is not None and self._defined.get(before.name, (meaning,))[0] == meaning:
             return before.name

@@ -13,8 +13,8 @@ from msgspec import inspect as mi
 from moldau.serialization.schemas.errors import SchemaError
 from moldau.serialization.schemas.values import EPOCH
 
-# Some generated structs cannot give their fields defaults. This class attribute then maps field names to the defaults
-# for the schema.
+# In some generated structs, fields cannot have Python defaults. This class attribute then holds the defaults to put
+# into the schema, by field name.
 SCHEMA_DEFAULTS = "__schema_defaults__"
 VALUE_FIELD = "value"  # In Protobuf, a type that is not a struct is wrapped in a message with this single field.
 

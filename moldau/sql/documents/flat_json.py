@@ -83,7 +83,7 @@ def _projected(
 
 
 def _kind(kernels: ModuleType, shape: Shape) -> int:
-    """Return the JSON parser's code for a column type. For an unsupported type, the code accepts only null."""
+    """Return the number by which the JSON parser knows a column type. An unsupported type is parsed as null-only."""
     if not isinstance(shape, Scalar):
         return int(kernels.NESTED if isinstance(shape, StructShape) else kernels.NULL)
     if shape.name == FIXED_POINT:

@@ -1,7 +1,7 @@
 """Upgrades the JSON form of a Protobuf message to what a consumer with the newest schema would see.
 
-It adds the newest field names and defaults, and turns each date, time or decimal message into one value. Dropped fields
-and old names stay.
+The upgrade adds the newest schema's field names and defaults. It turns each date, time or decimal message into a single
+value. It keeps fields that the newest schema has dropped, and the old names of renamed fields.
 """
 
 from __future__ import annotations

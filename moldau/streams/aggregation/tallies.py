@@ -100,14 +100,14 @@ class Multiset(NamedTuple):
 class Tally(ABC):
     """An aggregate function over a keyed store. A group's state starts as None.
 
-    If `has_entries` is true, `updated` writes to the multiset and must not raise.
+    If `has_entries` is true, the method `updated` also writes to the store. It must then not raise an exception.
     """
 
     has_entries = False
 
     @abstractmethod
     def changes(self, rows: GroupedRows) -> Mapping[int, Any]:
-        """Summarize a batch as one change per group number, to be passed to `updated`."""
+        """Summarize a batch as one change for each group. The caller passes each change to the method `updated`."""
 
     @abstractmethod
     def updated(self, state: Any, change: Any, entries: Multiset, /) -> Any:
@@ -170,9 +170,9 @@ class SumTally(Tally):
         self._kind = Aggregate("sum", aggregate.of).result(value.schema)
 
     def changes(self, rows: GroupedRows) -> Mapping[int, Any]:
-        """Return each group's terms as (exponent, sum of mantissas, count).
+        """Return each group's partial sums, one for each binary exponent, as (exponent, sum of mantissas, count).
 
-        The exponents NEVER, NEVER + 1 and NEVER + 2 stand for NaN, inf and -inf.
+        NaN, inf and -inf are counted under the special exponents NEVER, NEVER + 1 and NEVER + 2.
         """
         frame = rows.frame.select(GROUP, SIGN, self._of).drop_nulls("value")
         mantissas, exponents = frame["value"].to_physical(), np.zeros(frame.height, np.int64)
@@ -313,9 +313,10 @@ class RankingTally(Tally):
         self._elements = elements
 
     def changes(self, rows: GroupedRows) -> Mapping[int, dict[int | None, Counts]]:
-        """Return the element counts by group, and then by the watermark after which they cannot be retracted.
+        """Count a batch's elements, and return {group number: {watermark: counts}}.
 
-        That watermark is None for rows that already cannot be retracted.
+        The watermark is the time after which the elements can no longer be retracted. It is None if that is already the
+        case.
         """
         frame = rows.frame
         changes: dict[int, dict[int | None, Counts]] = defaultdict(dict)

@@ -170,7 +170,11 @@ class ValueSerde:
             yield decoded
 
     def _decode(self, value: bytes) -> Any:
-        """Decode one JSON value. If it fails validation, retry with defaults or with NaN and infinity as strings."""
+        """Decode one JSON value.
+
+        If validation fails, try again with the defaults of missing fields, or with strings such as "NaN" read as
+        floats.
+        """
         try:
             return self._json.decode(value)
         except msgspec.ValidationError:

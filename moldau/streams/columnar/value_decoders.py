@@ -14,11 +14,14 @@ from moldau.streams.columnar.serde import Broken
 if TYPE_CHECKING:
     from moldau.streams.columnar.avro_projection import AvroProjection
 
-KERNEL_RECORDS = 64  # For smaller batches, decoding one by one is faster than the kernel.
+KERNEL_RECORDS = 64  # Smaller batches are decoded record by record, which is faster for them.
 
 
 class RecordDecoder:
-    """Decodes values one by one with `read`. `columns` decodes large batches faster, if it can."""
+    """Decodes record values one by one with the function `read`.
+
+    The function `columns` is a faster alternative for large batches, but cannot decode all of them.
+    """
 
     def __init__(self, read: Callable[[bytes], Any], columns: AvroProjection | None = None) -> None:
         self._read = read
@@ -39,7 +42,7 @@ class RecordDecoder:
 
 
 def schema_guids(records: RecordColumns) -> set[str]:
-    """Return the distinct schema GUIDs in the prefixes of the values."""
+    """Return the distinct schema GUIDs that are stored at the start of the record values."""
     data, ends = records.packed()
     starts = ends[:-1][(data[ends[:-1]] == BY_GUID) & (np.diff(ends) > GUID_BYTES)]
     return {str(schema_in(prefix)) for prefix in {data[at : at + GUID_BYTES].tobytes() for at in starts.tolist()}}

@@ -5,8 +5,8 @@ sliding windows and processing-time windows. If such a step follows a window or 
 named `NAME-final` until the window has closed. A table without windows has no final results, so it is rejected as an
 input.
 
-A result can still be revised if its window closed because the input was idle. The waiting step reports such a revision
-as `ResultRevised`.
+A window can also close because its input is idle. A record that arrives afterwards can then still change the result.
+The inserted step reports such a change as `ResultRevised`.
 """
 
 from __future__ import annotations
@@ -33,7 +33,8 @@ class FinalResultsNode(OperatorNode):
 def final_results(step: Step, reader: str, register: Callable[[str], None], index: int = 0) -> Step:
     """Return a step that emits only the final results of `step`, and therefore no retractions.
 
-    The results are for input number `index` of the step named `reader`. Raise ValueError if they never become final.
+    `reader` names the step that will read the results, and `index` says at which of its inputs. Raise ValueError if the
+    results never become final.
     """
     if not step.is_updating:
         return step
@@ -51,8 +52,8 @@ def final_results(step: Step, reader: str, register: Callable[[str], None], inde
 def aggregation_input(step: Step, what: AggregationNode, register: Callable[[str], None]) -> Step:
     """Return the step that the aggregation `what` should read.
 
-    Normally this is `step` itself. But if the aggregation cannot handle retractions and the results of `step`
-    eventually become final, a step that waits for the final results is inserted and returned.
+    Normally this is `step` itself. An aggregation that cannot handle retractions needs final results, however. If the
+    results of `step` eventually become final, insert a step that waits for them, and return that step.
     """
     window = what.group.window
     accumulators = [column.accumulator for column in what.aggregates.values() if column.accumulator is not None]

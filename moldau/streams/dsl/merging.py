@@ -51,7 +51,8 @@ def add_merge(steps: Sequence[Step], name: str, register: Callable[[str], None],
     node = MergeNode(registered_name(name, default_name(steps[0], "merge"), register), is_ordered)
     merged = add_operator(node, value, inputs, is_updating=any(step.is_updating for step in steps))
     merged.becomes_final = merged.is_updating and all(step.becomes_final or not step.is_updating for step in steps)
-    # Rows of different inputs may share a key. Treat them as re-keyed, so that deleting one row keeps the others.
+    # Rows of different inputs may have the same key. Mark the result as re-keyed, so that a delete removes only its own
+    # row and not all rows with that key.
     merged.follows_table = merged.is_rekeyed = all(step.is_table or step.follows_table for step in steps)
     return merged
 
@@ -59,8 +60,8 @@ def add_merge(steps: Sequence[Step], name: str, register: Callable[[str], None],
 def _common_type(first: ValueType, second: ValueType) -> ValueType:
     """Return the value type of two merged streams. Raise TypeError if their types are incompatible.
 
-    User-defined classes must be identical. The Structs that `select`, joins and aggregations generate only need the
-    same fields.
+    User-defined classes must be identical. Generated Structs, which come from `select`, joins and aggregations, only
+    need to have the same fields.
     """
     if first.type == second.type:
         return first
@@ -79,7 +80,7 @@ def _common_type(first: ValueType, second: ValueType) -> ValueType:
 def add_deduplication(
     step: Step, by: Sequence[str | Expr], within: timedelta, name: str, register: Callable[[str], None]
 ) -> Step:
-    """Add a step that drops records whose id was recently seen, and return it. `by` forms the id."""
+    """Add a step that drops records whose id was recently seen, and return it. The id is computed from `by`."""
     exprs = [inferred(as_expr(part), step.value.schema) for part in by]
     for expr in exprs:
         type_of(expr, step.value.schema)

@@ -50,8 +50,8 @@ class TablePlan:
 class JoinPlan:
     """The topics of one stream-table join. A side is repartitioned unless it is already partitioned by key.
 
-    `repartition` is the stream's repartition topic, or empty. `table` is the topic used for lookups: an internal copy
-    if `copied`, else the source topic.
+    `repartition` is the stream's repartition topic, or empty. `table` is the topic in which rows are looked up. If
+    `copied` is true, that topic is an internal copy of the table's source topic.
     """
 
     root: Step
@@ -72,8 +72,8 @@ class JoinPlan:
 class InputPlan:
     """One input of an operator. Its records come from the step `root`, which reads the topic `source`.
 
-    This input reports its read progress for the source topics in `tracked_topics`. A table lookup downstream waits for
-    these reports. The dict's value is True if the topic is read as a table.
+    The keys of `tracked_topics` are source topics, and a value is True if the topic is read as a table. This input
+    reports how far these topics have been read, so that a later table lookup can wait for them.
     """
 
     root: Step
@@ -116,9 +116,8 @@ class ExecutionPlan:
         self.lifespans: Sequence[Lifespan] = ()
         self.sql_stages: set[str] = set()  # names of the stages that SQL queries added
         self.sql_texts: dict[str, list[str]] = {}  # by stage name: the `Translation.texts` of its SQL query
-        # In these output topics, each task writes to its own partition, provided that the counts of tasks and
-        # partitions match. This keeps each partition in time order, although tasks work through a backlog at different
-        # speeds.
+        # In these output topics, each task writes to its own partition if there are as many partitions as tasks. Each
+        # partition then stays in time order, even if some tasks are further ahead than others.
         self.ordered_outputs: list[str] = []
         self.faust_changelogs: dict[str, FaustChangelog] = {}  # by topic
         self.stored_names: Mapping[str, str] = {}  # maps each renamed step's current name to its stored name
@@ -200,9 +199,10 @@ class ExecutionPlan:
         return sorted(stages, key=lambda stage: stage.step.number)
 
     def _sent_plans(self) -> dict[str, SentPlan]:
-        """Return the plans for storing results that may have to be retracted, by changelog topic.
+        """Plan the changelogs that store emitted results for later retraction, and return the plans by topic.
 
-        A changelog's name is derived from the topics of the sending step and the receiving step.
+        A changelog's name is derived from the topics of two steps: the step that emits the results, and the step that
+        reads them.
         """
         plans: dict[str, SentPlan] = {}
         for stage in (stage for stage in self.stages if not isinstance(stage, JoinPlan)):
@@ -241,7 +241,10 @@ class ExecutionPlan:
 
     @property
     def outputs(self) -> list[str]:
-        """The output topics, without dead letter topics. Dynamically chosen topics count only if declared."""
+        """The output topics, without dead letter topics.
+
+        A topic chosen per record is listed only if it was declared.
+        """
         return list(dict.fromkeys(step.what.topic for step in self.steps if isinstance(step.what, SinkNode)))
 
     @property
@@ -319,8 +322,8 @@ class ExecutionPlan:
     def _track_sources(self, input: InputPlan) -> None:
         """Fill `input.tracked_topics` with the source topics whose read offsets are reported to this input.
 
-        Only an `OperatorNode` forwards these offsets. If an aggregation or a stream-table join lies between the source
-        and this input, table lookups rely on event time instead.
+        These offsets are not passed through an aggregation or a stream-table join. After such a step, table lookups
+        rely on event time instead.
         """
         what, tracked = input.root.what, input.tracked_topics
         if isinstance(what, SourceNode):
@@ -345,8 +348,8 @@ class ExecutionPlan:
             return JoinPlan(root, step, what, source, "", topic, copied=False)
         # If a topic is also read as a stream, the table is read from a copy.
         copied = topic in self._copied or topic in self.sources
-        # Without repartitioning, the stream's task waits for the table. If the same task also had to copy the table, it
-        # would wait for itself, so the stream is repartitioned in that case.
+        # Without repartitioning, the task that reads the stream waits for the table. That task may also be the one that
+        # copies the table, and would then wait for itself. Repartition the stream in that case.
         stays = not what.on and by_key and not (copied and topic in self.sources)
         # Share the first join's copy of the table. A new copy would lack the rows that the program has already read.
         first = self._join_nodes.get(f"{topic}-join", what)

@@ -31,8 +31,8 @@ _PIECE_BYTES = 1 << 18
 class CheckpointEnd(msgspec.Struct):
     """The last record of a checkpoint, which marks it as complete.
 
-    `identity` is a digest of what is rebuilt. `is_settled` says that the program had no unread repartitioned records
-    and no unfinished rebuild when this rebuild began.
+    `identity` is a digest of what is rebuilt. `is_settled` is true if the program had no work left when this rebuild
+    began: no unread records in its repartition topics, and no earlier unfinished rebuild.
     """
 
     identity: str

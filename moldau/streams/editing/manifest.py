@@ -9,15 +9,15 @@ import msgspec
 
 from moldau.streams.aggregation.column_layout import UNEDITED, ColumnLayout
 
-# Increase this when a Moldau release computes different fingerprints (hashes of the code) for the same program. Stored
-# fingerprints of another version count as unknown.
+# Increase this when a Moldau release computes different fingerprints (hashes of the code) for the same program.
+# Fingerprints that were stored with another version number are treated as unknown.
 FINGERPRINT_VERSION = 1
 
 
 class StoredStage(msgspec.Struct, omit_defaults=True):
     """Describes a stage, which is a step that has internal topics.
 
-    A fingerprint is a hash of code. An empty fingerprint is unknown, and the next start fills it in.
+    A fingerprint is a hash of code. If it is empty, it is unknown, and is computed when the program next starts.
 
     Attributes:
         topics: Its internal topics.
@@ -50,9 +50,9 @@ class StoredStage(msgspec.Struct, omit_defaults=True):
     layout: ColumnLayout = UNEDITED
 
     def lacks(self, fields: list[str] | None) -> bool:
-        """Return whether this stage is a join of streams that has not stored all of `fields`.
+        """Return whether this step is a join of streams whose state lacks any of `fields`.
 
-        If `fields` is None, whole values are needed.
+        None stands for all fields.
         """
         return self.fields is not None and (fields is None or not set(fields) <= set(self.fields))
 
@@ -109,8 +109,8 @@ class Manifest(msgspec.Struct):
     rebuilds: int = 0
     unfinished: UnfinishedRebuild | None = None
     output_ids: dict[str, str] = {}  # topic ids, used to detect that an output was recreated
-    # The input offsets that an older Moldau release, which ignores the manifest, had committed when this manifest was
-    # written, by TOPIC-PARTITION. Finding a different offset from such a release shows that it has run again.
+    # Old Moldau releases ignore the manifest. These are the input offsets that such a release had committed when the
+    # manifest was written, by TOPIC-PARTITION. They are used to detect that an old release has run again since.
     legacy_offsets: dict[str, int] | None = None
     declared: dict[str, list[str]] = {}  # the columns and types of SQL tables, by topic
     skipping: list[str] = []  # the topics in `declared` whose unreadable records are or were skipped
@@ -119,7 +119,7 @@ class Manifest(msgspec.Struct):
     # default for these rows.
     lacking: dict[str, dict[str, bool]] = {}
     sent: list[str] = []  # the changelogs that store emitted results, so that these can be retracted
-    partly_sent: list[str] = []  # the changelogs in `sent` that were added later and lack older rows
+    partly_sent: list[str] = []  # the changelogs in `sent` that lack older results because they were added later
     version: int = FINGERPRINT_VERSION
 
     def stored_name(self, name: str) -> str:

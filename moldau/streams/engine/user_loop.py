@@ -31,7 +31,8 @@ class UserLoop:
         self, lifespans: Sequence[Lifespan] = (), sleep: Callable[[float], Awaitable[None]] = asyncio.sleep
     ) -> None:
         self.sleep = sleep
-        self.shared: dict[str, Any] = {}  # shared by a step's partitions; used on the loop's thread
+        # Objects that all partitions of a step share, by step name; used on the loop's thread.
+        self.shared: dict[str, Any] = {}
         self._lifespans = lifespans
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread: threading.Thread | None = None
@@ -119,7 +120,7 @@ class UserLoop:
             await self._stop.wait()
 
     async def _end(self) -> None:
-        """Wait briefly for cancelled calls, and then exit the lifespans."""
+        """Wait briefly for cancelled calls, and then run the user's cleanup code by exiting the lifespans."""
         if self._tasks:
             await asyncio.wait(self._tasks, timeout=_CANCEL_S)
         self._stop.set()

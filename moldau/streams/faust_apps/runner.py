@@ -28,7 +28,8 @@ from moldau.worker.listener import ListenerSecurity, open_listener
 from moldau.worker.tracing import tracer_from_environment
 from moldau.worker.user_code import describe_user_error
 
-# Prefixes of the accepted client settings. Each either has a Faust equivalent or is always present in a `Connection`.
+# Prefixes of the accepted client settings. A setting is accepted if Faust has an equivalent, or if every `Connection`
+# sets it.
 _SUPPORTED = ("bootstrap.servers", "client.id", "log_level", "security.", "sasl.", "ssl.", "enable.ssl.", "https.")
 
 

@@ -1,7 +1,7 @@
 """Calls an `async def` function for each record, and emits the results in the order of the records.
 
-A record stays in the store until its result is emitted. So a commit never waits for a call, and after a restart the
-calls without a committed result are repeated.
+A record stays in the state store until its result is emitted, so a commit never has to wait for a call. After a
+restart, the function is called again for each record whose result was not committed.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from moldau.streams.operators.table_queries import QueryableOperator
 from moldau.streams.operators.versions.spans import cells
 from moldau.streams.state.row_queue import RowQueue
 
-_STARTED_MAX = 4096  # The limit on started calls per partition. It is raised if `concurrency` is high.
+_STARTED_MAX = 4096  # The maximum number of started calls per partition. A high `concurrency` increases it.
 _FIRST_WAIT_S, _LONGEST_WAIT_S = 0.1, 10.0
 
 
@@ -70,8 +70,8 @@ class AsyncOperator(QueryableOperator):
         self._most = max(_STARTED_MAX, 4 * node.concurrency)
         step = context.plan.step
         self._input, self._serde = step.inputs[0].step, ValueSerde(step.value)
-        # `AsyncResults` keeps only the latest result per key. That is not enough if the step computes row versions for
-        # a lookup, because older versions can be retracted too.
+        # `AsyncResults` keeps only the latest result per key. If a later lookup uses several versions of a row, an
+        # older version can be retracted too. `RowResults` is needed in that case.
         reads_table = self._input.is_table and not computes_versions(step)
         self._results = (AsyncResults if reads_table else RowResults)(context.store, self._input)
         may_remove_rows = node.kind != "map" or context.is_tolerant(0)
@@ -158,7 +158,8 @@ class AsyncOperator(QueryableOperator):
         for row in range(frame.height):
             call = self._calls.popleft()
             outcome = self._outcome(call)
-            # Report a failed retraction too, because it may leave an earlier result in the output for good.
+            # Report the failure of a retraction too. The result that it should have removed may stay in the output
+            # forever.
             if isinstance(outcome, Exception):
                 self._context.fail(0, reported_row(frame, row), outcome)
             results.append(outcome if isinstance(outcome, list) else [])

@@ -23,7 +23,7 @@ _BATCH_ROWS = 1 << 16
 class RowMetadata:
     """Adds the stored timestamps and headers of a table's rows to its changes.
 
-    `parts` names the metadata that later steps read. If it is empty, nothing is added.
+    `parts` says which of the two are needed by later steps. If it is empty, nothing is added.
     """
 
     def __init__(self, context: OperatorContext) -> None:
@@ -57,7 +57,8 @@ class RowMetadata:
 class RowChanges:
     """Buffers the changes of a table's rows, and emits them in batches.
 
-    `removal` is the change kind of a removed row. Use RETRACT if a key does not identify a row, as with windows.
+    `removal` is the `ChangeKind` to emit when a row is removed. Use RETRACT if several rows can have the same key, as
+    in a table with windows.
     """
 
     def __init__(self, context: OperatorContext, removal: ChangeKind = ChangeKind.DELETE) -> None:

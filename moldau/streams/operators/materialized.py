@@ -3,8 +3,8 @@
     "r" + key       the values that have this key, oldest first, as a msgpack array; the last one is the row
     "n" + digest    without keys: the number of rows with this content, in msgpack
 
-A key can briefly have several values, because a new value may arrive before the old value's retraction, which comes
-from another partition.
+A key can briefly have several values. The retraction of the old value may come from another partition, and so arrive
+after the new value.
 """
 
 from __future__ import annotations
@@ -94,7 +94,8 @@ class MaterializedRows(StoredTable):
 def _applied(before: Sequence[bytes], changes: Sequence[_Change]) -> list[bytes]:
     """Return a key's values after applying inserts and retractions.
 
-    A retraction that matches no value removes the oldest value. A non-deterministic function can cause that.
+    If a retraction matches no stored value, the oldest value is removed. Such a mismatch can come from a
+    non-deterministic function in an earlier step.
     """
     values = list(before)
     for value, is_insert, _ in changes:

@@ -142,8 +142,8 @@ class _Join(_KeyedTable):
     def _combined(self, pairs: Sequence[Pair]) -> list[Any]:
         """Decode and combine each pair of values.
 
-        The result for the pair (None, None) is None. If both values are dicts and share a key, the result is a
-        TypeError, which is returned and not raised.
+        The pair (None, None) gives None. Two dicts that have a key in common cannot be combined. For such a pair, the
+        list holds a TypeError.
         """
         results = []
         for left, right in zip(
@@ -220,7 +220,7 @@ class MatchFinder:
         self._referrers.update(zip(keys, _is_insert(frame), strict=True))
 
     def advance(self, _progress: InputProgress, now_ms: int) -> TimeProgress:
-        """Apply the buffered changes of right rows and references, and emit the affected matches."""
+        """Apply the buffered changes of both tables, and emit the right row for each affected left row."""
         referrers, rights, self._referrers, self._rights = self._referrers, self._rights, {}, {}
         store = self._store
         for key, value in rights.items():
@@ -243,9 +243,10 @@ class MatchFinder:
 
 
 class ForeignKeyJoin(_Join):
-    """The second half of a foreign key join: it combines each left row with the match for its foreign key.
+    """The second half of a foreign key join: it combines each left row with the right row that it refers to.
 
-    Matches may arrive in any order. A row keeps its previous result until the match for its current key arrives.
+    `MatchFinder` sends the right rows, which are called matches and may arrive in any order. After its foreign key
+    changes, a left row keeps its previous result until the new match arrives.
     """
 
     def __init__(self, node: ForeignKeyJoinNode, context: OperatorContext) -> None:
@@ -274,7 +275,7 @@ class ForeignKeyJoin(_Join):
         return group_keys(evaluated(fields, self._on)).to_list()
 
     def advance(self, _progress: InputProgress, now_ms: int) -> TimeProgress:
-        """Apply the buffered left rows and matches, and emit the joined rows that changed."""
+        """Apply the buffered left rows and their matching right rows, and emit the joined rows that changed."""
         lefts, matches, self._lefts, self._matches = self._lefts, self._matches, {}, defaultdict(list)
         keys, changes = list({**lefts, **matches}), []
         for key, stored in zip(keys, self._store.get_many(keys), strict=True):

@@ -16,7 +16,7 @@ _REMEMBERED_MAX = 10_000
 
 
 class RouteTargets:
-    """Caches which topics exist. Each session has a new cache, so a deleted topic is checked again."""
+    """Caches which topics exist. Each `WorkerSession` starts with an empty cache, so it notices deleted topics."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection

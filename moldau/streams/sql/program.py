@@ -145,7 +145,7 @@ class SqlProgram:
         return source
 
     def _query(self, statement: Statement, name: str, *, is_file: bool) -> Stream:
-        """Add the steps of a script's final SELECT, and return its rows as a stream."""
+        """Add the processing steps for the SELECT at the end of a script, and return its rows as a stream."""
         query = self._parsed(statement)
         if is_file or not isinstance(query, exp.Query):
             kinds = "CREATE TABLE, CREATE VIEW, CREATE FUNCTION and SET TimeZone"
@@ -166,7 +166,7 @@ class SqlProgram:
     def _translated(
         self, query: exp.Expr, names: Sequence[str], translation: Translation
     ) -> tuple[Relation, dict[str, str]]:
-        """Add the steps of a query. Return its relation, and the field of each result column."""
+        """Translate a query into processing steps. Return its relation, and the field that holds each result column."""
         node, columns = Binder(translation, self._tables).derived_table(query, "", names)
         fields = {column.name: column.field for column in columns}
         return translation.build(node, fields.values()), fields

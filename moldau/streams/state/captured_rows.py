@@ -1,9 +1,9 @@
 """Stores the rows of a captured table, and applies database change events to them.
 
-A truncate or the end of a snapshot is a "cutoff": it removes the rows from before it. A cutoff arrives in one source
-partition, while the others may be ahead or behind. Each row therefore stores its origin: the connector, table and
-position of its event. This identifies the rows from before a cutoff, even if they arrive after it. Rows of other tables
-and connectors in the same topic are kept.
+A truncate or the end of a snapshot is called a "cutoff", because it removes all older rows. A cutoff arrives in only
+one source partition, so older rows from other partitions may arrive after it. To recognize them, each row stores its
+origin: the connector, table and position of its change event. A cutoff does not affect rows of other tables and
+connectors in the same topic.
 
 An update may omit large unchanged values (PostgreSQL's TOAST). They are filled in from the stored row.
 """
@@ -83,7 +83,7 @@ class CapturedRows:
         return self._removals.cursor is not None
 
     def sweep(self, most: int) -> int:
-        """Check the next `most` rows, and delete those that a truncate or snapshot has removed.
+        """Check the next `most` rows, and delete the rows that a truncate or a newer snapshot has made obsolete.
 
         Return the number of rows checked.
         """
@@ -104,8 +104,9 @@ class CapturedRows:
     def stop_waiting(self, unread: Collection[int]) -> None:
         """Complete the snapshots whose missing rows can no longer arrive.
 
-        `unread` lists the source partitions that still have records. If all of them are past a snapshot's end, the
-        missing rows must have been removed by compaction, retention or a transform.
+        `unread` lists the source partitions that still have unread records. If each of them has been read past a
+        snapshot's end, no more rows of that snapshot can arrive. They must have been removed by compaction, retention
+        or a transform.
         """
         for snapshot in list(self._removals.snapshots.values()):
             if snapshot.end is not None and set(unread) <= set(snapshot.passed):
@@ -116,7 +117,7 @@ class CapturedRows:
         origin, row, stored = change.origin, change.row, self._store.get(ROW_PREFIX + key)
         old = None if stored is None else self._unless_gone(key, captured_format.decode_row(stored))
         if old is not None and old.origin.partition != origin.partition and old.origin.order > origin.order:
-            return  # Ignore a late event from the partition that the key used before partitions were added.
+            return  # Ignore a late event from the key's old partition. Keys move when partitions are added.
         if row is not None and change.unchanged:
             if old is None and self._cutoff_after(origin) is not None:
                 return
@@ -148,7 +149,7 @@ class CapturedRows:
             self._store.put(ROW_PREFIX + key, captured_format.encode(row))
 
     def _unless_gone(self, key: bytes, stored: StoredRow) -> StoredRow | None:
-        """Return the stored row. If a truncate or snapshot has removed it, delete it and return None."""
+        """Return the stored row. If a truncate or newer snapshot has made it obsolete, delete it and return None."""
         if not self._removals.cutoffs or (cutoff := self._cutoff_after(stored.origin)) is None:
             return stored
         self._store.delete(ROW_PREFIX + key)
@@ -197,8 +198,8 @@ def _scope(cutoff: EventOrigin) -> tuple[int, int]:
 def _precedes(row: EventOrigin, cutoff: EventOrigin) -> bool:
     """Return whether a row comes before a truncate or snapshot end, and is therefore removed by it.
 
-    Rows of other connectors and tables in the same topic are not affected. A snapshot covers all its connector's
-    tables.
+    A topic may have rows of several connectors and tables. A truncate affects only its own table, and a snapshot
+    affects all tables of its own connector.
     """
     if any(own and other and own != other for own, other in zip(_scope(row), _scope(cutoff), strict=True)):
         return False

@@ -1,6 +1,6 @@
-"""An ordered map of byte strings that tracks its changes, and spills to disk when its memory budget says so.
+"""An ordered map of byte strings that tracks its changes, and spills to disk if memory runs short.
 
-_before    the old values of the keys that this transaction has changed, which queries read
+_before    the committed values of the keys changed in this transaction; queries still see these values
 _values    the entries written since the last spill; None hides an entry on disk
 _disk      the entries written before the last spill
 _queried   the sorted committed keys of `_values`; built by the first range query and dropped by a spill
@@ -50,13 +50,14 @@ class OrderedMap:
         self._values: dict[bytes, bytes | None] = {}
         self._sorted: SortedKeys | None = None  # the sorted live keys of `_values`; built by the first range scan
         self._before: dict[bytes, _Stored] = {}
-        self._taken: dict[bytes, _Stored] = {}  # `_before`, between `take_changes` and the commit
+        self._taken: dict[bytes, _Stored] = {}  # holds the entries of `_before` from `take_changes` until the commit
         self._queried: SortedKeys | None = None
-        # For each query that is building its index, the keys committed meanwhile.
+        # A query sorts the keys without holding the lock. For each such query, this lists the key changes that were
+        # committed during the sort.
         self._missed: dict[object, list[_KeyChange]] = {}
         self._disk: DiskStore | None = None
-        # Maps a range's start to the key at which a disk scan can begin. All disk entries in between are overridden by
-        # `_values`.
+        # Maps the start of a range to a later key at which a disk scan can begin. The disk entries between the two keys
+        # are outdated, because they were changed or deleted in `_values`.
         self._skips: dict[bytes, bytes] = {}
         self.get: Callable[[bytes], bytes | None] = self._values.get
         if budget is not None:
@@ -114,8 +115,9 @@ class OrderedMap:
     def _spilled(self, disk: DiskStore, start: bytes, stop: bytes, reverse: bool, most: int) -> dict[bytes, bytes]:
         """Return the first `most` entries of a range from disk, skipping keys that were changed or deleted in memory.
 
-        If the range starts with such keys, remember where they end, so that the next call need not read them. This
-        matters for indexes by time: each commit reads them from the start, and deletes the oldest entries.
+        If the range starts with skipped keys, remember the last of them, so that the next call can start there. This
+        speeds up indexes that are sorted by time. Each commit reads such an index from the start, and deletes its
+        oldest entries.
         """
         begin = start if reverse else self._skips.get(start, start)
         entries: dict[bytes, bytes] = {}

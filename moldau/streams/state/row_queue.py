@@ -3,7 +3,7 @@
     "Q" + name                    a `QueuePosition` in msgpack; absent while the queue is empty
     "q" + name + chunk number     the rows of one chunk, as an Arrow IPC stream
 
-A chunk is written at most once, and not at all if it is consumed before the next `save`.
+Chunks are never rewritten. A chunk that is consumed before the next `save` is not written at all.
 """
 
 from __future__ import annotations
@@ -80,7 +80,7 @@ class RowQueue:
         return min([self._at.first_time, *(time for _, time in self._at.dips)])
 
     def limited(self, progress: TimeProgress) -> TimeProgress:
-        """Return the time progress capped at the earliest queued row."""
+        """Return `progress` with its times lowered, if necessary, to the time of the earliest queued row."""
         if not len(self):
             return progress
         return TimeProgress(min(progress.shown, self.earliest), min(progress.closing, self.earliest))

@@ -1,8 +1,8 @@
 """Decides when to take snapshots of local state, and which snapshots a restart may use.
 
-The processing loop only copies a few references, and a thread writes the files. The snapshot of a spilled store
-consists of hard links. A failed or unusable snapshot is logged and costs only time, because the changelog has all
-state.
+The processing loop only copies a few references, and a thread writes the files. State that has spilled to disk is saved
+by hard-linking its files. A failed or unusable snapshot is logged. It only slows down the next restart, because the
+changelog has all state.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ logger = logging.getLogger("moldau.streams")
 
 # Unchanged state is saved again after this time, because a snapshot expires; see `_too_old`.
 _REFRESH_MS = 3_600_000
-# The time between snapshots is at least this many times the duration of writing them.
+# After writing snapshots, wait at least this many times as long as the writing took.
 _MIN_PAUSE_FACTOR = 10
 _LAST_WRITE_S = 10.0
 
@@ -59,7 +59,7 @@ class Stateful(Protocol):
 
     @property
     def offset(self) -> int:
-        """The changelog offset before which all records are included in the state."""
+        """The offset up to which the changelog has been applied to the state, exclusive."""
 
     def snapshot(self) -> PendingSnapshot:
         """Return a snapshot of the state as of the last commit."""
@@ -76,7 +76,8 @@ class ChangelogExtent(NamedTuple):
 class StateSnapshotManager:
     """Takes periodic snapshots of state, and finds usable ones at a restart. It is not thread-safe.
 
-    An `interval_ms` of 0 disables snapshots. `fingerprints` is called on the thread that writes them.
+    An `interval_ms` of 0 disables snapshots. The function `fingerprints` reads the checksums of changelog records. It
+    is called on the thread that writes the snapshots.
     """
 
     def __init__(
@@ -96,7 +97,7 @@ class StateSnapshotManager:
         self._now_ms = now_ms
         self._due_ms = now_ms() + interval_ms
         self._topic_ids: dict[Partition, bytes] = {}
-        self._saved: dict[Partition, tuple[int, int]] = {}  # offset and time
+        self._saved: dict[Partition, tuple[int, int]] = {}  # the offset and time of each partition's last snapshot
         self._writing: Thread | None = None
         self.tombstones_ms: Callable[[str], int] = lambda _: MAX_SNAPSHOT_AGE_MS  # a topic's delete.retention.ms
 
@@ -105,7 +106,8 @@ class StateSnapshotManager:
     ) -> LoadedSnapshot | None:
         """Return the snapshot of a changelog partition, or None if it is missing or unusable.
 
-        `shape` is the state schema that the program needs. Errors of `fingerprints` are passed on.
+        `shape` is the state schema that the program needs. An error from reading the changelog's fingerprints is not
+        caught.
         """
         self._topic_ids[place] = extent.topic_id
         self._saved.pop(place, None)
@@ -200,7 +202,8 @@ class StateSnapshotManager:
     def _too_old(self, header: SnapshotFileHeader) -> str:
         """Return why a snapshot is too old to use, or an empty string if it is not.
 
-        Compaction eventually removes tombstones, so an old snapshot could bring deleted keys back.
+        Compaction eventually removes tombstones from the changelog. A restore from an older snapshot would miss those
+        deletions, and bring the deleted keys back.
         """
         age_ms, kept_ms = self._now_ms() - header.taken_ms, self.tombstones_ms(header.topic)
         if 2 * abs(age_ms) > kept_ms:  # Allow only half the retention time, in case the brokers' clocks differ.

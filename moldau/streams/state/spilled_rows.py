@@ -1,4 +1,4 @@
-"""The rows of an aggregation that are on disk, in the order of their windows and groups.
+"""Reads and encodes the rows that an aggregation has spilled to disk. They are sorted by window and group.
 
 key    "r" + window + group    value    the length of the changelog key (u32) + that key + the changelog value
 key    "w" + window            value    a decimal number, which is ignored
@@ -47,7 +47,7 @@ class SpilledRows:
     def slices(self, start: pl.DataFrame | None = None) -> Iterator[pl.DataFrame]:
         """Yield the rows in group order.
 
-        `start` is an optional lower bound, with values for the first grouping columns.
+        If `start` is given, begin at that group. It may omit trailing grouping columns.
         """
         entries = self._disk.scan(self._prefix if start is None else self._keys(start)[0], self._end)
         most = _FIRST_SLICE
@@ -122,7 +122,7 @@ def _sortable_with_nulls(column: pl.Series) -> list[bytes]:
 
 
 def _sortable(column: pl.Series) -> list[bytes]:
-    """Encode a column without nulls as sortable bytes. No key is a prefix of a different key."""
+    """Encode each value of a column without nulls as sortable bytes. No encoded value is a prefix of another."""
     if column.dtype.is_nested():
         return [key_prefix(msgspec.msgpack.encode(value)) for value in column.to_list()]
     keys = sort_keys(column)

@@ -387,8 +387,8 @@ def _flags(
 ) -> tuple[list[str], dict[str, str]]:
     """Split a section of the platform file into command-line flags and other settings. `command` validates the flags.
 
-    `wiring` has the flags that `up` sets. Keys in `taken` are skipped, because the caller handles them. A setting's key
-    must contain a dot, except with `free_keys`.
+    `wiring` has the flags that `moldau up` sets itself. Keys in `taken` are skipped, because the caller handles them.
+    Any other key that is not a flag becomes a setting. Such a key must contain a dot unless `free_keys` is true.
     """
     options = {name[2:]: param for param in command.params if isinstance(param, click.Option) for name in param.opts}
     keys = [name for name in options if name not in _RESERVED and len(name) > 1]

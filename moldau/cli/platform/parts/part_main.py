@@ -59,7 +59,7 @@ def _imported_files() -> list[str]:
 
 
 def _report_imports(control: socket.socket, checked: CheckResult) -> None:
-    """Report modules that the user's functions import while they run."""
+    """Keep telling `moldau up` about newly imported files, because a user's function may import a module late."""
     count = len(sys.modules)
     while True:
         time.sleep(_IMPORTS_POLL_S)

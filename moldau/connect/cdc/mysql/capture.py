@@ -178,9 +178,7 @@ class Capture:
         self._begin(tables, is_repeated=True)
 
     def _stop_reading(self) -> None:
-        """Close the binlog stream and the snapshot, and discard any incremental snapshot rows that were not
-        sent yet.
-        """
+        """Close the binlog stream and the snapshot. Discard the unsent rows of an incremental snapshot."""
         for reader in (self._stream, self._snapshot):
             if reader is not None:
                 reader.close()
@@ -189,7 +187,8 @@ class Capture:
     def _continue_snapshot(self, progress: Progress) -> None:
         """Continue an unfinished snapshot in a new transaction.
 
-        The binlog is first streamed up to the position at which that transaction sees the database.
+        The new transaction sees a later state of the database. The binlog is therefore read up to that state before the
+        snapshot continues.
         """
         self._stop_reading()
         self._snapshot = Snapshot(self._settings, self._server, self._catalog, progress)
@@ -217,7 +216,7 @@ class Capture:
         self._incremental.read_added_columns(tables, self._migrations.columns)
 
     def _learn_tables(self, position: Position, tables: list[TableId]) -> None:
-        """Look up table definitions in the catalog, for the tables that have none in the stored offset."""
+        """Read the table definitions that the stored offset lacks from the database's catalog."""
         migrations = self._migrations
         if migrations.known.is_stored:
             tables = self._settings.added_since(position.get(_LISTS, self._lists), tables)
@@ -350,8 +349,8 @@ class Capture:
         self._migrations.reached(stream.reached)
         if not settings.once:
             self._migrations.cascades.step()
-        # In a one-time run, tables that a cascade has changed are read again only once, at the end. Otherwise new
-        # cascades could keep the run from ending.
+        # A table that a foreign key cascade has changed must be read again. A one-time run does that only once, at the
+        # end. Otherwise new cascades could keep the run from ending.
         elif not self._has_reached_end and stream.reached >= self._end:
             self._has_reached_end = True
             self._migrations.cascades.step(at_once=True)
@@ -370,7 +369,8 @@ class Capture:
     def _batch(self, is_urgent: bool) -> SourceBatch | None:
         """Return the collected records with the current position, or None if there is nothing to store yet.
 
-        A position without records is returned only at intervals, or at once with `is_urgent`.
+        If there are no records, an empty batch is returned from time to time to store the position. `is_urgent` returns
+        that batch at once.
         """
         self._records += self._incremental.complete(self._records, is_suspended=self._snapshot is not None)
         if not (self._records or is_urgent or time.monotonic() >= self._offset_due_s):

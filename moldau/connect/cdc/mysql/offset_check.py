@@ -4,8 +4,8 @@ Each offset has a fingerprint: the time when its binlog file was created, and th
 has captured. A server starts a new binlog file whenever it is restored or reset. So if the server still has the same
 file, the offset is valid.
 
-With GTIDs, the file may be purged or belong to another server. The server must then have the offset's GTIDs, and the
-last GTID must still stand for the same transaction.
+With GTIDs, the connector can also resume if that file was purged, or on another server. The server must then have all
+GTIDs of the offset, and the last GTID must still identify the same transaction.
 """
 
 from __future__ import annotations
@@ -26,7 +26,8 @@ from moldau.connect.records import Position
 from moldau.core.base.errors import ConfigError
 
 _FINGERPRINT = "moldau_fingerprint"
-# The limit on a search for a GTID. A search is needed because a replica may commit transactions in another order.
+# The maximum number of binlog events to search for a GTID. The search is needed because a replica may commit
+# transactions in a different order than its source.
 _SEARCHED_EVENTS_MAX = 100_000
 _SEARCHED_SOURCES_MAX = 4
 _EARLY_EVENTS = 1000
@@ -50,7 +51,7 @@ class ServerHistory:
     def __init__(self, settings: BinlogSettings, server: Server, position: Position | None) -> None:
         self._settings = settings
         self._server = server
-        self._place: Place | None = None  # the place that the fingerprint describes
+        self._place: Place | None = None  # the binlog position that the fingerprint describes
         self._fingerprint = Fingerprint()
         self._trail: Trail | None = None
         if position is not None and _FINGERPRINT in position:
@@ -150,8 +151,11 @@ class ServerHistory:
     def _require_transactions(self, place: Place, last: TransactionMark | None) -> TransactionMark | None:
         """Check that the server has the offset's GTIDs, and that the last GTID still stands for the same transaction.
 
-        Return the server's fingerprint of `last`, or None if its binlog no longer has that transaction. If the check
-        fails, raise HistoryLost, or ConfigError for a replica that may still catch up.
+        `last` is the stored fingerprint of that transaction. Return the fingerprint as read from this server, or None
+        if its binlog no longer has the transaction.
+
+        Raise HistoryLost if the check fails. Raise ConfigError instead if the server is a replica that may still catch
+        up.
         """
         gtids, gtid = GtidSet(place.gtids or ""), last.gtid if last else None
         if missing := gtids.missing_from(self._server.executed_gtids(), gtid):

@@ -137,8 +137,8 @@ class GtidSet:
     def missing_from(self, executed: str, last: str | None) -> str | None:
         """Check that a server has executed this set and the GTID `last`. Return a missing GTID, or None.
 
-        `executed` is the server's GTID set. Transactions before the server's first known transaction are ignored,
-        because the server may have been set up later.
+        `executed` is the server's GTID set. Transactions that are older than everything in that set are ignored,
+        because the server may have been set up after them.
         """
         # The ranges of executed transaction numbers, by server UUID (MySQL) or by domain and server id (MariaDB).
         known: dict[str, list[tuple[int, int]]] = {}

@@ -1,7 +1,7 @@
-"""Turns binlog events into records, and tracks the binlog position after the records that are ready to send.
+"""Turns binlog events into records, and tracks the binlog position that those records have reached.
 
-Some events cannot become records, such as a change that was logged as a statement. They stop the task by default. If
-`event.processing.failure.handling.mode` skips such a change, its table is read again.
+Some events cannot become records, such as a change that was logged as a statement. They stop the task by default. With
+`event.processing.failure.handling.mode`, such a change can be skipped. A new snapshot of its table is then taken.
 """
 
 from __future__ import annotations
@@ -68,8 +68,8 @@ _THREAD_SPECIFIC = 4  # a flag in the header of a QUERY event
 class Stream:
     """Reads the binlog from a given position, and collects the resulting records in `records`.
 
-    If a `snapshot` is given, the stream only catches up to the snapshot's position. On the way, it skips the changes of
-    rows that the snapshot has not read yet.
+    If a `snapshot` is given, the stream stops at the snapshot's binlog position. It skips changes to rows that the
+    snapshot has yet to read, because the snapshot will include those changes.
     """
 
     def __init__(
@@ -94,7 +94,8 @@ class Stream:
         self._gtids = None if place.gtids is None else GtidSet(place.gtids)
         self._metadata = TransactionMetadata(settings) if settings.transaction_metadata else None
         self._resumed: Place | None = place
-        self._counts_annotations = place.server_id is None  # Debezium's offsets count annotation events
+        # In an offset that Debezium wrote, the event count includes annotation events (the SQL text of row changes).
+        self._counts_annotations = place.server_id is None
         self._transaction: Transaction | None = None
         self._tables = MappedTables(settings, server, self._charsets, migrations, self._metadata, snapshot)
         self.place = place
@@ -236,7 +237,10 @@ class Stream:
         self._tables.by_number.clear()
 
     def _release(self, transaction: Transaction) -> None:
-        """Move a transaction's buffered records to the output, and run its requests from the signal table."""
+        """Move a transaction's buffered records to the output.
+
+        Carry out the signals that it wrote to the signal table.
+        """
         self.size += transaction.held_bytes
         self.records += transaction.release()
         while transaction.signals:
@@ -290,8 +294,8 @@ class Stream:
             for table in named:
                 self._migrations.cascades.changed_by_statement(table)
         elif kind == "TEMPORARY" and not settings.captures(statement.effects[0].table):
-            # Ignore temporary tables. Any other DDL makes an incremental snapshot read its current chunk again. If
-            # temporary tables did that too, the snapshot might never advance.
+            # Ignore DDL on temporary tables. Other DDL makes an incremental snapshot read its current chunk again.
+            # Temporary tables can be so frequent that the snapshot would never advance.
             return
         elif kind == "GRANT":  # new privileges may make more foreign keys visible in the catalog
             self._tables.forget_definitions()
@@ -324,9 +328,9 @@ class Stream:
             )
 
     def _is_unread(self, table: TableId) -> bool:
-        """Return whether a running snapshot has not started this table yet.
+        """Return whether a snapshot is running and has not begun to read this table.
 
-        The table's changes are skipped until then.
+        Changes to such a table are skipped, because the snapshot will include them.
         """
         if self._snapshot is None or not self._settings.snapshots(table) or self._settings.snapshot_select(table):
             return False
@@ -413,8 +417,8 @@ class Stream:
             for identity in identities:
                 self._incremental.changed(identity)
             return
-        # The settings may suppress this change's record, so dropping the row from the chunk could lose it. Update the
-        # row instead.
+        # The settings may filter out this change. If the row were also dropped from the chunk, it would never be sent.
+        # Update the row instead.
         for at in range(1, len(images), 2) if op == "u" else range(len(images)):
             if op == "u" and identities[at - 1] != identities[at]:
                 self._incremental.changed(identities[at - 1])

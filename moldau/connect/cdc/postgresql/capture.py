@@ -59,7 +59,8 @@ class Capture:
         self._has_read_chunk = False  # if the last step read a chunk, the next step does not wait for the stream
         self._returned: Position | None = None
         self._has_ended = False  # whether a one-time run has returned everything that was in the log at its start
-        self._has_taken_last_reads = False  # whether a one-time run has queued its final re-reads
+        # Whether a one-time run has queued its last snapshots of tables that must be read again.
+        self._has_taken_last_reads = False
         self._quiet_commit_due_s = self._refresh_due_s = 0.0
 
     def start(self, position: Position | None) -> None:
@@ -305,7 +306,7 @@ class Capture:
             self._await_writers()
 
     def _with_hidden_keys(self) -> Iterator[TableId]:
-        """Yield the tables that are due to be read again, because an update may have changed a key unnoticed.
+        """Yield the tables that need a new snapshot, because the stream may not have shown a change of a key.
 
         If the user has no right to read such a table, only a warning is logged, because keys rarely change.
         """
@@ -323,11 +324,11 @@ class Capture:
                 yield table
 
     def _announced(self, table: TableId, lacks_key: bool) -> None:
-        """Refresh the list of captured tables if the stream announces an unknown table, or changes that lack a key.
+        """Refresh the captured tables when the stream reports an unknown table, or a table whose changes lack a key.
 
-        Someone else may have added the table to the publication. The table's snapshot must be opened before its changes
-        are processed. Otherwise a new row could be sent twice, by the stream and by the snapshot. Without a key,
-        consumers could not detect that duplicate.
+        Someone else may have added the table to the publication. Its snapshot is opened here, before any of its changes
+        is processed. Otherwise a new row could be sent twice, by the stream and by the snapshot. If the table has no
+        key, consumers could not detect that duplicate.
         """
         if lacks_key or (table not in self._captured and not self._publication.has_all_tables):
             self._refresh()
@@ -337,8 +338,8 @@ class Capture:
 
     def _read_snapshot(self, snapshot: Snapshot) -> list[SourceRecord]:
         """Return the next records of the blocking snapshot, and close it when it is finished or outdated."""
-        # The stream may already have delivered changes after the snapshot's LSN, which were discarded. Close the
-        # stream, so that it restarts at that LSN and delivers them again.
+        # Changes after the snapshot's LSN may already have been received and discarded. Close the stream, so that it
+        # restarts at that LSN and delivers them again.
         self._close_stream()
         try:
             records = snapshot.read()

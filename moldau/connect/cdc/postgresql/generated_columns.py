@@ -1,4 +1,4 @@
-"""Adds generated columns to change events, because snapshots have these columns but the stream does not.
+"""Adds the values of generated columns to change events, because the replication stream lacks them.
 
 PostgreSQL sends stored generated columns only from version 18 on, and never sends virtual columns. Their values are
 therefore read from the current table, with one query for many changes.
@@ -28,7 +28,8 @@ _UNFETCHED = "the generated columns of some changes could not be fetched"
 class GeneratedColumns:
     """Fetches generated columns for the changes of a table that has a key.
 
-    An instance is valid for one definition of the table. `table` is that definition plus the generated columns.
+    An instance is valid until the table's columns change. Its attribute `table` describes the streamed columns plus the
+    generated columns.
     """
 
     def __init__(self, context: TableContext, streamed: CapturedTable, columns: Sequence[ColumnFacts]) -> None:

@@ -58,8 +58,8 @@ class ReplicationStream:
     def receive(self, most: int, wait_s: float) -> list[bytes]:
         """Return up to `most` messages, waiting up to `wait_s` for the first.
 
-        Raise StoredStop if the publication did not exist when a change was made. Raise ConnectionError or psycopg.Error
-        if the stream has ended.
+        Raise StoredStop if the stream reaches a change that was made while the publication did not exist. Raise
+        ConnectionError or psycopg.Error if the stream has ended.
         """
         try:
             messages = self._receive(most, wait_s)

@@ -29,8 +29,9 @@ class RowOrder:
 
     @classmethod
     def of(cls, table: StoredTable, available: Sequence[str]) -> RowOrder:
-        """Return the order in which to read a table: by key if all key columns are `available`, and otherwise
-        by hash.
+        """Return the order in which to read a table.
+
+        Rows are sorted by key if all key columns are in `available`, and otherwise by a hash of the row.
         """
         key = table.facts.row_key
         has_key = bool(key) and {*key} <= {*available}

@@ -98,9 +98,9 @@ def _json_type(schema: Schema, mapping: JsonMapping) -> dict[str, Any]:
 
 
 def keep_dropped_properties(schema: dict[str, Any], before: Any) -> None:
-    """Add the properties that `schema` has dropped since its earlier version `before`, and make them optional.
+    """Copy the properties that `schema` lacks from its earlier version `before`, and make them optional.
 
-    Removing a property from a closed object would be an incompatible change.
+    Removing a property would be an incompatible change if the object allows no additional properties.
     """
     schema, before = _not_null(schema), _not_null(before)
     if not isinstance(before, dict):

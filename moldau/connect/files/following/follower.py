@@ -4,9 +4,11 @@ A generation is the content of one file, from its first byte on. Rotating a log 
 with its generation and its byte range [start, end). A caller that stores the position of the last line can tell a new
 follower where to resume.
 
-After a crash only those positions remain. A new follower searches for the file of each generation. It accepts a file
-only if the first bytes and the last line read are still at their offsets. A running follower uses the same search, so
-it need not keep idle files open. Rotated files are identified by the path of their log, which is called the key.
+After a crash, only the stored positions remain. A new follower searches for the file of each generation. It recognizes
+a file by two things: its first bytes, and the last line that was read from it. A running follower uses the same search,
+so it need not keep idle files open.
+
+A log's path, such as `app.log`, is called its key. Its rotated files have the same key.
 
 The follower consists of these components:
 
@@ -32,7 +34,8 @@ from moldau.connect.files.watching.discovery import MANY_FILES, FileFinder, File
 from moldau.connect.files.watching.watched_files import Changes, WatchedFiles
 
 MAX_GENERATIONS = 200  # how many successive files are remembered for one log
-# After this idle time, an unterminated last line is kept in memory, in case its file is deleted or overwritten.
+# If a file is idle for this long and its last line has no line end, that line is copied to memory. It then survives if
+# the file is deleted or overwritten.
 _SETTLED_MS = 1_000
 
 # While there is a backlog, the files are scanned again only after this many bytes per followed file were read. This
@@ -92,7 +95,8 @@ class FileFollower:
     def has_ended(self, key: str, generation: str) -> bool:
         """Return whether one file of a log was rotated or deleted, and has been read to its end.
 
-        `key` identifies the log, and `generation` the file's content.
+        `key` is the log's path. `generation` is the id of one of its files, which stays the same when the file is
+        renamed.
         """
         files = self._context.trackers.holders(key, generation)
         return not any(file.offset < file.stat.size or (file.matched and file.path == key) for file in files)
@@ -186,8 +190,8 @@ class FileFollower:
                 continue
             may_be_replaced = not (once or tracker.was_copy_sought) and tracker.key in self._finder.matched
             if may_be_replaced and trackers.is_deleted(tracker):
-                # Search once more before giving up this deleted file. rsync delivers the new log first, and only later
-                # the rotated file that has this file's last lines.
+                # Search once more before giving up on this deleted file. If rsync copies the logs, it first replaces
+                # the current file. The rotated file, with the remaining lines of the deleted file, arrives later.
                 tracker.was_copy_sought = True
                 self._context.searches.note_move(tracker.key, now_ms)
             elif has_last_line and size < POLL_BYTES and (block := self._reader.last_line(tracker)):

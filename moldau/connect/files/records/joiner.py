@@ -29,8 +29,8 @@ from moldau.connect.files.records.stack_traces import MultilineRule
 
 logger = logging.getLogger("moldau.connect")
 
-# The buffer of one file is limited to this many records of the maximum size. It always has room for two lines of the
-# maximum size.
+# The buffer of one file holds at most this many records of the maximum size. The limit is raised if two lines of the
+# maximum size would not fit.
 _HELD_RECORDS = 8
 _HELD_FILES = 8  # all files together hold back at most this many times the limit of one file
 
@@ -92,10 +92,12 @@ class _File:
 
 @dataclass(eq=False)
 class RecordJoiner:
-    """Joins the records of all followed files. Without `unwrap`, lines are plain text.
+    """Joins the lines of all followed files into records.
 
-    A line or multiline record of more than `line_bytes` becomes several records. `too_long(key, is_line)` is then
-    called.
+    `unwrap` removes a container runtime's metadata from a line. Without it, lines are plain text.
+
+    A line or multiline record of more than `line_bytes` becomes several records. The callback `too_long(key, is_line)`
+    reports this.
     """
 
     unwrap: Unwrap | None
@@ -189,7 +191,7 @@ class RecordJoiner:
             yield fragment
 
     def _take(self, file: _File, fragment: Fragment, number: int, now_ms: int) -> None:
-        """Append a fragment to its stream's current line, and end the line if it is complete or too long."""
+        """Append a fragment to the current line of stdout or stderr. End the line if it is complete or too long."""
         text, continues, stream, time_ms, attributes = fragment
         file.time_ms = time_ms
         record = file.partial.pop(stream, None)
@@ -250,7 +252,7 @@ class RecordJoiner:
         file.multiline[record.stream] = record
 
     def _close(self, file: _File, stream: str | None) -> None:
-        """End a stream's partial line and its open multiline record, so that they can be released."""
+        """End the unfinished line and multiline record of `stream` (stdout or stderr), so that they can be sent."""
         if (record := file.partial.pop(stream, None)) is not None:
             self._end_line(file, record, is_whole=False)
         if (record := file.multiline.pop(stream, None)) is not None:
@@ -275,8 +277,8 @@ class RecordJoiner:
     def _count_before_cut(self, file: _File) -> int:
         """Return how many of a file's held records can be released as the next batch.
 
-        A batch may end only between two lines that no record spans. Use the last such place within `batch_size`
-        records. If there is none, use the first such place after them.
+        Records from stdout and stderr can overlap in the file, and a batch must not end inside any record. Choose the
+        largest such batch of at most `batch_size` records. If there is none, choose the smallest larger batch.
         """
         count, reach = 0, -1
         for number, record in enumerate(file.records):

@@ -72,8 +72,8 @@ _CONTINUATIONS: dict[str, Sequence[tuple[Sequence[str], str, str]]] = {
     ],
     "postgresql": [((TEXT,), r"\t", TEXT)],
 }
-# Patterns that apply only to a record's first line, with the state that they set. The transitions from TEXT also apply
-# to a first line.
+# Patterns for a record's first line, each with the state in which the record then starts. A first line is also tested
+# against the transitions from the state TEXT.
 _BEGINNINGS = {
     "java": [('Exception in thread "', "message"), (JAVA_HEADER.pattern, "java_header")],
     "python": [(r'  File ".*", line \d+$', "python"), ("Fatal Python error: ", "python_message")],

@@ -29,7 +29,7 @@ from moldau.connect.files.rotations.search_state import ExaminedFiles, SearchCon
 from moldau.connect.files.rotations.unread import UnreadRotations
 from moldau.connect.files.watching.discovery import MANY_FILES
 
-# How much newer than the current log a rotated file may be, because of late writes or compression.
+# A rotated file may be this much newer than the current file, because of late writes or compression.
 _CLOSING_NS = 60 * 10**9
 
 
@@ -42,7 +42,7 @@ class RotationSearch:
     def __init__(self, context: SearchContext, listings: DirectoryListings, key: str, since_ms: int) -> None:
         self.log = SearchedLog(context, listings, key, since_ms)
         self.files = ExaminedFiles(self.log)
-        self.skipped: list[str] = []  # recent files that may be rotations, but are not read
+        self.skipped: list[str] = []  # recent files that may be rotated files of this log, but are not read
         self.current_head = b""  # the first bytes of the current file before the search, if none of it was read
         self._context = context
         self._locator = GenerationLocator(self.log, self.files)
@@ -67,7 +67,7 @@ class RotationSearch:
 
     @property
     def lost(self) -> str | None:
-        """The id of the log's most recently read file, if it cannot be found and the loss still needs a warning."""
+        """The id of the log's most recently read file if it is missing and that was not reported yet, or else None."""
         missing = self._locator.missing
         return missing if missing in self.log.positions and missing not in self._context.generations.closed else None
 
@@ -89,7 +89,7 @@ class RotationSearch:
         return {self.log.path_beside(path) for path in paths} - {self.log.key}
 
     def is_settled(self, later: DirectoryListings) -> bool:
-        """Return whether later listings agree with this search. If not, the search may have missed a file."""
+        """Return whether the folders still have the files that this search saw. If not, it may have missed a file."""
         folders = {os.path.dirname(path) for path in (self.log.key, self.log.target, *self._unread.rotations)}
         if self.files.saw_move or self._layout_in(self.log.listings, folders) != self._layout_in(later, folders):
             return False
@@ -133,9 +133,9 @@ class RotationSearch:
         self.skipped += [*self._possible_in_other_folders(), *self._possible_with_unusual_names(watched_ms)]
 
     def _possible_in_other_folders(self) -> Iterator[str]:
-        """Yield the recent files in other folders that are named like rotations of this log.
+        """Yield the recent files in other folders that are named like rotated files of this log.
 
-        This applies only if too little of the log was read to recognize its rotations by their content.
+        This is done only if too little of the log was read to recognize its files by their content.
         """
         log, listings = self.log, self.log.listings
         if log.has_little_content() and log.exists and not listings.is_rotated_nearby(log.key):
@@ -147,7 +147,7 @@ class RotationSearch:
     def _possible_with_unusual_names(self, watched_ms: int) -> Iterator[str]:
         """Yield the recent files near the last known rotated file, if that file has an unusual name.
 
-        The names of later rotations cannot be derived from such a name, so any recent file may be a rotation.
+        Such a name does not show how later rotated files are named, so any recent file could be one of them.
         """
         log, stats, last = self.log, self.files.stats, self._locator.last_path()
         if last is None or log.current is None or self.files.is_current(last):
@@ -160,7 +160,7 @@ class RotationSearch:
         stems = [name for name in log.file_names if rotation_names.around_stem(os.path.basename(last), name)]
         listing = log.listings.of(os.path.dirname(last))
         others = {path: listing.files[path] for path in (listing.named_after(stems[0]) if stems else listing.files)}
-        # In dated folders, all rotations have the same name: 2026-11-24/app.log
+        # With a folder for each date, all rotated files have the same name, as in 2026-11-24/app.log.
         others |= {path: stat for path, stat in stats.items() if os.path.basename(path) == os.path.basename(last)}
         for path, stat in others.items():
             is_known = stat.id in self._context.trackers.by_id or path in self._unread.rotations
@@ -202,9 +202,9 @@ def was_copied_and_rewritten(
 ) -> bool:
     """Return whether a log was copied, truncated and filled with the same content again, as by a daily job.
 
-    This concerns a log that was modified after the copy was made. If lines had only been appended, the log would
-    contain the whole copy and be longer. So it was rewritten if it equals the copy, or if it lacks the copy's last
-    lines.
+    The log is compared with a copy that was made before its last change. If that change had only appended lines, the
+    log would start with the whole copy and be longer. So the log was rewritten if it equals the copy, or if it lacks
+    the copy's last lines.
     """
     stat, position = tracker.stat, tracker.position
     if position is None or tracker.path != tracker.key or stat.modified_ns <= position.seen_ms * 1_000_000:

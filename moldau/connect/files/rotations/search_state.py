@@ -33,7 +33,8 @@ class SearchContext:
     generations: FileGenerations
     trackers: TrackedFiles
     track: Callable[[str, FileId, str, str | None], None]
-    # Maps a path such as old/app.log to the log whose rotated files go to that folder.
+    # Returns the log whose rotated files are moved to another folder. Its argument is that folder joined with the log's
+    # file name, such as old/app.log.
     owner_of: Callable[[str], str | None]
     left_out: dict[str, str]
     finished_gzips: dict[str, FileStat] = field(default_factory=dict)  # fully read gzip files, by generation
@@ -43,7 +44,10 @@ class SearchContext:
     repeats: set[FileId] = field(default_factory=set)
 
     def forget_except(self, present: Container[FileStat]) -> None:
-        """Drop stale cache entries: gzip files that have no stored position, and copies that are not in `present`."""
+        """Drop stale entries from the caches of files that need no reading.
+
+        A gzip file is dropped if it has no stored read position. A copied file is dropped if it is not in `present`.
+        """
         self.finished_gzips = {
             name: gzip for name, gzip in self.finished_gzips.items() if name in self.generations.positions
         }
@@ -51,12 +55,13 @@ class SearchContext:
 
 
 class SearchedLog:
-    """The state of one log when a search began. It also decides which files may be the log's rotated files."""
+    """Describes a log at the start of a search for its rotated files, and tests which files may belong to it."""
 
     def __init__(self, context: SearchContext, listings: DirectoryListings, key: str, since_ms: int) -> None:
         self.context, self.listings, self.key = context, listings, key
         self.positions = context.generations.positions
-        self.generations = list(context.generations.by_key.get(key, ()))  # their names, oldest first
+        # The ids of the log's known files, oldest first.
+        self.generations = list(context.generations.by_key.get(key, ()))
         # A file that was modified after this time may have unread lines.
         self.since_ns = max([since_ms, *(self.positions[name].seen_ms for name in self.generations)]) * 1_000_000
         self.target = resolved(context.plain_files, key)
@@ -87,7 +92,7 @@ class SearchedLog:
         return path in self.paths or self._is_beside(path) or self.can_match_by_content(path)
 
     def can_match_by_content(self, path: str) -> bool:
-        """Return whether equal content would prove that a file is a rotation of this log.
+        """Return whether matching content is enough to identify `path` as a rotated file of this log.
 
         Equal content is not always enough, because another program's log can begin with the same lines.
         """
@@ -96,7 +101,7 @@ class SearchedLog:
         folder = os.path.dirname(path)
         other_logs = {os.path.join(folder, name) for name in self.file_names}.difference(self.paths)
         if not self._is_beside(path) and any(other in self.listings.of(folder).files for other in other_logs):
-            return False  # The file is a rotation of that folder's own log.
+            return False  # The other folder has its own log of this name, and the file belongs to it.
         if self.has_little_content():
             return self.is_in_olddir(path, is_likely=self.is_in_selected_archive(path) or self._is_in_subfolder(path))
         return rotation_names.looks_archived(path, self.target)
@@ -120,7 +125,8 @@ class SearchedLog:
     def is_in_selected_archive(self, path: str) -> bool:
         """Return whether a file is in an archive folder for this log.
 
-        In an archive folder, the connector's patterns match files such as `app.log.1`, but no `app.log`.
+        A folder counts as an archive if the connector's patterns match rotated files in it, such as `app.log.1`, but no
+        current `app.log`.
         """
         return os.path.dirname(path) in self.listings.archives.get(os.path.basename(self.key), ())
 
@@ -158,7 +164,7 @@ class ExaminedFiles:
         return path.endswith(GZIP) and rotation_names.uncompressed(path) in self.stats
 
     def oldest_first(self, paths: list[str]) -> list[str]:
-        """Sort rotations by age, and put the log's current file last."""
+        """Sort rotated files from oldest to newest, and put the log's current file last."""
         times = {path: self.stats[path].modified_ns for path in paths if not self.is_current(path)}
         return [*rotation_names.oldest_first(times, trust_times=True), *(path for path in paths if path not in times)]
 

@@ -24,7 +24,7 @@ _SHARED_INTEGERS = range(-5, 257)  # CPython caches these integers, so `is` cann
 
 
 def reads_values(chain: Chain) -> bool:
-    """Return whether any step runs user code, a log transform or a condition on the record's data."""
+    """Return whether the chain has a user's transform, a log transform, or a condition that reads record data."""
     return any(
         step.is_user_code
         or isinstance(step.transform, LogTransform)
@@ -36,9 +36,10 @@ def reads_values(chain: Chain) -> bool:
 def keep_cast_of_times(chain: Chain, converter: Converter) -> None:
     """Make Cast transforms see dates and times as numbers, if the records are JSON without schemas.
 
-    Cast then gives the same result whether or not the header `moldau.types` has restored the types.
+    In such JSON, a time is a plain number. The sink may turn it into a date or time object, using the header
+    `moldau.types`. That must not change the result of Cast.
     """
-    converted: set[str] = set()  # fields that earlier steps may have turned into real times
+    converted: set[str] = set()  # fields that earlier transforms may have converted to dates or times
     for step in chain.steps if isinstance(converter, JsonConverter) and not converter.keeps_types else ():
         if isinstance(step.transform, Cast):
             step.transform.numeric_times = {*step.transform.changed_fields} - converted
@@ -52,7 +53,7 @@ class LateTypes:
         self._schemas = SchemaCache(self._partial_schema)
 
     def untyped(self, plain: SinkRecord, typed: SinkRecord) -> SinkRecord:
-        """Return the record to pass to the transforms.
+        """Return the record for the transforms, without the types that were restored from its headers.
 
         `plain` is the record as it was decoded, and `typed` is the same record with the types from its headers. A key
         or value that was decoded without a schema is taken from `plain`. Everything else is taken from `typed`.

@@ -3,7 +3,7 @@
     bulk producer -> any error -> librdkafka, record by record, for a while -> bulk producer ...
 
 The bulk producer is more than twice as fast, but cannot recover from any error, such as a leader change or a rejected
-record. Each run starts from the stored offsets, so switching neither loses nor duplicates records.
+record. After a switch, the source restarts from its stored offsets, so no records are lost or duplicated.
 """
 
 from __future__ import annotations
@@ -30,7 +30,8 @@ from moldau.worker.tracing import Tracer
 
 logger = logging.getLogger("moldau.connect")
 
-# How long librdkafka is used after an error. The time doubles whenever the bulk producer soon fails again.
+# The shortest and longest time for which librdkafka is used after an error. The time doubles if the bulk producer fails
+# again shortly afterwards.
 _FIRST_S, _LONGEST_S = 1.0, 600.0
 _FENCED = frozenset({ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.PRODUCER_FENCED})
 

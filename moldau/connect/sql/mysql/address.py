@@ -140,7 +140,8 @@ def _tls_versions(left: dict[str, str]) -> tuple[TLSVersion, ...]:
 def _ssl_mode(left: dict[str, str], files: Mapping[str, str], *, mariadb: bool) -> str:
     """Remove the TLS parameters from `left`, and return the SSL mode that they select.
 
-    `sslMode` overrides the older parameters. With `useSSL`, only MariaDB's driver verifies the server by default.
+    `sslMode` takes precedence over older parameters such as `useSSL`. By default, `useSSL` verifies the server's
+    certificate only in a URL for MariaDB's driver.
     """
     uses = _choice(left, "useSSL", _BOOLEANS, _choice(left, "useSsl", _BOOLEANS, None))
     requires = _choice(left, "requireSSL", _BOOLEANS, False)

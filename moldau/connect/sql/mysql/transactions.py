@@ -4,9 +4,9 @@ Transactions come from SHOW ENGINE INNODB STATUS, which needs the PROCESS privil
 only a fallback. The server refreshes that table only after nobody has read it for 100 ms, so it can be arbitrarily old
 while several tasks poll.
 
-A statement reads the clock, and may take an auto-increment number, before InnoDB lists its transaction. It can
-therefore commit a row with an old timestamp or id. So it counts as a writer from its start, until both it and its
-transaction have ended.
+A statement reads the clock, and may take an auto-increment number, before InnoDB lists its transaction. Even a
+statement without a listed transaction can therefore commit a row with an old timestamp or id. So each statement counts
+as a possible writer from its start until its transaction ends.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ def transactions_in(status: str) -> dict[int, int | None]:
 
 
 class ServerWriters:
-    """Tracks the server's writing statements and transactions, and gives each a stable name.
+    """Tracks the statements and transactions that may write, under names that stay the same between polls.
 
     `query` runs a statement and returns its rows.
     """
@@ -69,7 +69,7 @@ class ServerWriters:
         return self.named(statements, transactions)
 
     def named(self, statements: Mapping[int, object], transactions: Mapping[int, int | None]) -> frozenset[str]:
-        """Return stable names for the running statements and transactions.
+        """Return a name for each running statement and transaction. The names stay the same between calls.
 
         A transaction also keeps the name of the statement that began it. `statements` maps connections to statement
         ids, and `transactions` maps transaction ids to connections.

@@ -218,7 +218,7 @@ class BaseSqlSink(FingerprintingSink):
         self._database = self._open_database()
         self._database.statement_rows = options.statement_rows
         is_changed = options.is_written or options.field_types or "${source." in options.table_format
-        # In this case, each record value can be written as a row without changes.
+        # Without a primary key or settings that change fields, each record value can be written directly as a row.
         self.takes_rows = options.pk_mode == "none" and not is_changed
         self._offsets = SinkOffsetsTable(self._database, self.name)
         options = self._options = replace(options, reads_one_topic=self.reads_one_topic, is_new=self._offsets.is_new())
@@ -393,7 +393,7 @@ class BaseSqlSink(FingerprintingSink):
         def attempt() -> ExitStack:
             with ExitStack() as transaction:
                 transaction.enter_context(self._db.transaction())
-                # Update the offsets first. That fails if the task has lost its partitions, before any row is written.
+                # Update the offsets first. If the task has lost its partitions, it then fails before it writes any row.
                 self._offsets.move(after, self.last_records)
                 self._write(records)
                 return transaction.pop_all()
@@ -423,8 +423,8 @@ class BaseSqlSink(FingerprintingSink):
     def _warn_of_new_tables(self, records: Sequence[SinkRecord]) -> None:
         """Warn if a table was just created for a topic whose earlier records were already consumed.
 
-        Call this method before updating the known offsets. There is no warning if records are routed to tables, for
-        example by date, because new tables are then normal.
+        Call this method before the batch's offsets are recorded as committed. There is no warning if the table name
+        depends on the record, for example on its date, because new tables are then normal.
         """
         tables = self._writer.tables
         created, tables.new_tables = tables.new_tables, set()
@@ -501,7 +501,8 @@ class BaseSqlSink(FingerprintingSink):
     def _note_rejections(self, reasons: Sequence[str]) -> None:
         """Count consecutive rejected records, and warn if there are suspiciously many.
 
-        A fault of the table, such as a missing partition or a lagging sequence, makes every record look bad.
+        Many rejections in a row suggest that the table is at fault. For example, it may lack a partition, or its
+        sequence may generate keys that are already taken.
         """
         self._rejections += len(reasons)
         if self._rejections >= _SUSPICIOUS_REJECTIONS:

@@ -1,4 +1,4 @@
-"""The options of a SQL sink, into which both connectors translate their settings."""
+"""The common options of JdbcSink and DebeziumJdbcSink. Each connector translates its settings into them."""
 
 from __future__ import annotations
 
@@ -40,13 +40,15 @@ class SinkOptions:
     whitelist: Sequence[str] = ()
     # Takes a topic and a field name, and returns whether to write the field. If None, all fields are written.
     is_written: Callable[[str, str], bool] | None = None
-    skips_disabled: bool = False  # whether disabled deletes and truncates are skipped instead of rejected
+    # If deletes or truncates are turned off, this decides whether such events are skipped or rejected.
+    skips_disabled: bool = False
     topic_dot: str = "."  # the text that replaces each dot when a topic name becomes a table name
     quotes: bool = True  # if False, names get the case that the database gives to unquoted names
     zone: tzinfo = UTC  # the time zone for timestamps that have none
     # Schemas by field name. They override the schemas in the records.
     field_types: Mapping[str, Schema] = field(default_factory=dict)
-    adds_log_columns: bool = False  # whether the fields of log records get columns even without `evolves`
+    # Whether columns are added for the fields of log records even if schema evolution is off.
+    adds_log_columns: bool = False
     requires_log_columns: bool = False  # whether a log record with a field that has no column is rejected
     is_new: bool = True  # False if the sink was upgraded from an earlier release
     reads_one_topic: bool = False

@@ -81,7 +81,7 @@ def read_value(database: Database, select: sa.Select[Any], *, if_denied: object)
 class TargetTables:
     def __init__(self, database: Database, options: SinkOptions) -> None:
         self.has_altered = False  # whether the transaction has created or widened a table
-        self.new_tables: set[TableName] = set()  # created by `fitted`, and not yet reported
+        self.new_tables: set[TableName] = set()  # tables that were created but not yet reported
         self.by_source = "${source." in options.table_format
         self.alterations = alterations_for(database)
         self._source_fields = list(filter(None, _PLACEHOLDER.findall(options.table_format)))
@@ -90,7 +90,7 @@ class TargetTables:
         self._known: dict[TableName, SqlTable] = {}
         # The result of each DDL request of this batch: its error, or None if it succeeded.
         self._outcomes: dict[Hashable, Exception | None] = {}
-        self._unaddable: set[tuple[TableName, str]] = set()  # the optional columns that the database has denied
+        self._unaddable: set[tuple[TableName, str]] = set()  # the optional columns that could not be added
         self._narrow: set[tuple[TableName, str]] = set()  # the columns that could not be widened
         *qualifiers, table = _SEPARATOR.split(options.table_format) if database.has_schemas else [options.table_format]
         self._formats = (".".join(qualifiers), table)
@@ -103,7 +103,10 @@ class TargetTables:
         return self.name_for(record.topic, record.value.get("source") if isinstance(record.value, dict) else None)
 
     def name_parts(self, record: SinkRecord) -> tuple[object, ...]:
-        """Return the values that determine a record's table, which are much cheaper to compute than its name."""
+        """Return the values that determine a record's target table.
+
+        This is much cheaper than building the table name.
+        """
         source = record.value.get("source") if isinstance(record.value, dict) else None
         return (record.topic, *map(source.get, self._source_fields)) if isinstance(source, dict) else ()
 
@@ -265,7 +268,7 @@ class TargetTables:
         return (name, self.identifier(field)) in self._unaddable
 
     def retype_if_possible(self, table: SqlTable, column: str, type_: TypeEngine[Any]) -> SqlTable:
-        """Return the table with a wider column, or unchanged if the database denies that."""
+        """Try to widen a column, and return the table's description. It is unchanged if the database refuses."""
 
         def retype() -> None:
             cause = f"the column {column} of the table {table.name} is too narrow"
@@ -331,8 +334,8 @@ class TargetTables:
     def _altered(self, name: TableName, columns: Iterable[str], ddl: Callable[[], None]) -> SqlTable:
         """Run `ddl` and return the table's new description.
 
-        If the database has no transactional DDL, raise NeedsDdl instead. If the DDL was already tried for this batch,
-        raise its error.
+        Some databases cannot run DDL inside a transaction. In that case, raise NeedsDdl, so that the caller runs it
+        separately and retries the batch. If that separate run has failed, raise its error.
         """
         if not self._db.has_transactional_ddl:
             what = (name, *columns)

@@ -58,7 +58,10 @@ class WrongCopies:
             self._db.connection.execute(OFFSETS.update().filter_by(**key).values(next_offset=mark.id))
 
     def repaired(self, table: TableName, snapshot: int) -> None:
-        """Record that a snapshot has repaired a target table. Changes missed after the snapshot began still count."""
+        """Record that a snapshot has repaired a target table.
+
+        The table stays marked as wrong if it has missed a change since that snapshot began.
+        """
         is_of_table = OFFSETS.c.topic.in_([f"{_PREFIX} {cause} {table}" for cause in _MESSAGES])
         is_repaired = sa.and_(self._is_own, is_of_table, OFFSETS.c.next_offset < snapshot)
         # Look before deleting, because in MySQL even a DELETE that matches nothing locks a range of the table.
@@ -68,7 +71,7 @@ class WrongCopies:
     def describe(self) -> str:
         """Return a message about the tables that differ from their source, or "" if there are none.
 
-        As long as there are such tables, each call queries the database, because another task may have repaired them.
+        While a table is marked as wrong, each call queries the database, because another task may have repaired it.
         """
         tables: dict[str, list[str]] = {}
         if self._may_exist:

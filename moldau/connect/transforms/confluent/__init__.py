@@ -1,1 +1,1 @@
-"""The transforms of Confluent's package that connector files use most."""
+"""The most commonly used transforms from Confluent's package."""

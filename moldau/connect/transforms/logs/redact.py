@@ -3,8 +3,8 @@
 Values keep their types, and JSON inside a text stays valid. Compressed and base64 data is not decoded. A record that
 cannot be redacted is rejected.
 
-For speed, built-in patterns first search a whole batch for signs of a match, and only the suspect records are examined.
-A user's `regex.NAME` must read every text.
+For speed, a whole batch is first scanned for hints that a built-in pattern might match. Only the records with a hint
+are examined in full. A custom pattern (`regex.NAME`) has no such shortcut, and is applied to every text.
 """
 
 from __future__ import annotations
@@ -60,13 +60,13 @@ class _Mask(NamedTuple):
 
 
 class _KeyedHash:
-    """Replaces each match by its HMAC. The key prevents guessing a value by hashing all candidates."""
+    """Replaces each match by its HMAC. Without the secret key, nobody can find a value by hashing guesses."""
 
     def __init__(self, key: str) -> None:
         self._key = key.encode()
 
     def text(self, name: str, match: str) -> str:
-        """Return the hash token for a match, which is normalized first so that different spellings hash alike."""
+        """Return the hash that replaces a match. Different spellings of the same value get the same hash."""
         if name in ("card", "iban", "phone"):
             match = _SEPARATORS.sub("", match)
         elif name == "email":
@@ -165,7 +165,7 @@ class Redact(MasksCopies, LogTransform):
 
     @contextmanager
     def _counting(self) -> Iterator[Counter[str]]:
-        """Count the matches, unless the block fails."""
+        """Count the matches found within the `with` block. Discard the counts if the block raises an exception."""
         counts = self._redactor.found
         counts.clear()
         yield counts
@@ -260,9 +260,9 @@ class Redact(MasksCopies, LogTransform):
             fields = fields | {name: rest}
         counts = dict(redactor.found)
         clean: dict[str, Any] = self._value(fields)
-        # Some values are known to be secrets only from their field's name, such as `password`. Start again, and this
-        # time search for those values too. The first pass may have masked only part of such a value in the raw line,
-        # and a search of its result would miss the rest.
+        # Some secrets are recognized only by their field's name, such as `password`. They may also occur in the raw
+        # line, so redact again and search for their values too. Start from the original fields: the first pass may have
+        # masked a part of such a value, and the rest would then not be found.
         known = [text for text in dict.fromkeys(redactor.secret_fields) if len(text) >= _SHORTEST_KNOWN_SECRET]
         if known:
             redactor.found.clear()
@@ -316,9 +316,10 @@ class Redact(MasksCopies, LogTransform):
         return value if clean is fields else clean
 
     def _chosen(self, fields: dict[str, Any], prefix: str, inside_chosen: bool) -> Any:
-        """Redact the fields that `fields` and `except` select, at any depth.
+        """Redact the selected fields of a dict, at any depth.
 
-        `inside_chosen` means a parent is selected.
+        The settings `fields` and `except` define the selection. `inside_chosen` is true if the dict itself is within a
+        selected field.
         """
 
         def redact(name: str, value: Any) -> Any:
@@ -331,7 +332,7 @@ class Redact(MasksCopies, LogTransform):
             if isinstance(value, list | tuple):
                 items = [redact(name, item) for item in value]
                 return value if all(new is old for new, old in zip(items, value, strict=True)) else items
-            # Raw JSON may contain a selected field, so redact all of it.
+            # This value may be unparsed JSON with a selected field inside. If it is, search the whole value.
             has_fields = not is_chosen and isinstance(parsed(value), dict | list)
             return self._redactor.field(dotted, value) if is_chosen or has_fields else value
 

@@ -99,12 +99,12 @@ def unused_name(name: Any, used: Counter[Any]) -> Any:
 class Copies:
     """Masks other occurrences ("copies") of the values that one transform has removed from one record.
 
-    Data without a copy is returned as the same object. `names` are the removed fields, and `kept` are the remaining
-    fields. `parsed_fields` are searched in the same way as the message.
+    If there is nothing to mask, the methods return the object that they were given. `names` are the removed fields, and
+    `kept` are the remaining fields. The fields in `parsed_fields` are searched in the same way as the field `message`.
 
-    A field that exactly equals a removed value is masked only with `masks_equal`. Otherwise it is listed in
-    `equal_fields`, because the user may want to keep it. A number shorter than `shortest_number` may be equal by
-    chance, so it is listed and never masked.
+    If a field's whole value equals a removed value, the user may want to keep it. Such a field is masked if
+    `masks_equal` is set, and otherwise only listed in `equal_fields`. A number shorter than `shortest_number` is always
+    listed instead of masked, because it may be equal by chance.
     """
 
     values: Sequence[RemovedValue]

@@ -1,7 +1,9 @@
-"""The group coordinator's interface for the handlers: routes each request to the shard that owns the group.
+"""Routes each group request to the shard that owns the group.
 
-A method returns its result, an `ErrorCode`, or a `Pending` that the shard later completes with one of the two. The
-shard contains the group logic, and the handlers deal with protocol versions.
+A shard holds the groups of one partition of `__consumer_offsets`, and contains the group logic. The request handlers
+deal with protocol versions.
+
+A method returns a result or an `ErrorCode`, either directly or later through a `Pending`.
 """
 
 from __future__ import annotations
@@ -112,8 +114,8 @@ class GroupCoordinator:
     def tick(self, now_ms: int) -> None:
         """Run the timers that are due at the monotonic time `now_ms`.
 
-        If the tick is overdue, the caller should read its sockets first. Otherwise, a member could expire although its
-        heartbeat has arrived.
+        If this call is late, the caller should read its sockets first. Otherwise, a member could expire while its
+        heartbeat waits in a socket.
         """
         self._runtime.tick(now_ms)
 

@@ -1,7 +1,9 @@
-"""The transaction coordinator's interface for the handlers: routes each request to the shard that owns the id.
+"""Routes each transaction request to the shard that owns its transactional id.
 
-A method returns its result, an `ErrorCode`, or a `Pending` that the shard later completes with one of the two. The
-handlers deal with protocol versions and their error codes.
+A shard holds the transactions of one partition of `__transaction_state`.
+
+A method returns a result or an `ErrorCode`, either directly or later through a `Pending`. The request handlers deal
+with protocol versions and their error codes.
 """
 
 from __future__ import annotations

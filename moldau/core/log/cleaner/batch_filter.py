@@ -186,7 +186,7 @@ def without_records(batch: bytes, header: BatchHeader, below: Mapping[bytes, int
         _keep(content, records, gone, pieces)
     if kept == count:
         return CleanedBatch(batch, header[MAX_TIMESTAMP], count, count)
-    if not kept:  # keep the base timestamp, because the stream index uses it to recognize the batch
+    if not kept:  # keep the base timestamp, by which the index of event streams recognizes the batch
         return CleanedBatch(empty_batch(header, header[BASE_TIMESTAMP]), header[MAX_TIMESTAMP], 0, count)
     return _rebuilt(header, _RetainedRecords(b"".join(pieces), kept, 0), None)
 
@@ -226,7 +226,7 @@ def _retained_records(
 
 
 def _in_map(records: RecordSpans, base_offset: int, latest: int) -> list[int]:
-    """Return the indexes of the tombstones at or below `latest`, the last offset in the offset map."""
+    """Return the indexes of the tombstones with offsets up to `latest`, the last offset in the offset map."""
     return [number for number in records.tombstones if base_offset + records.deltas[number] <= latest]
 
 

@@ -2,8 +2,8 @@
 
     name (16 bytes) | offset (int64) | last version (int64) | count (int32)
 
-Each batch adds one entry for each of its keys. The entry's name is the hash of the key. The entry covers `count`
-versions up to `last version`, and `offset` locates the last of these records.
+Each batch adds one entry for each of its record keys. The field `name` is the hash of the key. The entry describes
+`count` records of that key. The last of these records has the version `last version`, and is at `offset`.
 
 There are also four kinds of auxiliary entries, which have the same fields but a negative count:
 
@@ -38,10 +38,10 @@ SearchKey = tuple[bytes, bool, bytes]
 class EntrySource(Protocol):
     """A set of index entries: a memtable, or a sorted file (a run). Reading a run may raise DamagedIndex."""
 
-    keys: int  # the number of keys that older sources do not have
+    keys: int  # the number of keys that are in no older memtable or file
 
     def newest(self, name: bytes) -> bytes | None:
-        """Return the entry of `name` with the highest offset, or None."""
+        """Return the entry with the highest offset for the hash `name`, or None."""
 
     def ranges(self, name: bytes, floor: int, after: int) -> Iterator[VersionRange]:
         """Yield the entries of a key that have versions above `after`, from offset `floor` on, oldest first."""

@@ -1,17 +1,21 @@
-"""Indexes the streams of a partition: each key's version, the batches with its records, and its append ids.
+"""Indexes the event streams (record keys) of a partition: their versions, batches and append ids.
 
 The index is derived from the log and leaves out aborted transactions. If all records of a key are trimmed (deleted from
 the start of the log), the index still keeps the key's last version. An index that is rebuilt from the log lacks that
 version.
 
-A record is accepted if its version is one above the current version of its key. A deletion marker may follow any other
-version. A batch is accepted or rejected as a whole. If a batch is sent again with the same ids, it is answered with its
-original offset, provided that nothing has been appended to its keys since.
+A record is accepted if its version is one above the current version of its key. A record that deletes a stream (a
+deletion marker) is accepted at any version, unless the stream is already deleted. A batch is accepted or rejected as a
+whole.
 
-New entries go into a memtable, from which an abort or a failed write removes them again. A batch is *settled* once it
-can no longer be rolled back. Its entries are then *final*; in a transaction, the commit marker must be settled too.
-`freeze` hands the final entries over for storing. This module does no I/O itself, but a lookup in a stored file may
-raise DamagedIndex.
+A batch that is sent again with the same ids is a duplicate, and gets its original offset. This works only until
+something else is appended to one of its keys.
+
+New entries go into a memtable. They are removed again if their write fails or their transaction is aborted. Entries
+that can no longer be removed in this way are called *final*. `settle` tells the index which writes can no longer fail,
+and `freeze` returns the final entries for storing.
+
+This module does no I/O itself, but a lookup in a stored file may raise DamagedIndex.
 """
 
 from __future__ import annotations
@@ -45,15 +49,16 @@ NO_PRODUCER = -1
 CONFLICT = "MOLDAU_VERSION_CONFLICT"
 NOT_ITS_PARTITION = "MOLDAU_NOT_ITS_PARTITION"
 
-# Each kind of entry hashes its name with a different first byte, so that names of different kinds never match.
+# Entries are looked up by a hash. One of these bytes is put in front of the hashed data, so that different kinds of
+# entries get different hashes.
 _KEY, _ID, _RESTART, _ABORTED = b"k", b"i", b"r", b"a"
-_MARKERS = b"deletion markers"  # the name of all entries that locate deletion markers; it is not hashed
+_MARKERS = b"deletion markers"  # used in place of a hash in the entries that locate deletion markers
 _RECEIPT_PREFIX = RECEIPT_PREFIX.encode()
 
 _new_hasher = blake2b(digest_size=NAME_BYTES).copy  # copying a hasher is faster than creating one
 _pack = ENTRY.pack
 
-_Lookup = tuple[bytes, bytes | None]  # a key's name and its newest entry
+_Lookup = tuple[bytes, bytes | None]  # the hash of a key, and the key's newest index entry
 
 
 @dataclass(slots=True, eq=False)
@@ -94,8 +99,10 @@ class FrozenEntries(NamedTuple):
 class VersionIndex:
     """Tracks the version of each key in one partition, and checks appends against these versions.
 
-    Append ids below `start_offset` are forgotten. The same holds for receipts, which are records that only store the id
-    of a command or transaction. `older` has the read-only memtables and the index files, newest first.
+    `older` has the read-only memtables and the index files, newest first.
+
+    The id of an append is forgotten once its record is below `start_offset`. So are receipts (records that only store
+    the id of a command or transaction).
     """
 
     __slots__ = (
@@ -136,19 +143,20 @@ class VersionIndex:
     def __len__(self) -> int:
         """Return the number of keys.
 
-        After old records were deleted, it is an estimate until all index files are merged.
+        After old records have been deleted, the number is only an estimate. It is exact again once all index files are
+        merged.
         """
         return self.table.keys + sum(source.keys for source in self.older)
 
     # -- reading
 
     def head(self, key: bytes) -> VersionRange | None:
-        """Return the versions and offset of the latest batch of `key`, or None. Open transactions count."""
+        """Return the versions and offset of the latest batch of `key`, or None. This includes open transactions."""
         entry = self._look_up(key)[1]
         return None if entry is None or not self._version_in(key, entry) else range_of(entry)
 
     def version(self, key: bytes) -> int:
-        """Return the current version of `key`, or 0 if it has none. Open transactions count."""
+        """Return the current version of `key`, or 0 if it has none. This includes open transactions."""
         return self._version_in(key, self._look_up(key)[1])
 
     def transaction_entries(self, producer_id: int) -> int:
@@ -202,7 +210,7 @@ class VersionIndex:
     def locate(
         self, key: bytes, after: int, upto: int | None, limit: int, backwards: bool, id: bytes
     ) -> StreamLocation:
-        """Return the version of stream `key`, and the batches with its versions above `after` and up to `upto`.
+        """Return the current version of the stream `key`, and the batches with `after < version <= upto`.
 
         `limit` bounds the number of versions, and `backwards` takes them from the end. If `id` is not empty, the last
         record with that id is located too.
@@ -252,7 +260,7 @@ class VersionIndex:
         return name, self._newest(name) if data is None else bytes(data[-ENTRY_BYTES:])
 
     def _newest(self, name: bytes) -> bytes | None:
-        """Return the newest entry with this name from the memtable or an older source, or None."""
+        """Return the newest entry for the hash `name` from the memtables or index files, or None."""
         if name in self.table.by_name:
             return self.table.newest(name)
         for source in self.older:
@@ -263,8 +271,8 @@ class VersionIndex:
     def _version_in(self, key: bytes, entry: bytes | None) -> int:
         """Return the version in the index entry of `key`, or 0 if there is no entry.
 
-        A receipt is a record that only stores the id of a command or transaction. Its key goes back to version 0 once
-        the record is below the log start offset.
+        Also return 0 for a receipt (a record that only stores the id of a command or transaction) that is below the log
+        start offset.
         """
         if entry is None:
             return 0
@@ -274,7 +282,7 @@ class VersionIndex:
     # -- deciding
 
     def check_claims(self, claims: Sequence[VersionClaim], producer_id: int = NO_PRODUCER) -> Refusal | int | None:
-        """Check the versions that a batch claims against the current versions of its keys.
+        """Check the versions in a batch's records against the current versions of their keys.
 
         Return None if the batch may be appended, its original base offset if it is a duplicate, and otherwise a
         Refusal. Pass `producer_id` only for a transactional batch. Such a batch never counts as a duplicate, because
@@ -408,7 +416,8 @@ class VersionIndex:
                 self.last_marker = max(self.last_marker, markers[-1])
                 self._add_for_cleaner(base_offset, end_offset, [(_MARKERS, offset) for offset in markers])
         for key, name, first in keys:
-            if first in (1, DELETED_VERSION) or not self.older:  # otherwise the key exists, so skip the disk read
+            # A key can be new only at version 1 or at a deletion marker. Skip the disk read for other versions.
+            if first in (1, DELETED_VERSION) or not self.older:
                 before = checked[key][1] if key in checked else self._newest(name)
                 if before is None:
                     new_keys += 1
@@ -431,9 +440,9 @@ class VersionIndex:
             self._steps.append((base_offset, end_offset, entries, new_keys, transaction))
 
     def _add_for_cleaner(self, base_offset: int, end_offset: int, places: list[tuple[bytes, int]]) -> None:
-        """Add an index entry for each (name, offset) in `places`, to tell the cleaner where to look.
+        """Add index entries that help the log cleaner to find records. `places` holds pairs of a hash and an offset.
 
-        These entries are kept even if the transaction is aborted.
+        These entries are kept even if the transaction that wrote the records is aborted.
         """
         entries = [_pack(name, offset, 1, -1) for name, offset in places]
         self.table.add(entries)
@@ -551,8 +560,8 @@ def _hash(content: bytes) -> bytes:
 def _count(first: int, last: int, claims: Sequence[VersionClaim]) -> int:
     """Return the number of versions from `first` to `last` in a batch.
 
-    Return 1 if the versions decrease or their number exceeds the batch's records. This can happen if the batch was
-    stored by a broker that does not check versions.
+    Return 1 if the range is impossible: `last` is below `first`, or there are more versions than records. Such a batch
+    may have been stored by a broker that does not check versions.
     """
     return last - first + 1 if 0 <= last - first < len(claims) else 1
 

@@ -1,4 +1,4 @@
-"""Writes a downloaded chunk to the cache, and indexes it like a local segment."""
+"""Caches a chunk (a downloaded part of a remote segment) on disk, and indexes it like a local segment."""
 
 from __future__ import annotations
 

@@ -46,7 +46,8 @@ PRODUCERS = "producers.snapshot"
 class Claim(msgspec.Struct, frozen=True):
     """The content of cluster.json, which names the one cluster that may write below the bucket's key prefix.
 
-    `generation` rises each time that a cluster takes the prefix over. `replaces` is the previous claim's `token`.
+    `generation` is incremented each time that a cluster takes over the prefix. `replaces` holds the `token` of the
+    previous cluster.json.
 
     `key_checks` has an encrypted test key for each master key that was used. A node decrypts it to verify its master
     key.
@@ -54,8 +55,8 @@ class Claim(msgspec.Struct, frozen=True):
     `confirmed` means that the cluster's active controller has seen this file, which shows that the nodes share the
     object store.
 
-    `stamp` is the time at which that controller last wrote the file. A cluster that finds a stamp that it did not write
-    knows that it was started from an old disk snapshot.
+    `stamp` is the time at which the active controller last wrote the file. If a cluster has no record of writing this
+    stamp, it must have been started from an old disk snapshot.
     """
 
     cluster_id: str
@@ -75,11 +76,12 @@ class Claim(msgspec.Struct, frozen=True):
 class RemoteSegment(msgspec.Struct, frozen=True, gc=False):
     """An uploaded segment, with the records at the offsets [base_offset, end_offset).
 
-    `anchor` is a checksum that identifies the last batch, or 0 if it is unknown. If producer state is stored with the
-    segment, `producers_of` is the id of its topic. `key` is the encrypted data key, or empty without encryption.
+    `anchor` is a checksum that identifies the last batch, or 0 if it is unknown. `producers_of` is the topic id, and is
+    set only if a producer snapshot was uploaded with the segment. `key` is the encrypted data key, or empty without
+    encryption.
 
-    Transactions of this segment may end in later segments. `marker_end` and `marker_anchor` then identify the last of
-    their commit or abort markers.
+    Transactions of this segment may end in later segments. `marker_end` and `marker_anchor` are then the end offset and
+    the checksum of the last commit or abort marker of these transactions.
     """
 
     name: str
@@ -130,9 +132,9 @@ class IndexCopy(msgspec.Struct, frozen=True):
 class Manifest(msgspec.Struct, frozen=True):
     """Lists the remote segments of one partition. They are consecutive, and the first contains `start_offset`.
 
-    `generation` and `leader_epoch` identify the manifest's writer. `epochs` has each leader epoch with its start
-    offset. `kept` names folders that are not part of the log, but stay until the topic is deleted. `stream_indexes` are
-    ordered by end offset, and may share files.
+    `generation` (the takeover counter in cluster.json) and `leader_epoch` identify the manifest's writer. `epochs` has
+    each leader epoch with its start offset. `kept` names folders that are not part of the log, but stay until the topic
+    is deleted. `stream_indexes` lists the uploaded indexes of event streams by end offset. They may share files.
 
     `used_by` is set to the topic id once the partition has committed a record. If the local log is then lost before its
     first upload, this field shows that the partition was not empty.
@@ -189,7 +191,10 @@ class Chunk(msgspec.Struct, frozen=True, gc=False):
 
 
 class SegmentIndex(msgspec.Struct, frozen=True):
-    """The chunks of a remote segment, and the aborted transactions that touch it, in marker order."""
+    """Lists a remote segment's chunks, and the aborted transactions that overlap the segment.
+
+    The transactions are in the order of their abort markers.
+    """
 
     chunks: tuple[Chunk, ...]
     aborted: tuple[AbortedTransaction, ...]
@@ -220,19 +225,22 @@ def run_piece(number: int) -> str:
 
 
 def writer_of(name: str) -> tuple[int, int] | None:
-    """Return the generation and leader epoch in a remote segment's name, or None for any other name."""
+    """Return the takeover counter (generation) and the leader epoch in a remote segment's name.
+
+    Return None for any other name.
+    """
     parts = name.split("-")
     return (int(parts[1]), int(parts[2])) if len(parts) == 4 and "".join(parts[:3]).isdecimal() and all(parts) else None
 
 
 def encode(content: Claim | Manifest) -> bytes:
-    """Encode a claim or manifest as JSON, in an envelope with the format version and a checksum."""
+    """Encode the content of cluster.json or manifest.json, together with a format version and a checksum."""
     text = msgspec.json.encode(content)
     return msgspec.json.encode(_Envelope(FORMAT, crc32c(text), msgspec.Raw(text))) + b"\n"
 
 
 def decode(data: bytes, kind: type[T], key: str) -> T:
-    """Decode a claim or manifest from its envelope. Raise DamagedObject if the format or checksum is wrong."""
+    """Decode cluster.json or manifest.json. Raise DamagedObject if its format version or checksum is wrong."""
     envelope = decode_json(data, _Envelope, key)
     if envelope.format != FORMAT:
         raise DamagedObject(f"{key} has format {envelope.format}, but this release reads {FORMAT}: upgrade Moldau")
@@ -242,7 +250,7 @@ def decode(data: bytes, kind: type[T], key: str) -> T:
 
 
 def decode_json(data: bytes, kind: type[T], key: str) -> T:
-    """Decode JSON that has no envelope, such as a segment's index. Raise DamagedObject if it is invalid."""
+    """Decode JSON that has no embedded checksum, such as a segment's index. Raise DamagedObject if it is invalid."""
     try:
         return load_struct(data, kind)
     except ValueError as error:

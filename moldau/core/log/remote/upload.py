@@ -129,7 +129,10 @@ def _replayer(files: Files, producers: ProducerStateManager, since: int) -> Call
 
 
 def _load_snapshot(files: Files, source: SegmentSource) -> tuple[ProducerStateManager, int]:
-    """Return the producer state of the latest readable snapshot and its offset, or an empty state at the start."""
+    """Return the producer state in the latest readable snapshot, and the snapshot's offset.
+
+    Without a readable snapshot, return an empty state and the offset at which to start replaying.
+    """
     producers = ProducerStateManager()
     for offset in source.snapshots:
         try:
@@ -198,7 +201,7 @@ class _Aborts:
         self.aborted: list[AbortedTransaction] = []
 
     def add(self, batch: _Batch) -> None:
-        """Track a batch: open its transaction, or end it at a marker and record it if it was aborted."""
+        """Track the transaction of a batch. A data batch opens it, a marker ends it, and an abort is recorded."""
         offset, producer_id, attributes = (batch.header[field] for field in (BASE_OFFSET, PRODUCER_ID, ATTRIBUTES))
         if attributes & CONTROL:
             first_offset = self._open.pop(producer_id, offset)

@@ -10,8 +10,10 @@ from moldau.core.log.partition_log import PartitionLog
 logger = logging.getLogger(__name__)
 
 CHECK_INTERVAL_MS = 500
-APPENDS_FIRST = 8  # appends within one check interval before a log qualifies
-LOGS_MAX = 64  # each preallocated log needs a file descriptor, and many busy logs are synced by syncfs anyway
+APPENDS_FIRST = 8  # a log gets preallocated space after this many appends within one check interval
+# The maximum number of preallocated logs. Each needs a file descriptor. More would gain little, because a large number
+# of busy logs is synced with one syncfs.
+LOGS_MAX = 64
 
 
 class PreallocationPolicy:

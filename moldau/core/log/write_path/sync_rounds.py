@@ -8,8 +8,8 @@ A partition's synced offset advances only after its files, their directory entri
 failed sync is never retried: the kernel has dropped the pages, and a second call would report success.
 
 The kernel reports a failed write only once per open file. If two rounds synced the same file, one could get the error
-while the other reports success. So each instance has its own syncfs handle, and the two never sync the same log at the
-same time.
+while the other reports success. So each of the two `SyncRounds` instances has its own syncfs handle, and they never
+sync the same log at the same time.
 """
 
 from __future__ import annotations
@@ -37,10 +37,11 @@ from moldau.core.log.write_path.syncfs_avoidance import SyncfsAvoidance
 logger = logging.getLogger(__name__)
 
 
-# Synchronous producers send their next records shortly after a round has acknowledged them. If the next round began at
-# once, they would just miss it and wait for two rounds. So after a small round, the next round is delayed ("lingers").
-# It starts when as many bytes as before have arrived, when nothing has arrived for some loop turns, or after a
-# millisecond. After a large round there is no delay, because the loop has enough to do during the next sync.
+# Synchronous producers send their next records shortly after an acknowledgement. If the next round began at once, these
+# records would just miss it. So after a round of at most this many bytes, the next round is delayed ("lingers").
+# The delay ends once as many bytes have arrived as the last round had. It also ends after a few idle iterations of the
+# event loop, or after a millisecond. A larger round causes no delay, because the loop has enough to do during the next
+# sync.
 LINGER_BYTES_MAX = 4096
 LINGER_TURNS = 32
 LINGER_MS = 1
@@ -68,7 +69,7 @@ class SyncPlan:
 
     @property
     def is_one_file(self) -> bool:
-        """Whether the round only syncs the data of one existing file."""
+        """Whether this plan only syncs the data of one existing file."""
         return len(self.handles) == 1 and not self.directories and not self.contents and self.filesystem is None
 
 
@@ -92,20 +93,20 @@ class SyncRounds:
         self._root_handle = root_handle
         self.syncfs_threshold = sync_method(files, config, root).files_max
         self._avoidance = SyncfsAvoidance(config.sync_occasional_files_max if config.sync_method == "auto" else 0)
-        self.others: SyncRounds | None = None  # the directory's other instance
+        self.others: SyncRounds | None = None  # the other `SyncRounds` of this directory
         self._wanted: dict[PartitionLog, None] = {}
         self.running: list[_SyncTarget] | None = None
         self._started_ms = 0
         self._held: list[OpenFile] = []
         self._running_bytes = 0
         self._new_bytes = 0
-        self.unsynced_bytes = 0  # written, and waiting for a round to end
+        self.unsynced_bytes = 0  # bytes that are written but not synced yet
         self.stopped = False
         self.saves_epochs = True
-        self.call_soon: Callable[[Callable[[], None]], object] | None = None  # None: never linger
-        self.inline_policy: InlineSyncPolicy | None = None  # None: rounds never run on the loop
+        self.call_soon: Callable[[Callable[[], None]], object] | None = None  # if None, a sync is never delayed
+        self.inline_policy: InlineSyncPolicy | None = None  # if None, a sync never runs on the event loop
         self._linger_bytes = 0  # the next round waits until this many bytes are written
-        self._linger_turns = 0  # the maximum number of loop turns that the next round still waits
+        self._linger_turns = 0  # how many more iterations of the event loop the next sync may be delayed
         self._polling = False
         self._done_ms = 0
         self.release_reserve: Callable[[], bool] = _no_reserve  # called on the thread when the disk is full
@@ -123,18 +124,18 @@ class SyncRounds:
         return self._clock.monotonic_ms() - self._started_ms if self.running is not None else 0
 
     def add(self, log: PartitionLog, size: int) -> None:
-        """Queue `log` for the next sync round, after `size` more bytes were written to it."""
+        """Queue `log` for the next disk sync, after `size` more bytes were written to it."""
         self._wanted[log] = None
         self._new_bytes += size
         self.unsynced_bytes += size
         self._linger_turns = LINGER_TURNS
 
     def request(self, log: PartitionLog) -> None:
-        """Queue `log` for the next sync round."""
+        """Queue `log` for the next disk sync."""
         self._wanted[log] = None
 
     def start(self) -> None:
-        """Start a round that syncs all waiting logs, unless a round is running or more writes are expected."""
+        """Start syncing all waiting logs, unless a sync is already running or more writes are expected soon."""
         if not self._wanted or self.running is not None or self.stopped:
             return
         alone = self.inline_policy is not None and self.inline_policy.allows_inline
@@ -144,7 +145,7 @@ class SyncRounds:
         if later:
             wanted = {log: None for log in wanted if log not in later}
             if not wanted:
-                return  # this method is called again when the other round ends
+                return  # this method is called again when the directory's other `SyncRounds` has finished its sync
         try:
             self._borrow(wanted)
         except OSError as error:
@@ -208,7 +209,7 @@ class SyncRounds:
         self._wanted.pop(log, None)
 
     def _borrow(self, logs: Iterable[PartitionLog]) -> None:
-        """Hold all unsynced segment files of `logs` open. After an OSError, no file is held."""
+        """Keep all unsynced segment files of `logs` open. If one cannot be opened, release all and raise OSError."""
         try:
             for log in logs:
                 for segment in log.unsynced:
@@ -250,9 +251,9 @@ class SyncRounds:
         )
 
     def _done(self, _: object, failure: BaseException | None) -> None:
-        """End a sync round: advance the synced offsets, notify the logs' listeners, and start the next round.
+        """Finish a disk sync: advance the synced offsets, notify the logs' listeners, and start the next sync.
 
-        After a failure, all further rounds are stopped.
+        If the sync has failed, no further sync is started.
         """
         self._release_files()
         covered, self.running = self.running or [], None

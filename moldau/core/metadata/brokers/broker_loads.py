@@ -20,7 +20,7 @@ class BrokerLoads:
         self._reports.clear()
 
     def of(self, broker: BrokerImage) -> BrokerLoadReport | None:
-        """Return the broker's latest load report, or None if its current process has sent none.
+        """Return the broker's latest load report, or None if it has sent none since it last started.
 
         Brokers of Apache Kafka and of earlier releases never send reports.
         """

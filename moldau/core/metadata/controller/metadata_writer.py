@@ -2,9 +2,11 @@
 
     decide over `latest` -> append -> replay into the next `latest` -> ... committed -> publish `image`, respond
 
-`latest` includes all appended records, and `image` only the committed ones. Both are immutable, so a failed append is
-rolled back by returning to an earlier image. Even a request that changes nothing gets its response only once the state
-that it read is committed. While another node is the leader, `image` is updated by replaying that leader's records.
+`latest` is the metadata with all appended records, and `image` is the metadata with only the committed records. Both
+are immutable, so a failed append is rolled back by returning to an earlier image.
+
+A response is sent only when the metadata that it is based on is committed. This applies even to a request that changes
+nothing. While another node is the leader, `image` is updated by replaying that leader's records.
 """
 
 from __future__ import annotations
@@ -84,8 +86,8 @@ class MetadataWriter:
         self._loader = MetadataLoader(self.image)
         self._loaded = False
         self._begin_at_ms = 0  # when to check that the bootstrap records are written
-        # The end offset of the batch that aborts the previous leader's open transaction, or -1 if no such batch is
-        # waiting to be committed.
+        # A new leader appends a batch to abort the previous leader's open transaction. This is the end offset of that
+        # batch until it is committed, and otherwise -1.
         self._aborted = -1
 
     def load(self) -> None:
@@ -135,19 +137,19 @@ class MetadataWriter:
     # --- decide, append, replay ------------------------------------------------------------------------------------
 
     def submit(self, decision: Decision[A], timeout_ms: int = COMMIT_TIMEOUT_MS) -> Pending[A | Refusal]:
-        """Append a decision's records, and complete with its answer once they are committed.
+        """Append the records of `decision`. Return a `Pending` that gets its answer once they are committed.
 
-        The decision must be based on `latest`.
+        The decision must be based on `latest`, the metadata that includes uncommitted records.
         """
         refused = self.append(decision.records) if decision.records or not self.active else None
         return self.respond(refused, decision.answer, timeout_ms)
 
     def accept(self, decision: Decision[Refusal | None]) -> Pending[Refusal | bool]:
-        """Append a decision's records. Return a `Pending` that gets its error, or True once they are committed."""
+        """Append the records of `decision`. Return a `Pending` that gets True once they are committed, or an error."""
         return self.submit(Decision(decision.records, decision.answer or True))
 
     def append_all(self, decisions: Iterable[Decision[None]]) -> Refusal | None:
-        """Append decisions one by one, and stop at the first failure."""
+        """Append the records of each decision in turn. Stop at the first error, and return it."""
         for decision in decisions:
             refused = self.append(decision.records)
             if refused is not None:
@@ -206,7 +208,7 @@ class MetadataWriter:
     def tick(self) -> None:
         """Time out responses that waited too long, and retry a failed write of the bootstrap records.
 
-        The records of a timed-out response may still be committed later.
+        A timeout does not undo the request: its records may still be committed later.
         """
         now = self._clock.monotonic_ms()
         if self.active and now >= self._begin_at_ms:
@@ -245,7 +247,7 @@ class MetadataWriter:
     def lead(self, epoch: int) -> None:
         """Become the active controller. The previous leader's open transaction is aborted first."""
         log.debug("the active controller of epoch %d is this node", epoch)
-        if self.latest is not self.image:  # the loaded metadata is published when this epoch is committed
+        if self.latest is not self.image:  # publish the metadata loaded at startup once the log is committed up to here
             self._appended.append(_UncommittedImage(self.quorum.end_offset, self.latest))
         self.active = True
         refused: Refusal | None = None
@@ -287,8 +289,8 @@ class MetadataWriter:
         """Make `image` the committed metadata, and notify the listeners."""
         old, self.image = self.image, image
         if old.tenants and not image.tenants:
-            # The last tenant is gone, so Apache Kafka's nodes may join again. They would fail on the tenant records
-            # that are still in the log, so replace those with a snapshot.
+            # The last tenant was deleted, so Apache Kafka nodes may join the cluster again. They cannot read the old
+            # tenant records in the log, so take a snapshot that replaces these records.
             self.quorum.request_snapshot()
         for listener in self.on_image:
             listener(image, old)

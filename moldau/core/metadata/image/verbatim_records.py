@@ -1,4 +1,4 @@
-"""Replays the records that the image keeps unchanged: SCRAM credentials, tokens and controllers."""
+"""Replays the metadata records that are stored without conversion: SCRAM credentials, tokens and controllers."""
 
 from __future__ import annotations
 
@@ -60,5 +60,5 @@ def registered_controllers(image: MetadataImage) -> list[RegisterControllerRecor
 
 
 def dump(image: MetadataImage) -> Iterator[Any]:
-    """Yield the records that the image keeps unchanged, for a snapshot."""
+    """Yield the stored records of SCRAM credentials, tokens and controllers, for a snapshot."""
     yield from image.kept.values()

@@ -1,7 +1,7 @@
 """Elects the leader of a leaderless partition by comparing the logs of its replicas.
 
 After a crash, a damaged batch above the last checkpoint looks like an incomplete write, and recovery truncates the log
-there. Such a replica is still eligible. If it became the leader, the intact replicas would truncate their logs too. To
+there. Such a replica may still be elected. As the leader, it would make intact replicas truncate their logs too. To
 prevent this, brokers report their log end offsets in their heartbeats while a partition has no leader. The controller
 uses these rules:
 
@@ -47,9 +47,10 @@ PartitionKey = tuple[bytes, int]  # topic id, partition
 class Comparison(NamedTuple):
     """The result of comparing the logs of a partition's replicas.
 
-    `leader` is the best replica so far. `awaited` lists absent replicas that might have more records. `unclean_leader`
-    is the replica that would lose the least, if no eligible replica can lead. `doubtful` says that an absent replica
-    may have committed records that `leader` lacks.
+    `leader` is the best replica so far. `awaited` lists absent replicas that might have more records. `doubtful` is
+    true if an absent replica may have committed records that `leader` lacks.
+
+    If no eligible replica can lead, `unclean_leader` is the replica whose election would lose the fewest records.
     """
 
     leader: int = NO_LEADER
@@ -157,7 +158,10 @@ class LogComparisons:
     def elections(
         self, image: MetadataImage, keys: Collection[PartitionKey], settings: TopicConfigLookup, now_ms: int
     ) -> Iterator[PartitionChangeRecord]:
-        """Yield election records for the given partitions, except where absent replicas are awaited."""
+        """Yield the records that elect leaders for these partitions.
+
+        Skip a partition that still waits for a replica.
+        """
         for key in keys:
             topic, index = image.topics_by_id.get(key[0]), key[1]
             if topic is None or not 0 <= index < len(topic.partitions):

@@ -1,7 +1,7 @@
 """Translates client quota entities between a tenant's view and their stored form.
 
-Each quota of a tenant is stored with one of its users, so clients of different tenants never share a quota. For the
-tenant `red`:
+A tenant's quota is always stored with a user name that has the tenant's prefix. So clients of different tenants never
+share a quota. For the tenant `red`:
 
     the user alice                 is stored as the user red/alice
     the default user               is stored as the user red/<default>

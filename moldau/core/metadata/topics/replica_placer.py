@@ -17,9 +17,11 @@ def place(
 ) -> list[list[int]] | Refusal:
     """Return the replicas of each new partition, leader first, spread over racks and brokers.
 
-    `start` is a random number that selects the first leader. Leaders are never fenced. Fenced brokers count towards the
-    replication factor, and are used last within a rack. Brokers in controlled shutdown, or with all log directories
-    cordoned, get no replicas. Brokers in `avoided` are used only if too few other brokers or racks are running.
+    `start` is a random number that selects the first leader.
+
+    - A fenced broker is never chosen as leader. It can be a follower, but only after the other brokers of its rack.
+    - A broker in controlled shutdown, or with all log directories cordoned, gets no replicas.
+    - The brokers in `avoided` are used only if too few other brokers or racks are running.
     """
     usable = sorted(usable_brokers(brokers), key=lambda broker: broker.id)
     for unwanted in [broker for broker in usable if broker.id in avoided]:

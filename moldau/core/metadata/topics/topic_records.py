@@ -78,7 +78,7 @@ def decide_deletion(
 
 
 def _distinct(doomed: Sequence[TopicToDelete]) -> tuple[list[TopicDeletionResult], list[TopicToDelete]]:
-    """Split a request into the results of invalid or duplicate entries, and the remaining entries."""
+    """Return an error result for each invalid or duplicate topic in a request, and the list of the other topics."""
     refused: dict[TopicToDelete, str] = {}
     seen: dict[TopicToDelete, None] = {}
     for entry in doomed:
@@ -167,7 +167,7 @@ def _move_details(move: LastMove) -> MoveDetails:
 
 
 def _with_move(partition: PartitionImage, record: PartitionChangeRecord) -> PartitionImage:
-    """Return the partition with the state of its latest reassignment updated after a change.
+    """Update the state of a partition's latest reassignment after a change record, and return the partition.
 
     A running reassignment counts as cancelled if the partition now has different target replicas.
     """

@@ -20,7 +20,7 @@ from moldau.core.server.cluster.join_state import read_joined
 from moldau.core.server.config.node_config import parse_node_config
 from moldau.core.server.remote.open_bucket import open_bucket
 
-# A manifest counts as damaged if its partition count exceeds the number of stored partitions by more than this.
+# If a manifest's partition count implies more missing partitions than this, the manifest counts as damaged.
 MISSING_PARTITIONS_MAX = 10_000
 
 
@@ -61,9 +61,9 @@ class Catalog:
         self.bucket = open_bucket(self.config)
 
     def owner(self) -> Owner | None:
-        """Return the cluster that owns the bucket's prefix, or None if no cluster has written there.
+        """Return the cluster that may write to this location in the bucket, or None if none has written there.
 
-        Raise DamagedObject if the ownership claim is unreadable.
+        Raise DamagedObject if cluster.json, which names that cluster, is unreadable.
         """
         stored = self.bucket.store.get(CLAIM)
         claim = None if stored is None else decode(stored.content, Claim, CLAIM)
@@ -104,8 +104,8 @@ class Catalog:
 def key_names(manifest: Manifest, abandoned: Iterable[Manifest] = ()) -> list[str]:
     """Return the names of the master keys that are needed to read a partition.
 
-    `abandoned` holds earlier manifests of the partition. If `manifest` keeps some of their segments, the keys of those
-    segments are included too.
+    `abandoned` holds earlier manifests of the partition. Some of their segments may still be stored, as listed in
+    `manifest.kept`. The keys of those segments are included too.
     """
     keys = {*(segment.key for segment in manifest.segments), *(run.key for run in manifest.runs)}
     keys.update(segment.key for old in abandoned for segment in old.segments if segment.name in manifest.kept)

@@ -32,12 +32,12 @@ def kept_records(
 ) -> Iterator[list[Record]]:
     """Yield, batch by batch, the committed records that exist only in an abandoned version of a partition's log.
 
-    `histories` lists abandoned versions of the log, and the first is the version to read. Some of its records may also
-    be in the current log, because a broker uploads its local records again after taking over the bucket. To skip these
-    duplicates, each record is compared with the current log and with the other versions.
+    Read the first of the abandoned versions in `histories`. Skip each record that is also in another of these versions
+    or in the current log. Such duplicates exist because a broker uploads its local records again after it takes over
+    the bucket.
 
-    `warn` is called if records cannot be compared, because the current log's records at those offsets are not uploaded
-    yet. `complain` is called for each damaged object.
+    `warn` is called if duplicates cannot be ruled out, because that part of the current log is not uploaded yet.
+    `complain` is called for each damaged object.
     """
     path, manifest, (history, *later) = topic.path(partition), topic.manifests[partition], histories
     for problem in history.problems.get(partition, ()):

@@ -58,7 +58,7 @@ class ForgottenTopic:
 
 @struct
 class StreamQueryData:
-    """A Moldau extension that asks for up to `limit` records of a key with `after < version <= upto`.
+    """A Moldau extension that asks for up to `limit` records of one key, with `after < version <= upto`.
 
     It can also look up an append by its id.
     """
@@ -87,8 +87,8 @@ class FetchRequest:
     topics: list[FetchTopic] = array(FetchTopic)
     forgotten_topics_data: list[ForgottenTopic] = array(ForgottenTopic, "7+")
     rack_id: str = string("11+", ignorable=True)
-    # A request with queries has exactly one partition, to which they apply. The field is on the request instead of the
-    # partition, so that ordinary fetches have no extra cost per partition.
+    # If there are queries, the request must name exactly one partition, and all queries read that partition. The field
+    # is declared on the request, so that ordinary fetches have no extra cost per partition.
     stream_queries: list[StreamQueryData] | None = array(
         StreamQueryData, "12+", nullable="12+", default=None, tag=STREAMS_TAG, ignorable=True
     )

@@ -44,7 +44,10 @@ _WHY = "An earlier batch of this producer was rejected, and must be retried firs
 
 
 class RejectedSequences(NamedTuple):
-    """The rejected sequence numbers [sequence, following) of a producer. Its later batches get `answer`."""
+    """A producer's rejected sequence numbers, from `sequence` up to but not including `following`.
+
+    The producer's later batches are rejected with the error in `answer`.
+    """
 
     epoch: int
     sequence: int
@@ -59,8 +62,8 @@ Key = tuple[str | bytes, int, int]  # topic as the request names it, partition, 
 class RejectedBatches(dict[Key, RejectedSequences]):
     """Remembers rejected batches, so that the producer's following batches get the same error.
 
-    The dict itself is for producers that have no state in the log yet, and holds each one's first rejected batch. It is
-    nearly always empty, so checking it for every request is cheap. `of_known` is for all other producers. It is read
+    This dict holds the first rejected batch of each producer that the log does not know yet. It is nearly always empty,
+    so checking it for every request is cheap. The rejected batches of known producers are in `of_known`, which is read
     only when a batch is out of order.
     """
 

@@ -21,7 +21,7 @@ from moldau.core.log.partition_log import PartitionLog
 
 log = logging.getLogger("moldau.replication")
 
-SLICES_PER_TICK = 20  # each takes a few milliseconds
+SLICES_PER_TICK = 20  # a slice is a few milliseconds of indexing work
 
 
 class StandbyVersions:
@@ -81,7 +81,7 @@ class StandbyVersions:
             self._slices = None  # the running replay may have read truncated records
 
     def _schedule_next_slice(self, _: object, _failure: BaseException | None) -> None:
-        """Index the next slice of the log, and schedule another if this tick's quota allows it."""
+        """Index the log for a few milliseconds, and schedule the next such step unless SLICES_PER_TICK is reached."""
         if not self._busy:
             return  # this broker has become the leader
         self._left -= 1
@@ -115,5 +115,5 @@ class StandbyVersions:
         self._busy = False
         self._handle_truncation()
         self._slices = None
-        self.keeper.replayed = 0  # count only the records that are replayed after the takeover
+        self.keeper.replayed = 0  # count only the records that are indexed after this broker became the leader
         return self.index, self.keeper

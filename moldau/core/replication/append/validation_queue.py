@@ -1,8 +1,8 @@
 """Keeps a partition's batches in order while their records are validated or recompressed.
 
-A small batch is validated inline. A larger one is processed off the loop, and later batches wait for it, within a
-memory limit. They also wait while a batch's index entries are read from the disk. Topics without record rules
-have no queue (`Partition.gate` is None).
+A small batch is validated directly on the event loop. A larger batch is processed in the background. Later batches wait
+for it in a queue of limited size. They also wait while the index entries that a batch needs are read from the disk. A
+topic that needs no validation or recompression has no queue (`Partition.gate` is None).
 """
 
 from __future__ import annotations
@@ -36,8 +36,8 @@ SMALL_COUNT = 32
 QUEUE_FULL = Refusal(ErrorCode.REQUEST_TIMED_OUT, "Too many batches are waiting for record validation")
 
 OutcomeCallback = Callable[[ValidationResult], None]
-# Starts reading the index entries for a valid batch. It returns True if the batch must wait for that read, and then
-# calls the callback in a later loop iteration.
+# A function that starts reading the index entries that a valid batch needs. It returns True if the batch must wait for
+# that read. In that case, it calls its second argument in a later iteration of the event loop.
 Prefetch = Callable[[bytes, Callable[[], None]], bool]
 
 
@@ -50,7 +50,7 @@ class BatchProcessor(Protocol):
 
 @dataclass(eq=False)
 class ValidationQueues:
-    """What all validation queues of a broker share. `bytes_max` limits their total size."""
+    """The state that all validation queues of a broker share. `bytes_max` limits their total size."""
 
     recoder: BatchProcessor
     clock: Clock

@@ -38,8 +38,8 @@ from moldau.security.tenants.logins import external_login_problem, group_princip
 from moldau.security.tenants.tenant import tenant_of_principal
 
 NONCE_BYTES = 24
-# The minimum time between two re-authentications, as in Kafka. If the session has a limited lifetime, its first
-# re-authentication need not wait. Unlike Kafka, Moldau also lets a session with an unlimited lifetime re-authenticate.
+# The minimum time between two re-authentications, as in Kafka. It does not apply to the first re-authentication of a
+# session that can expire. Unlike in Kafka, a session that never expires may re-authenticate too.
 REAUTH_INTERVAL_MIN_MS = 1000
 
 # Seeds the fake salts of unknown users, which only need to be stable within one process.
@@ -84,7 +84,8 @@ class SaslAuthenticator:
         self._renewable_from_ms = 0
         self._session_ms = 0  # session lifetime, counted from authentication; 0: unlimited
         self.api_versions_requested = False
-        self.over_limit = False  # Whether a tenant limit rejected the login. The limit logs such rejections itself.
+        # Whether the login was rejected by a tenant limit. Such rejections are logged where the limit is checked.
+        self.over_limit = False
         self.throttle_ms = 0  # the delay of this login, if its tenant logs in too often
         self.raw_tokens = False  # after SaslHandshake v0, tokens have no request header
         self.dialogue = SaslServerAuthenticator(
@@ -122,7 +123,7 @@ class SaslAuthenticator:
 
     @property
     def is_external(self) -> bool:
-        """Whether the credential is stored outside the cluster metadata. Deleting a tenant does not remove it."""
+        """Whether the credential is stored outside the cluster metadata, and so survives the deletion of its tenant."""
         return self.dialogue.mechanism not in SCRAM
 
     def step(self, token: bytes) -> SaslOutcome | Pending[SaslOutcome]:
@@ -149,7 +150,8 @@ class SaslAuthenticator:
     def _delayed(self, outcome: SaslOutcome) -> SaslOutcome | Pending[SaslOutcome]:
         """Delay the outcome of a login by the tenant's throttle time.
 
-        Muting the connection would not slow down a client that does nothing but log in.
+        The usual throttling, which stops reading from the connection, would not slow down a client that only logs in
+        and disconnects.
         """
         if not self.throttle_ms:
             return outcome

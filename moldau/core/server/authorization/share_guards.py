@@ -57,7 +57,10 @@ def change_offsets(operation: AclOperation) -> Guard:
 def describe_offsets(
     handler: Handler, ctx: RequestContext, request: DescribeShareGroupOffsetsRequest, version: int
 ) -> Any:
-    """Require DESCRIBE on each group and topic. Denied topics that the client did not name are omitted."""
+    """Require DESCRIBE on each group and topic.
+
+    A denied topic is left out of the response unless the client asked for it by name.
+    """
     ask = AccessCheck(ctx)
     describable = partial(ask.topic, AclOperation.DESCRIBE)
     asked = [(group, ask.group(AclOperation.DESCRIBE, group.group_id)) for group in request.groups]

@@ -47,9 +47,9 @@ class Survey:
     side_by_side: bool
     wall_ms: int
     holders: set[int] = field(default_factory=set)  # the brokers that have replicas
-    # For each broker that is gone: how many of its partitions have no leader.
+    # For each broker that is gone, the number of its partitions without a leader.
     stranded: Counter[int] = field(default_factory=Counter)
-    # Like `stranded`, but counts only the partitions that have no running replica.
+    # For each broker that is gone, the number of its partitions without a leader and without a running replica.
     lost: Counter[int] = field(default_factory=Counter)
     # For each broker that is gone: the partitions that an operator is moving to it.
     blocked: dict[int, list[str]] = field(default_factory=dict)

@@ -55,7 +55,7 @@ class DiskFullFencing:
             self.wanted, self._due_ms = True, None
 
     def _reconsider(self, image: MetadataImage, now_ms: int) -> None:
-        """Cancel the fencing if a partition needs this broker, or else schedule it if it would help."""
+        """Schedule this broker's fencing if that would help. Cancel the fencing if a partition needs this broker."""
         if any(self._is_needed(state) for topic in image.topics_by_id.values() for state in topic.partitions):
             if self.wanted:
                 log.warning("the disk is still full, but a partition has no other leader: unfencing this broker")

@@ -168,10 +168,11 @@ class OmittedBroker(NamedTuple):
 
 
 def find_omitted_broker(config: BrokerConfig, count: int) -> OmittedBroker | None:
-    """Return the broker with the highest id that owns partitions but is not among the first `count`, or None.
+    """Find a broker that has partitions but would not run if only `count` brokers were started.
 
-    This reads the metadata, because directories are unreliable: an empty partition has no directory yet, and a moved
-    partition may have left its directory behind.
+    Return the broker with the highest id, or None if there is none. The answer comes from the metadata, because
+    directories are unreliable: an empty partition has no directory yet, and a moved partition may have left its
+    directory behind.
     """
     places = {
         id: path

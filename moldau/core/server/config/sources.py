@@ -6,8 +6,10 @@ Files are Java properties, or TOML if their name ends in .toml. In TOML, a key t
 quoted: "max.connections.per.ip" = 5.
 
 Unknown keys and invalid values are errors, and are all reported together. A Kafka setting that has no effect causes
-only a warning. Kafka plugins keep their own settings in properties files, so an unknown key in such a file is an error
-only if it looks like a misspelled setting.
+only a warning.
+
+A properties file may also hold the settings of Kafka plugins. An unknown key in such a file is therefore an error only
+if it looks like a misspelled setting.
 """
 
 from __future__ import annotations

@@ -71,8 +71,8 @@ class ApiEndpoint:
         self.request_flexible = api.flexible_request(version)
         self.response_flexible = api.flexible_response(version)
         self.counts: ResponseCounters | None = None
-        # A tenant gets a copy of this endpoint. Through `shared`, the copy updates the original's `requests` and
-        # `sampling`.
+        # Tenants use copies of this endpoint. In a copy, `shared` still refers to the original, so `requests` and
+        # `sampling` are kept in one place.
         self.shared = self
         self.requests = 0
         self.sampling = False  # the next request is to be timed
@@ -93,8 +93,8 @@ class ApiEndpoint:
     def has_throttle_time(self, answer: Any) -> bool:
         """Return whether a throttle time can be set in this response.
 
-        An encoded Produce response is decoded again to set it. Other encoded responses are large and cached, so they
-        are left unchanged.
+        A response that is already encoded qualifies only for Produce, where it can be decoded again. The encoded
+        responses of other APIs are large and cached, so they are left unchanged.
         """
         return self._has_throttle and (
             type(answer) is self.api.response or (type(answer) is bytes and self.api.key == PRODUCE)
@@ -113,7 +113,7 @@ class ApiEndpoint:
         """Return a copy of this endpoint that times one request, from now until its response is encoded."""
         self.shared.sampling = False
         once = copy(self)
-        # Use the generic decoder: fast-path requests would bypass `encode`.
+        # Use the generic decoder. The response to a fast-path request bypasses `encode`, so it would not be timed.
         once.decode = codec.decoder(self.api.request, self.version)
         if self.encode is None:
             once.encode_chunks = timing(self.encode_chunks, self.times)
@@ -168,7 +168,7 @@ class DispatchTable:
         self.apis = load(kind)
         self._handlers = dict(_HANDLERS[kind])
         self.ready: dict[int, ApiEndpoint] = {}
-        # Notifies the tables that hold copies of these endpoints.
+        # Called when a handler is replaced, so that copies of these endpoints can be updated.
         self.on_handler_replaced: Callable[[], None] | None = None
         fetches = FetchCounters()
         by_topic = {FETCH: fetches, SHARE_FETCH: ShareFetchCounters(fetches)}

@@ -1,7 +1,7 @@
 """Caches encoded responses, so that a thousand clients that reconnect at once do not stall the event loop.
 
-Entries stay valid while the committed topics, brokers, tenants and ACLs are unchanged. These are compared by identity,
-so unrelated metadata changes (a producer id block, a group config) do not invalidate the cache.
+Entries stay valid while the committed topics, brokers, tenants and ACLs are unchanged. The cache checks this by
+comparing those objects with `is`. Other metadata changes, such as a new group config, do not invalidate it.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class ResponseCache:
         return self._answers.get(question)
 
     def put(self, question: Hashable, answer: bytes, *, popular: bool) -> None:
-        """Cache a response that was built from the image of the last `get`.
+        """Cache a response. It must be built from the metadata that was passed to the last `get`.
 
         A `popular` response is cached even if it exceeds the size limit for one entry.
         """

@@ -42,7 +42,7 @@ def init_producer_id(
 
     def given(producer_id: int | Refusal) -> InitProducerIdResponse:
         if isinstance(producer_id, Refusal):
-            # Whatever kept the controller from allocating ids, return an error that clients retry.
+            # Report every failure to allocate an id with an error that clients retry.
             return _refused(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
         return InitProducerIdResponse(producer_id=producer_id, producer_epoch=0)
 

@@ -2,8 +2,8 @@
 
 v0: client metrics subscriptions only. v1: a filter by resource type, where an empty filter means all types.
 
-Topics, brokers and broker loggers are always listed; groups and subscriptions only if they have settings.
-Tenants are listed only on request, because Kafka's clients do not know their type.
+Topics, brokers and broker loggers are always listed. Groups and subscriptions are listed only if they have settings.
+Tenants are listed only if the filter names their resource type, because Kafka's clients do not know that type.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """ListOffsets v1-11: finds a partition's offset for a timestamp.
 
-Negative timestamps request special offsets, and each is supported from the version that introduced it. LATEST is the
-high watermark, or the last stable offset for read_committed. A duplicate partition gets one error.
+Negative timestamps request special offsets. `SINCE` lists the API version that each of them needs. LATEST is the high
+watermark, or the last stable offset for read_committed. A partition that is requested twice gets a single error.
 
 Deviations: some lookups wait until the current log end offset is committed, so that an acks=1 producer finds its own
 record. These are LATEST, MAX_TIMESTAMP, and a search by time that matches no committed record. On a replicated
@@ -74,7 +74,7 @@ class DelayedListOffsets(DelayedResponse):
         partition.wait_committed(partition.log.end_offset, who, (answer, fill_in))
 
     def settled(self, part: Any, code: ErrorCode) -> None:
-        """Finish one partition's wait. `part` holds its result and the function that fills the result in."""
+        """Finish the wait for one partition. `part` is its response entry, paired with a function that fills it in."""
         answer, fill_in = part
         if code:
             answer.error_code = code
@@ -86,7 +86,7 @@ class DelayedListOffsets(DelayedResponse):
 
 
 class ReplicationWait:
-    """The wait for a replicated partition, which has a shorter deadline than the request."""
+    """Waits for a replicated partition's records to be committed. It times out earlier than the request."""
 
     __slots__ = ("_partition", "_pending", "deadline_ms")
 
@@ -96,7 +96,7 @@ class ReplicationWait:
         self.deadline_ms = min(pending.deadline_ms, pending.asked_ms + REPLICAS_WAIT_MS)
 
     def settled(self, part: Any, code: ErrorCode) -> None:
-        """End the wait. A timeout returns what is committed, unless the high watermark is still unknown."""
+        """End the wait. After a timeout, respond with the committed offsets if the high watermark is known."""
         partition = self._partition
         if code is ErrorCode.REQUEST_TIMED_OUT and partition.in_sync is not None:
             # A new leader may not know the high watermark yet; it learns it once enough replicas are in sync.
@@ -182,9 +182,10 @@ class ListOffsetsQuery(NamedTuple):
     def _answer_after_search(
         self, topic: str, part: ListOffsetsPartition, answer: ListOffsetsPartitionResponse
     ) -> None:
-        """Repeat a lookup after the leader has searched remote storage for the records of a locally empty log.
+        """Wait for the leader's search of remote storage to end, and then look up the offset again.
 
-        Give up after a short time, because the store may be down.
+        A leader with an empty local log searches there for the partition's records. The wait is short, because the
+        object store may be down.
         """
         partition, pending = self.ctx.replicas.get(topic, part.partition_index), self.pending
         remote = None if partition is None else partition.log.remote
@@ -196,7 +197,7 @@ class ListOffsetsQuery(NamedTuple):
             pending.settled((answer, do_nothing), pending.not_available)
 
     def _fill_in(self, partition: Partition, offset: int, answer: ListOffsetsPartitionResponse) -> None:
-        """Set the result to `offset` and that record's leader epoch, or the current epoch at the log end."""
+        """Put `offset` and its leader epoch into `answer`. At the end of the log, use the current epoch."""
         partition_log = partition.log
         is_end = offset == partition_log.end_offset
         epoch = partition.leader_epoch if is_end else partition_log.leader_epochs.epoch_at(offset)

@@ -2,8 +2,8 @@
 
 v4: auto-creation is the client's choice. v9: flexible. v10: topic ids. v12: lookup by id.
 
-Encoded responses are cached by metadata, version, address and requested topics, so that a thousand clients that
-reconnect at once do not stall the event loop.
+Encoded responses are cached, so that a thousand clients that reconnect at once do not stall the event loop. A response
+is reused if the metadata, the API version, the address and the requested topics are the same.
 
 Deviations: auto-creation waits for its commit and returns the topic; Kafka returns UNKNOWN_TOPIC_OR_PARTITION first.
 """
@@ -67,7 +67,7 @@ def metadata(ctx: RequestContext, request: MetadataRequest, version: int) -> byt
 
 
 def _create(ctx: RequestContext, names: list[str]) -> Pending[Any]:
-    """Create topics on behalf of the client, under its ACLs and quota, wherever the controller is."""
+    """Ask the controller to create topics on behalf of the client. The client's ACLs and quota apply."""
     if is_active_controller(ctx):
         return ctx.controller.ensure_topics(names, ctx.mutations(strict=True).admit)
     return forward_to_controller(
@@ -76,7 +76,7 @@ def _create(ctx: RequestContext, names: list[str]) -> Pending[Any]:
 
 
 def refuse_ids(topics: list[MetadataRequestTopic], version: int) -> MetadataResponse | None:
-    """Reject a lookup by id before v12, and a topic with neither id nor name in any version."""
+    """Return an error response if a topic has neither an id nor a name, or is requested by id before v12."""
     if not any(topic.topic_id != ZERO_UUID or topic.name is None for topic in topics):
         return None
     if version < LOOKUP_BY_ID_SINCE:

@@ -94,7 +94,7 @@ class Listeners:
             raise listen_error(endpoint, error) from error
 
     def _pace_clients(self) -> None:
-        """Turn off request pipelining while a disk lags, so that producers slow down instead of failing."""
+        """Turn off request pipelining while a disk cannot keep up, so that producers slow down instead of failing."""
         self.clients.serialize_requests(any(directory.writer.backpressure for directory in self._directories))
 
     def _check_settings(self, settings: Mapping[str, str]) -> str | None:

@@ -38,8 +38,9 @@ if TYPE_CHECKING:
 class RequestHandling:
     """Builds the handlers' services, and keeps their settings and access rights current.
 
-    `stored` is the metadata on disk. Its ACLs apply until the committed metadata is at least as new. A controller
-    accepts requests before it knows what is committed, and without ACLs it might allow everything.
+    A controller accepts requests before it knows which metadata is committed, and without ACLs it might allow
+    everything. So at first it uses the ACLs from `stored`, the metadata on disk. They apply until the committed
+    metadata has caught up.
     """
 
     def __init__(

@@ -141,7 +141,8 @@ class LeaderUploads:
     def _needed_offset(self, end_offset: int) -> int:
         """Return how far the log must be synced before the segment that ends at `end_offset` is uploaded.
 
-        The offset also covers the markers of the segment's transactions. It is fixed at the first call for a segment.
+        If the log has transactions, this is the high watermark, so that their commit and abort markers are synced too.
+        Later calls for the same segment return the same offset.
         """
         if self._needed[0] != end_offset:
             self._needed = end_offset, self.replica.high_watermark if self._log.producers.transactions else end_offset
@@ -150,9 +151,9 @@ class LeaderUploads:
     def _awaits_removal(self, manifest: Manifest) -> bool:
         """Return whether uploads must wait for the index of event streams to be loaded.
 
-        An event stream may have been deleted before tiering was turned on. Its events must not be uploaded, and the
-        index shows whether there are such streams. Raise RemoteError if the log cleaner still has to remove their
-        events.
+        An event stream may have been deleted before tiering was turned on. Its events must not be uploaded, and only
+        the index shows whether there is such a stream. Raise RemoteError if there is one and the log cleaner has not
+        removed its events yet.
         """
         log, index = self._log, self._log.stream_index
         if not log.config.conditional or max(self.remote.cleaned_offset, log.start_offset) >= manifest.tiered_at:
@@ -166,9 +167,8 @@ class LeaderUploads:
     def _continued(self, stored: Manifest, claim: Claim) -> tuple[Manifest, Manifest | None]:
         """Check that the stored manifest matches the local log, and adopt it for this leader.
 
-        If the two have diverged, raise RemoteError. An operator can override this with a takeover, which makes the
-        local log win and sets the stored manifest aside. Also raise RemoteError if offsets are missing between the
-        manifest and the log.
+        Raise RemoteError if there is a gap between the manifest and the log, or if they have diverged. After a
+        divergence, an operator can request a takeover. The local log then wins, and the stored manifest is set aside.
 
         Return the adopted manifest, and the manifest that was set aside or None.
         """

@@ -39,7 +39,7 @@ PURPOSE = "tenant-usage"
 
 # Broker id, purpose, request, callback, timeout in ms.
 Send = Callable[[int, str, Any, Callable[[Any], None], int], None]
-# A tenant's key, and the bytes in, bytes out and request time that another broker has newly reported.
+# A callback for new usage on another broker. It takes the tenant's key and (bytes in, bytes out, request time).
 Learned = Callable[[str, tuple[int, int, int]], None]
 
 _decode = msgspec.json.Decoder(TenantUsage).decode
@@ -72,7 +72,7 @@ class UsageExchange:
         self._send = send
         self._learned = learned
         self._peers: dict[int, _Peer] = {}
-        # By tenant key: the serial number of its last change, and its usage. The oldest change comes first.
+        # Maps each tenant's key to (serial number of the last change, usage). The oldest change comes first.
         self._published: dict[str, tuple[int, TenantUsage]] = {}
         self._serial = 0
 
@@ -83,8 +83,8 @@ class UsageExchange:
     def retain(self, is_current: Callable[[str], bool]) -> None:
         """Drop the usage of the tenants that do not pass `is_current`.
 
-        A tenant that looks deleted may really be new, and not yet known to this broker. The brokers that reported it
-        are therefore asked for a full report next time.
+        A dropped tenant may really be a new one that this broker does not know yet. To get its usage back in that case,
+        each broker that reported it is asked for a full report next time.
         """
         self._published = {key: entry for key, entry in self._published.items() if is_current(key)}
         for peer in self._peers.values():
@@ -154,7 +154,8 @@ class UsageExchange:
         except msgspec.DecodeError as error:
             return f"its response is malformed: {error}"
         incarnation = result.resource_name.partition(":")[0]
-        # The first report of a broker process has totals from the past, so it is only a baseline.
+        # Reports contain running totals. The first report from a broker process is only a baseline, and does not count
+        # as new usage.
         continues = incarnation == peer.incarnation
         if not continues:
             self._forget(peer)
@@ -167,7 +168,7 @@ class UsageExchange:
         return None
 
     def _forget(self, peer: _Peer) -> None:
-        """Drop all usage that one broker has reported, and notify the affected accounts."""
+        """Drop all usage that one broker has reported, and signal the change for each affected tenant."""
         keys, peer.usage, peer.cursor, peer.incarnation = peer.usage, {}, "", ""
         for key in keys:
             self._learned(key, (0, 0, 0))

@@ -1,8 +1,8 @@
 """Measures what tenants hold on this broker: partitions, stored bytes, groups and transactional ids.
 
-Only a partition's leader counts it. Its size is the leader's local bytes from the log start offset on, multiplied by
-the number of replicas. The data on a broker that is down is not measured, so a tenant is not charged for stale data
-that it cannot delete.
+A partition is counted only by its leader. The partition's size is the leader's local bytes from the log start offset
+on, multiplied by the number of replicas. The data on a broker that is down is not measured, so a tenant is not charged
+for stale data that it cannot delete.
 
 Remote bytes count once per partition, as soon as the leader has read the partition's manifest.
 """
@@ -34,7 +34,8 @@ class _PartitionSize:
 
     def __init__(self, measurements: int) -> None:
         self.measurements = measurements
-        self._start: tuple[int, int] | None = None  # the start offset and the segment that `_deleted` is for
+        # The log start offset and first segment when `_deleted` was computed.
+        self._start: tuple[int, int] | None = None
         self._deleted = 0
 
     def of(self, partition: Partition) -> int:
@@ -77,7 +78,8 @@ class HoldingsMeter:
         self._transactions = transactions
         self._sizes: dict[Partition, _PartitionSize] = {}
         self._topics: dict[str, list[str]] = {}  # by tenant
-        self._indexed: tuple[object, object] = (None, None)  # the topics and tenants that `_topics` is for
+        # The metadata's topics and tenants when `_topics` was built.
+        self._indexed: tuple[object, object] = (None, None)
 
     def measure(self, image: MetadataImage) -> dict[str, Holdings]:
         """Return the partitions, bytes, groups and transactional ids that each tenant holds on this broker."""
@@ -116,7 +118,8 @@ class HoldingsMeter:
     def _size(self, partition: Partition, factor: int) -> _PartitionSize:
         """Return a partition's size tracker, creating it if needed.
 
-        If the partition may have just changed its leader, its size counts only after `SETTLED_AFTER` measurements.
+        After a possible change of leader, the size is ignored for the first `SETTLED_AFTER` measurements. The previous
+        leader's report may still include it.
         """
         size = self._sizes.get(partition)
         if size is None:

@@ -16,8 +16,8 @@ BURST_S = 10
 class TenantMutationQuota(MutationQuota):
     """Applies both the tenant's and the user's mutation quota to one request.
 
-    Requests of old API versions are normally only throttled. They are rejected if the required delay would exceed the
-    maximum throttle time.
+    Requests of old API versions are normally delayed instead of rejected. But even these are rejected if the delay
+    would exceed the maximum throttle time.
     """
 
     __slots__ = ("_account", "_of_user")

@@ -32,7 +32,8 @@ def fitting(stored: str) -> str:
 class TenantScope:
     """Maps names between a tenant's view and the stored form during one request.
 
-    `tenant` is fixed when the request arrives, so that a late response uses the names that the client sent.
+    `tenant` is the tenant's state when the request arrived. Even if the tenant changes meanwhile, the response uses the
+    names that the client sent.
     """
 
     __slots__ = ("_masked", "_texts", "ctx", "request", "tenant", "version", "view")
@@ -60,7 +61,10 @@ class TenantScope:
         return topic is not None and self.tenant.own_topic(topic.name) is None
 
     def stored_topic_id(self, topic_id: bytes) -> bytes:
-        """Map a request's topic id. The id of a hidden topic is masked, so that handlers treat it as unknown."""
+        """Return the topic id to pass to the handler.
+
+        If the tenant may not see the topic, the id is altered, so that the handler treats it as unknown.
+        """
         if not self.is_foreign(topic_id):
             return topic_id
         masked = (int.from_bytes(topic_id) ^ _MASK).to_bytes(16)
@@ -70,7 +74,10 @@ class TenantScope:
         return masked
 
     def own_topic_id(self, topic_id: bytes) -> bytes | None:
-        """Map a response's topic id, undoing any masking. Return None if the id must stay hidden."""
+        """Return the topic id to put into a response, or None if the tenant may not see it.
+
+        An id that `stored_topic_id` has altered is changed back.
+        """
         if self._masked is not None and topic_id in self._masked:
             return self._masked[topic_id]
         return None if self.is_foreign(topic_id) else topic_id

@@ -1,1 +1,4 @@
-"""The event store on brokers that do not check versions, such as Apache Kafka. See docs/internals/decisions/011."""
+"""The event store on brokers that cannot check stream versions, such as Apache Kafka.
+
+See docs/internals/decisions/011.
+"""

@@ -2,8 +2,9 @@
 
 The instance writes its progress as `Step` records, which also carry the state.
 
-A large state is stored in full only when the records since the last full copy add up to about its size. Storage
-therefore grows with the changes, and a load reads only a small multiple of the state.
+A large state is usually stored as a patch. It is stored in full again once the records written since the last full copy
+are about as large as the state. Storage therefore grows with the size of the changes, and a load reads only a few times
+the state's size.
 
 A state that depends on personal data is encrypted with the keys of all the people (subjects) concerned.
 """
@@ -34,9 +35,10 @@ class StateText(NamedTuple):
 
 
 def carried(step: Step, version: int) -> Step:
-    """Return a copy of the record `step`, to be written as the next record with an unchanged state.
+    """Return a copy of the progress record `step`, for use as the next record when the state has not changed.
 
-    A large state is not copied. Instead, the result's `base` is set to `version`, the version of `step`.
+    The copy leaves out a large state. Its field `base` then points to the original record, which has the given
+    `version`.
     """
     if len(step.state) + len(step.sealed) > _SMALL_CHARS:
         return structs.replace(step, state="", sealed=b"", base=version)
@@ -47,11 +49,15 @@ class StoredStates:
     def __init__(self, parts: StoreParts, log: StepLog) -> None:
         self._parts = parts
         self._log = log
-        self._cache: dict[str, str] = {}  # keyed by the text's digest, so a restore cannot make an entry stale
+        # Keyed by a digest of the JSON, so entries stay correct after a backup is restored.
+        self._cache: dict[str, str] = {}
         self._cached_chars = 0
 
     async def read(self, id: str, step: Step, version: int) -> StateText:
-        """Return a step's state, decrypted and with all patches up to `version` applied."""
+        """Return a process manager's state as of the record `step`, which has the given `version`.
+
+        The state is decrypted, and stored patches are applied to it.
+        """
         if not step.base:
             return await self._open(step.state, step.sealed)
         if cached := self._take(step.state_digest):
@@ -68,7 +74,7 @@ class StoredStates:
         return text
 
     async def write(self, step: Step, text: StateText, before: str = "") -> Step:
-        """Return a copy of the step with `text` as its state.
+        """Return a copy of the progress record `step`, with `text` as its state.
 
         If `before` holds the previous JSON, a large state may be stored as a patch against it.
         """
@@ -85,7 +91,7 @@ class StoredStates:
         return structs.replace(step, state=plain, sealed=sealed, base=0, patched_chars=0)
 
     async def _seal(self, text: str, subjects: frozenset[str]) -> tuple[str, bytes]:
-        """Encrypt `text` if it has personal data of any `subjects`, and return `(plain, encrypted)`.
+        """Return `(plain, encrypted)` for `text`. It is encrypted if it has personal data of the people in `subjects`.
 
         At most one of the two is set. Both are empty if a subject's encryption key has been erased.
         """

@@ -1,6 +1,6 @@
 """Derives the constraints that JSON Schemas put on a value: its types, bounds, items and properties.
 
-The nodes have no `$ref` or `allOf` left; the comparison resolves those first.
+The schemas must not contain `$ref` or `allOf`. The caller resolves these keywords first.
 """
 
 from __future__ import annotations
@@ -134,7 +134,8 @@ def items(schema: dict[str, Any]) -> tuple[list[Any], Any]:
 def item(nodes: Iterable[SchemaNode], index: int | None) -> list[SchemaNode]:
     """Return the schemas for the array item at `index`.
 
-    With None, return the schemas for all items after `prefixItems`, or after a list in `items`.
+    If `index` is None, return the schemas for the items that follow the positional items. Positional items are declared
+    in `prefixItems`, or as a list in `items`.
     """
     schemas = []
     for node in nodes:
@@ -173,7 +174,7 @@ def has_applicators(schema: dict[str, Any]) -> bool:
 
 
 def matching(schema: dict[str, Any], name: str) -> tuple[list[Any], bool]:
-    """Return the `patternProperties` schemas that match a name, and whether a pattern is unsupported."""
+    """Return the `patternProperties` schemas that match `name`, and whether any pattern could not be evaluated."""
     schemas, unsure = [], False
     for source, inner in schema.get("patternProperties", {}).items():
         pattern = compiled(source)

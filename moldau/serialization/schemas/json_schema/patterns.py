@@ -3,8 +3,8 @@
 Python's `re` backtracks, which can take exponential time; this engine simulates an NFA. Back references and lookbehind
 are not supported: `compiled` returns None for them.
 
-google-re2 cannot replace it: it rejects lookahead, `\\uXXXX` and counts above 1,000, all of which stored schemas may
-use, and its `.` and `\\s` differ from ECMA-262's.
+google-re2 is no alternative. It rejects lookahead, `\\uXXXX` and repeat counts above 1,000, all of which stored schemas
+may use. It also interprets `.` and `\\s` differently from ECMA-262.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Computes and merges partial aggregates that are stored as bytes and grouped by a plain number."""
+"""Computes and merges partial aggregates that are stored as bytes. Groups are identified by numbers."""
 
 from __future__ import annotations
 
@@ -116,7 +116,7 @@ class NumberedParts:
         return self._aggregator.finish(self._numbered(self._rows.decode(parts), np.arange(len(parts)))).drop(ID)
 
     def merge_prefixes(self, prefixes: Sequence[tuple[list[bytes], int]]) -> list[bytes]:
-        """For each pair of a list and a length n, merge the list's first n partial aggregates.
+        """Merge the first n partial aggregates of a list, for each pair (list, n) in `prefixes`.
 
         The same list may occur in many pairs, and is decoded only once.
         """
@@ -130,9 +130,13 @@ class NumberedParts:
         return self.merge_ranges(parts, np.arange(len(prefixes)), first, first + lengths)
 
     def merge_ranges(self, parts: Sequence[bytes], numbers: Numbers, first: Numbers, after: Numbers) -> list[bytes]:
-        """For each group number, merge its ranges `parts[first:after]` from left to right.
+        """Merge ranges of the partial aggregates in `parts`, and return one result for each group.
 
-        Long ranges overlap, so they are put together from shared blocks of 2, 4, 8, ... parts, as in a segment tree.
+        Range i is `parts[first[i]:after[i]]`, and belongs to the group `numbers[i]`. Aggregates are merged from left to
+        right.
+
+        Long ranges overlap a lot. To avoid repeated work, they are built from shared blocks of 2, 4, 8, ... aggregates,
+        as in a segment tree.
         """
         leaves, lengths = self._rows.decode(parts), after - first
         if lengths.sum() <= _DIRECT_ROWS:
@@ -165,8 +169,8 @@ class NumberedParts:
 def _blocks(numbers: Numbers, first: Numbers, after: Numbers) -> list[tuple[Numbers, Numbers]]:
     """Split the ranges `[first, after)` into aligned blocks whose sizes are powers of two.
 
-    Item h of the result describes the blocks of size 2**h. It holds the group number and the index of each block. The
-    block with the index i starts at i << h.
+    The result has one item for each block size: 1, 2, 4 and so on. An item holds two arrays, with the group number and
+    the index of each block. A block starts at its index times its size.
     """
     levels = []
     while len(numbers):

@@ -3,9 +3,12 @@
 Each key has a timeline: a list of entries, each with the partial aggregates of one timestamp. A window is computed from
 these entries when it is emitted.
 
-A window is identified by its end, which is inclusive. A record with timestamp t belongs to the windows that end from t
-to t + size. A window is emitted wherever the content changes: at t, and at t + size + 1 if that window is not empty. If
-the window that ends at t has already closed, the record enters the first window that is still open.
+A window is identified by its end, which is inclusive. A record with timestamp t belongs to all windows that end between
+t and t + size.
+
+Only the windows whose content changes are emitted. A record causes two: the window that ends at t, where it enters, and
+the window that ends at t + size + 1, where it has left. Empty windows are not emitted. If the window that ends at t has
+already closed, the record enters the first window that is still open.
 """
 
 from __future__ import annotations
@@ -81,9 +84,10 @@ class SlidingWindows(DynamicWindows):
         self._request(requests)
 
     def _updates(self, key: bytes, line: Timeline, old: list[Entry], first: int) -> Iterator[_Request]:
-        """Yield the windows to emit at once because entries were added at or after the time `first`.
+        """Yield the windows that must be emitted at once after new records have arrived.
 
-        These are corrections of closed windows, and early results if every update is emitted.
+        `first` is the earliest time of the new records. Closed windows are yielded as corrections. Open windows are
+        yielded only if the step emits every update.
         """
         until = NEVER if self._group.early_ms == 0 else line.closed
         known = dict(self._windows(old, first, until))

@@ -52,9 +52,11 @@ class GroupChange(NamedTuple):
 class PreparedBatch(NamedTuple):
     """The changes of a batch, ready to be written to the store.
 
-    `old` holds each group's stored row, and `new` holds its updated row. Some aggregates write store entries of their
-    own, and their states in `new` are updated only by `apply`. `changes` holds each aggregate's changes by group
-    number.
+    `old` holds each group's stored row, and `new` holds its updated row. `changes` holds each aggregate's changes by
+    group number.
+
+    Some aggregates write to the store when they are updated. Their states in `new` therefore stay unchanged until
+    `apply` runs.
     """
 
     groups: Sequence[GroupChange]
@@ -94,7 +96,7 @@ class StoredGroups:
         if layout.is_edited:
             self._decode = lambda data: order.from_stored(_decode(data))
             self._encode = lambda row: _encode(order.to_stored(row))
-        # The entries of a removed column stay until their group is deleted.
+        # A column that was removed from the program may still have store entries. They are deleted with their group.
         self._has_entries = layout.is_edited or any(tally.has_entries for tally in self._tallies)
 
     def changes(self, rows: GroupedRows) -> list[Mapping[int, Any]]:
@@ -109,7 +111,8 @@ class StoredGroups:
     def prepare_changes(self, groups: Sequence[GroupChange], changes: list[Mapping[int, Any]]) -> PreparedBatch:
         """Compute the new rows of the groups without changing the store.
 
-        A bad record can raise only here or in `changes`. Therefore `apply` cannot fail halfway through a batch.
+        All errors from bad records are raised here or in the method `changes`. The later call of `apply` therefore
+        cannot fail halfway through a batch.
         """
         stored = self._store.get_many([_GROUP + delta.group for delta in groups])
         old = [None if data is None else self._decode(data) for data in stored]
@@ -163,8 +166,8 @@ class StoredGroups:
     def finalize(self, watermark: int, expires_ms: int | None, most: int | None = None) -> int:
         """Discard stored values that ranking aggregates such as `max` no longer need.
 
-        A value is kept in case better values are retracted. Once the watermark rules that out, the value can be
-        discarded without changing any result. Return the number of values handled.
+        For example, `max` keeps smaller values in case the largest value is retracted. Once the watermark shows that it
+        can no longer be retracted, the smaller values are not needed. Return the number of values handled.
         """
         due: dict[tuple[bytes, bytes], dict[bytes, int]] = {}
         entries = list(islice(self._store.range(_FINAL, _FINAL + time_key(watermark)), most))
@@ -223,7 +226,7 @@ class StoredGroups:
     def expire(self, now_ms: int, watermark: int, renewed_ms: int) -> list[tuple[bytes, Any]]:
         """Delete the groups whose time to live has passed, and return their last results.
 
-        If one of a group's rows may still be retracted, the group is not deleted, and expires at `renewed_ms` instead.
+        A group is kept if one of its input rows may still be retracted. Its expiry time is then moved to `renewed_ms`.
         """
         expired = []
         for key, stored in self._store.expire(now_ms):

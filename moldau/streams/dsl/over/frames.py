@@ -47,9 +47,12 @@ class Frame:
 class Reach(NamedTuple):
     """How far window functions read from the current row, in one direction.
 
-    There are three limits, and a row is within reach if any of them includes it. `rows` counts rows. `distance` is a
-    difference in the sort key. `groups` counts groups of peers, which are rows that are equal in the sort order. 0
-    means only the current row's group, and -1 means no group.
+    A row is within reach if it is within any of three limits:
+
+    - `rows` is a number of rows.
+    - `distance` is a difference in the sort key.
+    - `groups` is a number of peer groups (rows with equal sort keys). A value of 0 covers only the current row's group,
+      and -1 covers no group.
     """
 
     rows: int = 0
@@ -68,7 +71,7 @@ UNBOUNDED = Reach(is_unbounded=True)
 class Bounds(NamedTuple):
     """A `Frame` whose offsets are plain numbers.
 
-    The offsets of a range are in the unit in which the ordering column is stored.
+    With the unit "range", the offsets use the same unit as the stored values of the `order_by` column.
     """
 
     start: float | None

@@ -2,7 +2,8 @@
 
 A row is dropped if its batch already has N better rows of the same group. N is called the rank limit.
 
-Only the first sort key is compared. Ties, nulls and NaNs are kept for the operator to decide.
+Only the first sort key is compared. Rows with ties, nulls or NaNs in that key are kept, and are ranked after the
+repartitioning.
 """
 
 from __future__ import annotations
@@ -72,7 +73,7 @@ class CandidateFilter:
     def candidates(self, frame: pl.DataFrame, sent: TimeProgress | None, progress: TimeProgress) -> pl.DataFrame:
         """Drop the window results that cannot be among the top N of their group.
 
-        A result that may still change is not a reason to drop another.
+        Only final results can push a row out of the top N, because other results may still change.
         """
         may_expire = sent is not None and sent.idle
         if frame.height < ROWS_MIN or may_expire or not set(frame.columns).issuperset(self._fields):
@@ -84,7 +85,7 @@ class CandidateFilter:
     def _leading(self, frame: pl.DataFrame, windows: Sequence[pl.Series], competes: pl.Series | None) -> pl.DataFrame:
         """Return the rows that are among the top N of their group and window.
 
-        Rows for which `competes` is false are always kept, and outrank no others.
+        Rows for which `competes` is false are always kept, and do not count towards N.
         """
         lead = canonical_column(frame[self._lead])
         lead = lead.fill_nan(None) if lead.dtype.is_float() else lead
@@ -137,8 +138,8 @@ def candidate_filter_of(node: TopologyNode, *, of_results: bool) -> CandidateFil
     """
     if not isinstance(node, OverNode) or node.limit is None or not node.order or node.takes_retractions != of_results:
         return None
-    # Allow only plain fields. A computed expression could fail for a top record later, when the records that should
-    # take its place have already been dropped.
+    # Allow only plain fields. A computed expression could fail for a top record in a later step. The next best record
+    # should then take its place, but would already have been dropped.
     if not all(isinstance(expr, FieldExpr) for expr in [*node.by, *node.expressions]):
         return None
     if node.calls_functions or (node.window is None and (of_results or node.is_timed)):

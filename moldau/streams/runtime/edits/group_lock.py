@@ -1,7 +1,8 @@
 """Keeps a program's processes from running while a rebuild replaces their state.
 
-The rebuild joins their consumer group as its only member. It uses a different assignor than the processes, so the group
-rejects them until the rebuild has left. If the rebuild is killed, its membership expires.
+The rebuild joins the program's consumer group as its only member. It uses a different assignor than the program does,
+so the group rejects the program's processes until the rebuild has left. If the rebuild is killed, its membership
+expires.
 """
 
 from __future__ import annotations
@@ -63,7 +64,7 @@ class GroupLock:
         yield
 
     def has_processes(self) -> bool:
-        """Return whether the group has members other than rebuilds."""
+        """Return whether the consumer group has a running process of the program. A rebuild does not count."""
         return any(client_id != _CLIENT_ID for client_id in self._members().values())
 
     def check(self) -> None:

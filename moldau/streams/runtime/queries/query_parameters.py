@@ -74,7 +74,7 @@ def _key_text(values: Sequence[Any], table: QueriedTable) -> str:
 
 
 def _key(text: str, table: QueriedTable) -> tuple[Any, ...]:
-    """Parse a key in its record format: a string unchanged, anything else as JSON."""
+    """Parse a key that is written as in a record. A string key is taken as it is, and any other key is JSON."""
     kinds = table.keys
     if table.has_nulls and len(kinds) == 1:
         if (plain := plain_key(text.encode())) is None:

@@ -36,7 +36,7 @@ def reject_implied_order(node: Node, calls: Iterable[Call]) -> None:
 
 
 def _lost_order(node: Node) -> str:
-    """Return an error text if DuckDB would order the rows of `node` but a continuous query would not, or else ""."""
+    """Return an error text if `node` has a row order that a continuous query would lose. Otherwise return ""."""
     while isinstance(node, Computation | Filter | TimeWindows | Over):
         if isinstance(node, Over) and isinstance(node.at, exp.Limit | exp.Fetch):
             return _OF_LIMIT

@@ -1,6 +1,7 @@
 """Builds the steps of UNION ALL.
 
-If every input has a key, a result row's key is the number of its input followed by its original key.
+If every input has a key, so does the result. A row's new key has two parts: which input it came from (1, 2, ...), and
+its original key.
 """
 
 from __future__ import annotations
@@ -46,10 +47,10 @@ def build_union(node: Union, needed: set[str], translation: Translation) -> Rela
 
 
 def _key_values(inputs: Sequence[Relation], translation: Translation) -> dict[str, list[exp.Expr]]:
-    """Return the key fields of a union, each with its expression for every input.
+    """Map each key field of a union to a list of expressions, one for each input.
 
-    The first field is the number of the input. The other fields hold the inputs' key columns. Key columns with the same
-    position and type share one field.
+    The first field says which input a row came from (1, 2, ...). The other fields hold the row's original key. Key
+    columns of different inputs share a field if they have the same position and type.
     """
     numbers: list[exp.Expr] = [exp.Literal.number(index + 1) for index in range(len(inputs))]
     values = {translation.new_field("input", INTEGER): numbers}

@@ -59,7 +59,7 @@ def is_repeatable(name: str) -> bool:
 
 @cache
 def _traits() -> dict[str, list[str | None]]:
-    """Return the kinds and stabilities of DuckDB's built-in functions, by function name."""
+    """Map each built-in DuckDB function to its values of `function_type` and `stability` in the catalog."""
     query = "SELECT function_name, list(DISTINCT function_type) || list(DISTINCT stability) FROM duckdb_functions()"
     with connect() as connection:
         return dict(connection.execute(f"{query} GROUP BY ALL").fetchall())

@@ -16,8 +16,8 @@ _UNICODE = {
     "utf16le": "utf-16-le",
     "utf32": "utf-32-be",
 }
-# These Python codecs only split the bytes into characters. The server converts each character, because Python maps some
-# characters differently.
+# These Python codecs are used only to find where each character ends. The server converts the characters to Unicode,
+# because Python maps some of them differently.
 _MULTIBYTE = {
     "big5": "big5", "cp932": "cp932", "sjis": "cp932", "eucjpms": "euc_jp", "ujis": "euc_jp",
     "euckr": "cp949", "gb2312": "gbk", "gbk": "gbk", "gb18030": "gb18030",
@@ -31,7 +31,7 @@ class Charsets:
     def __init__(self, server: Server) -> None:
         self._server = server
         rows = server.control.rows("SELECT ID, CHARACTER_SET_NAME FROM information_schema.COLLATIONS")
-        # In MariaDB, a collation that is shared by several character sets has no id in that table.
+        # In MariaDB, COLLATIONS has no id for a collation that is shared by several character sets.
         if any(number is None for number, _ in rows):
             rows = server.control.rows(
                 "SELECT ID, CHARACTER_SET_NAME FROM information_schema.COLLATION_CHARACTER_SET_APPLICABILITY"

@@ -25,8 +25,8 @@ _REJECTED = (psycopg.errors.InvalidColumnReference, psycopg.errors.ObjectNotInPr
 class Identities:
     """Changes the replica identities of tables.
 
-    A change is rolled back if the table would reject writes afterwards. This is tested directly, because it depends on
-    all publications that include the table.
+    A change is rolled back if the table would reject writes afterwards. That is hard to predict, because it depends on
+    all publications that include the table. So it is tested with EXPLAIN statements.
     """
 
     def __init__(self, connection: Connection, settings: PostgresSettings) -> None:
@@ -39,7 +39,8 @@ class Identities:
     def differs(self, table: Table, kind: str, index: str | None) -> bool:
         """Return whether a table's replica identity differs from the wanted `kind` and `index`.
 
-        If the table's identity is already an index, and the wanted `index` does not exist, the result is False.
+        One difference is ignored: the table already uses an index as its identity, and the wanted `index` does not
+        exist.
         """
         if kind[0].lower() != table.identity:
             return True

@@ -26,8 +26,8 @@ WHERE pg_relation_size(oid) > 0
 class KeyChecks:
     """Checks that the replication stream will have the complete keys of the captured tables.
 
-    `has_updates` means that the publication has updates or deletes. `has_generated` means that it has generated
-    columns.
+    `has_updates` means that updates or deletes are published. `has_generated` means that generated columns are
+    published.
     """
 
     def __init__(
@@ -42,7 +42,7 @@ class KeyChecks:
     def steps(
         self, captured: Sequence[Table], published: Mapping[TableId, Sequence[str] | None], *, is_resumed: bool
     ) -> tuple[list[str], list[str]]:
-        """Return two lists of statements that make the stream send complete keys: required, and merely advised.
+        """Return the required and the recommended statements that make PostgreSQL replicate complete keys.
 
         Args:
             captured: The tables to check.
@@ -72,9 +72,9 @@ class KeyChecks:
             elif unsent and (self._has_updates or len(unsent) < len(key)):
                 required.append(self._listing(table, [*sent, *unsent], unsent))
             elif has_old_keys and (fix := _unlogged_key_fix(table, facts, key)):
-                # In two cases the fix is only advised. First, a key from message.key.columns often belongs to a table
-                # whose rows are never deleted and never change their key. Second, an empty table can still be fixed in
-                # time. In both cases, the task stops if a delete without its key does arrive.
+                # In two cases, the fix is recommended but not required. One is a key from message.key.columns, because
+                # such tables often have no deletes or key changes. The other is an empty table, which can still be
+                # fixed before it is used. If a delete does arrive without its key, the task stops.
                 is_required = key == facts.key and settings.failure_mode == "fail" and not is_resumed
                 (required if is_required and self._has_pages(table) else advised).append(fix)
         return required, advised

@@ -5,9 +5,9 @@
 `id` is the SHA-256 of the table's name, and `content` is its `Migrations` as JSON. The table is created when it is
 first needed. Its rows belong to the target tables, so deleting a connector's offsets does not affect them.
 
-A schema change cannot always share a transaction with this table: some databases commit DDL at once, and sometimes the
-user runs it. The plan is therefore stored before the DDL runs. A task that finds a stored plan compares it with the
-table's columns to learn whether the DDL has run.
+The DDL of a schema change and its entry in this table cannot always be committed together. Some databases commit DDL at
+once, and sometimes the user runs it. The planned change is therefore stored before the DDL runs. After an interruption,
+a task compares the plan with the target table's columns to learn whether the DDL has run.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class Step(msgspec.Struct, frozen=True):
     old: str
     new: str | None
     id: str
-    seen: Moment  # the times of a record that was produced after this step
+    seen: Moment  # the timestamps of a record that was produced after the rename or drop
 
 
 class Plan(msgspec.Struct, frozen=True):
@@ -71,7 +71,7 @@ class FormerKey(msgspec.Struct, frozen=True):
 
 
 class KeySnapshot(msgspec.Struct, frozen=True):
-    """The snapshot that gave the table its current primary key, and sent all rows again."""
+    """Identifies the source snapshot that sent all rows again with the table's current primary key."""
 
     topic: str
     id: int

@@ -1,8 +1,8 @@
 """Decides whether a table appends a row for each record, instead of keeping one row for each source key.
 
-A table appends with `insert.mode=insert`, or if its key includes the record's offset, time or other metadata. A change
-data capture source sometimes sends existing rows again on its own. The sink skips those rows for an appending table, to
-avoid duplicates.
+Rows are appended with `insert.mode=insert`, or if the table's key includes record metadata such as the offset or the
+time. A change data capture source sometimes sends existing rows again without being asked to. The sink does not append
+those rows, because they would be duplicates.
 """
 
 from __future__ import annotations

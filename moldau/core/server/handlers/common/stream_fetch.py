@@ -3,16 +3,17 @@
 This extension for conditional topics does not exist in Apache Kafka.
 
 All queries of a request are looked up together, in the whole log including uncommitted records. The response then waits
-until the high watermark has passed the records found. So it contains every acknowledged record, even while a new
-leader's high watermark lags. It never contains a record that could still be lost. If an open transaction has written to
-a stream, the request waits for the transaction and repeats all lookups.
+until the high watermark has passed the records found. As a result, the response has every acknowledged record, even
+while a new leader's high watermark lags. It never has a record that could still be lost.
+
+If an open transaction has written to a stream, the request waits for the transaction and repeats all lookups.
 
 If the wait times out, only the affected queries get an error. Once the request reaches its size limits, the remaining
 queries get no result.
 
-On a tiered topic, a query stops at the first batch that is neither local nor downloaded. If it has no batch to return,
-it gets OFFSET_MOVED_TO_TIERED_STORAGE or the download's error, and does not delay the other queries. A request waits
-for at most one download: that of its first batch.
+On a tiered topic, a query stops at the first batch that is neither local nor downloaded. A query that is left without
+any batch gets OFFSET_MOVED_TO_TIERED_STORAGE or the download's error. It does not delay the other queries. A request
+waits only for the download of its very first batch.
 """
 
 from __future__ import annotations
@@ -52,7 +53,8 @@ logger = logging.getLogger("moldau.server")
 COMMIT_WAIT_MS = 100  # the minimum wait for a sync and replication, even if max_wait_ms is 0
 BATCHES_ON_LOOP_MAX = 64
 WEIGHT_EACH = 400  # bytes of memory for a query, or for the location of a batch
-# A response's memory is reserved when its request starts to wait, so waiting requests get a low size limit.
+# The size limit for the response to a request that has to wait. It is low, because that much memory is reserved during
+# the wait.
 BYTES_AFTER_WAIT = 32 * KIB
 
 
@@ -140,7 +142,7 @@ class StreamFetch(Pending[FetchResponse]):
         self._may_await_download = request.max_wait_ms > 0
 
     def start(self) -> None:
-        """Start the fetch. If it does not finish at once, add its expected memory use to `weight`."""
+        """Start the fetch. If it has to wait, record in `weight` how much memory it will need."""
         is_located = self._begin(may_block=False)
         if not self.done:
             queries = self._request.stream_queries or ()

@@ -1,4 +1,4 @@
-"""Maps the ACL APIs for tenants. `moldau.security.tenants.acls` defines the stored form.
+"""Adds and removes the tenant's prefix in the ACL APIs. `moldau.security.tenants.acls` has the stored form.
 
 This module does not restrict ACL filters to the tenant's own ACLs. The handlers do that, so that the controller can
 find and delete ACLs in one step.
@@ -24,7 +24,8 @@ FILTER_NAME = FieldKind(
 )
 
 
-# Mapping a wildcard also changes its pattern type, so the functions below map whole resources instead of fields.
+# A tenant's wildcard is stored as a prefix pattern. The functions below therefore translate a resource's name and
+# pattern type together.
 
 
 def _stored(scope: TenantScope, acl: AclCreation) -> tuple[str, int] | None:
@@ -63,12 +64,12 @@ def _own_rows(scope: TenantScope, rows: list[Any]) -> list[Any]:
 
 
 def _own_described(scope: TenantScope, answer: DescribeAclsResponse) -> DescribeAclsResponse:
-    """Convert the described ACLs' resources to the tenant's view."""
+    """Remove the tenant's prefix from the resources in a DescribeAcls response."""
     return changed(answer, resources=_own_rows(scope, answer.resources))
 
 
 def _own_deleted(scope: TenantScope, answer: DeleteAclsResponse) -> DeleteAclsResponse:
-    """Convert the deleted ACLs' resources to the tenant's view."""
+    """Remove the tenant's prefix from the resources in a DeleteAcls response."""
     results = [changed(row, matching_acls=_own_rows(scope, row.matching_acls)) for row in answer.filter_results]
     return changed(answer, filter_results=results)
 

@@ -1,4 +1,4 @@
-"""Maps the config APIs for tenants.
+"""Restricts the config APIs to a tenant's own resources, and translates their names.
 
 A tenant can describe and alter its topics and groups. It can also describe itself and selected broker settings.
 Loggers, client metrics and other tenants are not accessible.
@@ -69,7 +69,7 @@ LISTED = depending_on("resource_type", {**_NAMES, ResourceType.BROKER: PLAIN, TE
 
 
 def _only(results: str, row: type[Any], is_open: Callable[[TenantScope, Any], bool]) -> Step:
-    """Return a step that rejects the config resources for which `is_open` is false.
+    """Return a request filter that rejects the config resources for which `is_open` is false.
 
     `results` names the response's result list, and `row` is the type of its entries.
     """
@@ -94,12 +94,12 @@ def _is_describable(scope: TenantScope, resource: Any) -> bool:
 
 
 def _own_settings(scope: TenantScope, answer: DescribeConfigsResponse) -> DescribeConfigsResponse:
-    """Hide the described settings that a tenant may not see."""
+    """Remove the settings that a tenant may not see from a DescribeConfigs response."""
     return changed(answer, results=[_own_result(scope, result) for result in answer.results])
 
 
 def _own_result(scope: TenantScope, result: DescribeConfigsResult) -> DescribeConfigsResult:
-    """Reduce the described settings of a broker or tenant to what the tenant may see."""
+    """Return the DescribeConfigs result for a broker or tenant, with only the settings that the tenant may see."""
     if result.resource_type == ResourceType.BROKER:
         configs = [shown for entry in result.configs if (shown := _own_broker_setting(scope, entry)) is not None]
     elif result.resource_type == TENANT_RESOURCE:
@@ -130,7 +130,8 @@ def _own_broker_setting(scope: TenantScope, entry: ConfigEntry) -> ConfigEntry |
 def _own_tenant_setting(entry: ConfigEntry) -> ConfigEntry:
     """Return a tenant's setting as read-only.
 
-    A setting that shares another tenant's topic has its value hidden, because the value names that other tenant.
+    Some settings give access to another tenant's topic. Their values are hidden, because they would reveal that
+    tenant's name.
     """
     if entry.name.startswith(SHARE):
         return changed(entry, read_only=True, value=None, is_sensitive=True)

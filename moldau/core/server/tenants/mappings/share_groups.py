@@ -1,7 +1,9 @@
-"""Maps the share group APIs for tenants, and rejects the share coordinator's APIs, which are for brokers.
+"""Adds and removes the tenant's prefix in the share group APIs.
 
-The topic ids in a share session are not mapped, because a tenant can gain or lose access to a topic during the session.
-Instead, access is checked on every use, and an id that the tenant may not see is reported as unknown. See
+The share coordinator's APIs are rejected, because they are only for brokers.
+
+The topic ids in a share session are passed on unchanged, because a tenant can gain or lose access to a topic during the
+session. Instead, access is checked on every use, and an id that the tenant may not see is reported as unknown. See
 `moldau.core.server.authorization.handler_checks`.
 """
 
@@ -40,7 +42,7 @@ def _undescribable(_scope: TenantScope, group_id: str) -> DescribedGroup | None:
 
 
 def _within_fetch_rate(scope: TenantScope, request: ShareFetchRequest, serve: Serve) -> Any:
-    """Cap a ShareFetch to the tenant's fetch rate. Doing it here adds no cost to other requests."""
+    """Limit the size of a ShareFetch according to the tenant's fetch rate."""
     if scope.ctx.account is not None:
         limit_share_fetch(scope.ctx.account, request)
     return serve(request)

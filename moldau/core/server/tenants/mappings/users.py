@@ -1,4 +1,7 @@
-"""Maps the SCRAM user APIs for tenants. User `alice` of tenant `red` is stored and logs in as `red/alice`."""
+"""Adds and removes the tenant's prefix in the user names of the SCRAM APIs.
+
+The user `alice` of the tenant `red` is stored as `red/alice`, and logs in with that name.
+"""
 
 from __future__ import annotations
 

@@ -107,7 +107,8 @@ def _with_bounds(
 ) -> Relation:
     """Return the results of a windowed aggregation, with the window bounds as SQL fields.
 
-    The relation also records how each bound relates to the record's timestamp, for later windows and joins.
+    The returned relation also records the difference between each bound and the record's timestamp. Later windows and
+    joins need that difference.
     """
     bounds = {
         name: translation.scalars.from_milliseconds(bound + offset if offset else bound, translation.types[name])

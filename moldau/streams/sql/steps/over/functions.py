@@ -38,7 +38,7 @@ class WindowColumns(AggregateColumns):
         self._order = order
 
     def translate(self, name: str, call: Call) -> exp.Expr:
-        """Add the functions for the field `name`, and return the expression for its value."""
+        """Add the window functions that `call` needs, and return the expression for its result field `name`."""
         self.frame = frame_of(call, self._order, self.translation)
         if call.name in ("first", "last") and not (call.order or call.where):
             call = call._replace(name=f"{call.name}_value")
