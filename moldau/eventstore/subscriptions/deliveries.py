@@ -178,8 +178,9 @@ class Deliveries:
                     yield delivery
 
     def _limit(self, entries: int) -> int:
-        """Return how many events `collect` may buffer for each parked (failed) event, if there are `entries`
-        of them.
+        """Return how many events `collect` may buffer for each parked (failed) event.
+
+        `entries` is the number of parked events that share the buffer.
         """
         return max(_COLLECTED_MIN, self._run.options.buffer // max(1, entries))
 

@@ -42,7 +42,10 @@ def _undescribable(_scope: TenantScope, group_id: str) -> DescribedGroup | None:
 
 
 def _within_fetch_rate(scope: TenantScope, request: ShareFetchRequest, serve: Serve) -> Any:
-    """Limit the size of a ShareFetch according to the tenant's fetch rate."""
+    """Limit the size of a ShareFetch according to the tenant's fetch rate.
+
+    Applying the limit here adds no cost to other requests.
+    """
     if scope.ctx.account is not None:
         limit_share_fetch(scope.ctx.account, request)
     return serve(request)
