@@ -76,6 +76,7 @@ class TopicLog(Generic[S]):
 
     def close(self) -> None:
         self._stops.set()
+        # Do not wait for a broker. If a request is running, `_ends` closes the reader afterwards.
         if self._asking.acquire(blocking=False):
             self._ends_reader.close()
             self._asking.release()

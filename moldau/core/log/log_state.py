@@ -1,4 +1,4 @@
-"""Holds a partition log's mutable state for writes, checkpoints and replication.
+"""Holds a partition log's mutable state for writes, checkpoints and replication. This module does no I/O.
 
 Any module may read the attributes of these classes. Change them only through their methods, and only on the event loop.
 """
@@ -79,7 +79,7 @@ class CheckpointState:
     def capture(self, offset: int) -> list[LogSegment]:
         """Return the segments whose indexes a checkpoint at `offset` must write.
 
-        The caller calls `complete` or `postpone` afterwards.
+        This empties `unindexed`, so the caller must call `complete` or `postpone` afterwards.
         """
         self.captured = tuple(segment for segment in self.unindexed if segment.base_offset < offset)
         self.unindexed.clear()

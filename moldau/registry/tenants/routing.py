@@ -59,7 +59,11 @@ def require_operator(asked: RegistryRequest) -> None:
 
 
 def routed(directory: TenantDirectory, asked: RegistryRequest) -> RegistryRequest:
-    """Return a copy of the request that is restricted to the schemas of one tenant or one shared topic."""
+    """Return the request with the schemas of one tenant, of one shared topic, or outside all tenants.
+
+    `asked` must have the view of the whole registry. Raise RegistryError if access is denied, or if the requested
+    tenant or schema id cannot be resolved.
+    """
     if "tenant" in asked.request.path:
         return _for_operator(directory, asked)
     if asked.caller.tenant_id:

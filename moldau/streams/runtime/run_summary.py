@@ -10,7 +10,10 @@ _NAMED_MAX = 10  # the most counters to list, because a route may write to thous
 
 
 def run_summary(report: ProgramReport) -> str:
-    """Return one line with the numbers of records read, written and dropped. Internal topics do not count."""
+    """Return one line with the numbers of records read, written and dropped.
+
+    Only committed records count. Internal topics are left out.
+    """
     letters = {topic: count for topic, count in report.records_out.items() if topic in report.dead_letters}
     parts = [
         f"read {_counts(report.records_in, report.internal_topics)}",

@@ -33,7 +33,8 @@ class FileSelection(NamedTuple):
 class FileFinder:
     """Finds the selected files that exist, and keeps them in `matched`.
 
-    `left_out` receives the reason for each skipped path. `read_keys` has the paths of the logs that were already read.
+    `left_out` receives the reasons why selected paths are skipped. `read_keys` has the paths of the logs that were
+    already read.
     """
 
     files: LogFiles
@@ -171,7 +172,10 @@ class FileFinder:
                 self.left_out[path] = "a link to a folder: name it to have it read"
 
     def _regular(self, path: str) -> Iterator[tuple[str, FileStat]]:
-        """Yield (path, stat) if the path is an uncompressed regular file. Otherwise note why it is skipped."""
+        """Yield (path, stat) if the path is an uncompressed regular file.
+
+        Otherwise note the reason in `left_out`. Excluded paths are not noted, and missing files only in the first scan.
+        """
         if self._is_excluded(path):
             return
         try:

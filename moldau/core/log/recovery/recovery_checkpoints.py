@@ -162,14 +162,17 @@ def drop_obsolete_snapshots(log: PartitionLog) -> PartitionPaths:
 
 
 def remove_all(parts: Sequence[PartitionPaths]) -> None:
-    """Delete files of several partitions. Skip missing files, and logs that were deleted, moved or truncated since."""
+    """Delete files of several partitions. Skip missing files, and logs that were deleted, moved or truncated since.
+
+    Raise OSError for any other failure.
+    """
     for part in parts:
         with ignore_files_gone:
             unlink_all(*part)
 
 
 def sync_paths(files: Files, parts: list[PartitionPaths], filesystem: int | None) -> None:
-    """Sync the files one by one, or with one syncfs if the handle `filesystem` is given."""
+    """Sync the files one by one, or with one syncfs if the handle `filesystem` is given. May raise OSError."""
     if filesystem is not None:
         files.sync_filesystem(filesystem)
         return
@@ -551,7 +554,7 @@ def _write_points(
 ) -> None:
     """Write the checkpoint files: the recovery points, if given, and how far each log was written.
 
-    First, `sync` is called to flush the files that the recovery points depend on. At the end, the `stale` producer
+    If recovery points are given, `sync` first flushes the files that they depend on. At the end, the `stale` producer
     snapshots are deleted. This runs on a thread.
     """
     if recovery is not None:

@@ -86,7 +86,8 @@ class Moves:
         """Cancel moves to a broker that is gone, so that they can be planned again.
 
         A move is not cancelled if another of its new replicas is already in sync, because that replica may be the
-        leader by now. Instead, the missing broker is removed from the move's target.
+        leader by now, and the ISR would shrink without it. Instead, the missing broker is removed from the move's
+        target. A replica that the move would have removed takes its place, if there is one.
         """
         cancelled, shortened = [], []
         for place, state in list(self._partitions()):

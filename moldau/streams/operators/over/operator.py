@@ -5,9 +5,11 @@
     "a" + due + group key                   msgpack [the group key, the clock's time]: the group has non-final rows
     "t"                                     the first due time that has not expired
 
-A row is due (ready to be processed) when the stream time reaches its timestamp. With windows, it is due at the last
-millisecond of its window, and this time also identifies the window. In the keys, `due` is 0 if the input has no event
-time, and `window` is 0 if there are no windows. Times are encoded with `time_key`, and group keys with `key_prefix`.
+A row's due time is its timestamp. With windows, it is the last millisecond of the row's window, and also identifies
+that window. The row is processed once the stream time has passed its due time plus the grace period.
+
+In the keys, `due` is 0 if the input has no event time, and `window` is 0 if there are no windows.
+Times are encoded with `time_key`, and group keys with `key_prefix`.
 """
 
 from __future__ import annotations

@@ -31,9 +31,9 @@ def is_empty(connection: Connection, oid: int) -> bool:
 
 
 def has_streamed_rows(connection: Connection, oid: int, leaf: Leaf, horizon: int, truncates: Collection[int]) -> bool:
-    """Return whether a table's new data file holds only rows that logical replication has already delivered.
+    """Return whether a table's new data file is certain to hold exactly the rows that replication has delivered.
 
-    This is true in two cases:
+    The check samples up to 1,000 rows, and recognizes two cases:
 
     - VACUUM FULL or CLUSTER has rewritten the file. These commands keep each row's transaction id, while ALTER TABLE
       gives all rows a new id. The case is therefore recognized by a row whose transaction id is older than `horizon`.

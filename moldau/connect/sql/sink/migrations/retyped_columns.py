@@ -88,7 +88,10 @@ class RetypedColumns:
         return _group(table.columns[column]) == _group(self._wanted(schema))
 
     def replacement(self, table: SqlTable, column: str, schema: Schema) -> str:
-        """Return advice for the user, ending in SQL, on replacing a column with one of the field's type."""
+        """Return advice for the user, ending in SQL, on replacing a column with one of the field's type.
+
+        The SQL deletes the column's values. For a key column, it drops the whole table.
+        """
         type_text, name = self._alterations.type_text(self._wanted(schema)), self._db.quote(table.name)
         if column in self._db.primary_key(table.name):
             by_whom = "the sink" if self._options.creates else "you"
