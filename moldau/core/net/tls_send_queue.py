@@ -39,7 +39,8 @@ class Encryptor(Protocol):
 
     def encrypt(self, data: bytes | memoryview) -> None: ...
 
-    def flush(self) -> bool: ...
+    def flush(self) -> bool:
+        """Send the encrypted bytes that are waiting, and return whether all of them were sent."""
 
     def get_extra_info(self, name: str) -> socket.socket: ...
 
