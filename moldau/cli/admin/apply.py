@@ -184,7 +184,7 @@ def export(connection: Connection, sections: tuple[str, ...], form: str, connect
 
 
 def _readable_group_settings(connection: Connection) -> dict[ItemKey, ItemValue]:
-    """Return the configs of all groups, or print a notice and return {} if they cannot be read.
+    """Return the configs of all groups. If the API or a right is missing, print a notice and return {}.
 
     An old cluster or a missing right must not prevent the export of everything else.
     """

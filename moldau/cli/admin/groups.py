@@ -343,7 +343,10 @@ def _group(cluster: Admin, name: str) -> GroupDescription:
 
 
 def _offsets(cluster: Admin, name: str) -> tuple[Mapping[PartitionKey, int], GroupDescription | None]:
-    """Return a group's current offsets, and its description if it is a share group (otherwise None)."""
+    """Return a group's current offsets, and its description if it is a share group (otherwise None).
+
+    Raise CliError if a share group's offsets cannot be read.
+    """
     committed = cluster.committed(name)
     shared = None if committed else cluster.share_group(name)
     if shared and shared.offsets_problem == SHARE_GROUPS_DISABLED:

@@ -68,7 +68,7 @@ def backup(output: str, target: str, previous: str | None, keep: int | None, max
     """
 
     def wait() -> float:
-        """Wait for the other nodes' backups to start, and return the seconds waited."""
+        """Sleep for --max-skew, so that the other nodes' backups can start. Return the seconds slept."""
         message(f"the cluster has share groups: the backups of all its nodes must start within {max_skew:g} s")
         time.sleep(max_skew)
         return max_skew

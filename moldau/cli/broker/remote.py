@@ -237,7 +237,7 @@ def restore(
 def _catalog(options: dict[str, Any]) -> Catalog:
     """Open the catalog of the configured bucket.
 
-    If no bucket is configured, use the bucket of the `moldau up` platform in the current folder.
+    If neither a bucket nor a config file is given, use the bucket of the `moldau up` platform in the current folder.
     """
     settings, platform = running_settings_of(**options), platform_use().platform
     if platform is not None and not options["files"] and "moldau.remote.storage.url" not in settings:

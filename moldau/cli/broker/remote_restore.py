@@ -157,7 +157,7 @@ def _effective_configs(
 
 
 def _expiry(topic: StoredTopic, configs: Mapping[str, str]) -> str:
-    """Return a description of the records that retention would delete, or "" if it would delete none."""
+    """Return a description of the records that retention may delete, or "" if it would delete none."""
     if "delete" not in configs.get("cleanup.policy", "delete"):
         return ""
     if not configs.keys() >= {"retention.ms", "retention.bytes"}:

@@ -117,7 +117,10 @@ def serve(
 
 
 def _serve_joined(bootstrap: str, profile: str | None, command_config: str | None, options: Mapping[str, Any]) -> int:
-    """Run a node that joins an existing cluster. If another new node takes its id first, retry with a new id."""
+    """Run a node that joins an existing cluster.
+
+    If another new node takes its id first, retry with a new id, unless the user has set node.id.
+    """
     from moldau.cli.broker.serve_join import JoiningNode, join_connection
     from moldau.core.server.cluster.join_state import NodeIdTaken
     from moldau.core.server.process import runner

@@ -74,8 +74,8 @@ def joined_settings(state: JoinState, own: Mapping[str, str], connection: Connec
 
     Raise CliError if a secret is missing.
 
-    `own` holds the user's settings. A cluster setting is omitted if the user has set it too, even in another time unit.
-    Otherwise the cluster's log.retention.ms would override the user's log.retention.hours.
+    `own` holds the user's settings. A setting that all nodes share is omitted if the user has set it too, even in
+    another time unit. Otherwise the cluster's log.retention.ms would override the user's log.retention.hours.
     """
     merged = {**state.settings, **own}
     logins = join_security.logins_from_client(merged, connection.settings)
@@ -214,7 +214,7 @@ class JoiningNode:
     def _check_role(self, state: JoinState) -> None:
         """Raise CliError if the controller listener was added or removed after the node joined.
 
-        The listeners determine the node's roles only at its first start.
+        The listeners determine the node's roles only at its first start. An explicit process.roles skips this check.
         """
         listener = state.settings["controller.listener.names"]
         was_voter = CONTROLLER in state.settings["process.roles"]
@@ -302,7 +302,7 @@ class JoiningNode:
         return settings
 
     def _report(self, of_cluster: Mapping[str, str], used: Mapping[str, str]) -> None:
-        """Print the settings that this node takes from the cluster, and warn where its own settings differ."""
+        """Print the shared settings that this node takes from the cluster, and warn where its own ones differ."""
         if taken := [f"{name}={value}" for name, value in sorted(used.items()) if is_shared(name)]:
             self._inform(f"settings taken over from the cluster: {', '.join(taken)}")
         for name in differences(compare({0: of_cluster, 1: {**used, **self._own}})):

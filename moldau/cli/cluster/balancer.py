@@ -103,7 +103,8 @@ def _require_node(connection: Connection, node: int) -> None:
 def _set_mark(connection: Connection, node: int, *, is_marked: bool) -> BalancerStatus:
     """Set or remove a node's maintenance mark, and return the balancer's new status.
 
-    The call waits until the balancer has seen the change, so that the node can be stopped right afterwards.
+    The call waits until the balancer has seen the change, so that the node can be stopped right afterwards. Raise
+    CliError if that takes too long.
     """
 
     def is_applied(status: BalancerStatus) -> bool:

@@ -212,7 +212,7 @@ def missing_rack_problem(members: ClusterNodes) -> str | None:
 
 
 def security_of_cluster(connection: Connection, members: ClusterNodes) -> JoinSecurity:
-    """Return the security settings for a new node, copied from the broker with the most readable settings.
+    """Return the security settings for a new node, copied from the running broker that reveals the most.
 
     Raise CliError if no broker's settings can be read.
     """
@@ -409,7 +409,8 @@ def _announce_departure(connection: Connection, node: int) -> None:
 def _remove_voter(connection: Connection, node: int) -> bool:
     """Remove the node from the quorum's voters, and return whether it was a voter.
 
-    The quorum is checked again, because it may have changed while the node was drained.
+    The quorum is checked again, because it may have changed while the node was drained. Raise CliError if the other
+    voters would have no majority.
     """
     state = _confirmed_quorum(connection, node)
     voter = next((replica for replica in state.voters if replica.id == node), None)
@@ -423,7 +424,7 @@ def _confirmed_quorum(connection: Connection, node: int) -> QuorumInfo:
     """Return the quorum's state, after waiting for a majority of the other voters to fetch from the leader.
 
     Only fetches during this call count, because a voter may have died a moment ago. If the wait times out, the voters
-    that have not fetched are marked as silent.
+    that have not fetched are marked as silent. If `node` is not a voter, the call does not wait.
     """
     start_s, waited_ms = time.monotonic(), 0
     while True:

@@ -18,8 +18,8 @@ def default_data_dir() -> str:
 def check_data_dir(path: str) -> None:
     """Raise ConfigError if a directory's path contains a comma, because `log.dirs` is split at commas.
 
-    A comma is accepted if the value looks like a list of directories. That is so if every entry is an absolute path or
-    an existing directory. It is also so if any entry already holds a broker's data.
+    A comma is accepted if the value looks like a list of directories: either every entry is an absolute path or an
+    existing directory, or some entry already holds a broker's data.
     """
     if "," not in path:
         return

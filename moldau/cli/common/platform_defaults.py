@@ -72,8 +72,9 @@ def platform_use() -> PlatformUse:
 def running_platform(fallback: str, section: str = "bootstrap") -> RunningPlatform | None:
     """Return the platform that `moldau up` runs in this folder, or None.
 
-    `section` names the service that the command needs, such as "registry". If the platform is stopped or lacks that
-    service, print a note that the command uses `fallback`, and return None.
+    Return None if the user has chosen a cluster. `section` names the service that the command needs, such as
+    "registry". If the platform is stopped or lacks that service, print a note that the command uses `fallback`, and
+    return None.
     """
     use = platform_use()
     if use.is_overridden:
@@ -203,7 +204,10 @@ def _knows_other_address(platform: RunningPlatform, settings: Mapping[str, str])
 
 
 def platform_url(section: str) -> str | None:
-    """Return the address of a service of `moldau up`, such as "connect", or None if the command does not use it."""
+    """Return the address of a service of `moldau up`, such as "connect".
+
+    Return None if the command uses no platform, or if the platform lacks that service.
+    """
     platform = platform_use().platform
     return None if platform is None else platform.addresses.get(section)
 

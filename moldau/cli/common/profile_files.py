@@ -87,7 +87,10 @@ def read(path: Path | None) -> Profiles:
 
 
 def all_profiles(here: Path) -> Profiles:
-    """Return the project's and the user's profiles, merged so that the project's take precedence."""
+    """Return the project's and the user's profiles, merged so that the project's take precedence.
+
+    Raise ConfigError if a file is invalid.
+    """
     return read(project_file(here)).over(read(user_file()))
 
 

@@ -110,7 +110,10 @@ def profile_for(url: str | None, name: str | None) -> Profile:
 
 
 def client_settings(profile: Profile, command_config: str | None, given: Iterable[tuple[str, str]]) -> dict[str, str]:
-    """Return the merged client settings of the file, the profile and -X, under librdkafka's names."""
+    """Return the merged client settings of the file, the profile and -X, under librdkafka's names.
+
+    Raise CliError if the file is invalid.
+    """
     from moldau.client.config import from_java, properties_text
 
     file = command_config or profile.command_config

@@ -151,7 +151,7 @@ class ShutdownGuard:
             raise KeyboardInterrupt
 
     def begin(self) -> None:
-        """Start the grace period for shutting down, as if a signal had arrived."""
+        """Start the grace period for shutting down without a signal. After this, `check` no longer raises."""
         self._raised = True
         os.write(self._writer, _BEGIN)
 

@@ -143,7 +143,7 @@ def _broker(data_dirs: Sequence[str]) -> Any:
 
 
 def _files(data_dirs: Sequence[str]) -> Iterator[str]:
-    """Yield a line with the size, modification time and path of each file in the data directories."""
+    """Yield the size, modification time and path of up to FILES_MAX data files, but never their content."""
     count = 0
     for top in data_dirs:
         for folder, _, names in os.walk(top):
@@ -167,7 +167,10 @@ def _ask(connection: Connection, request: Callable[[BrokerPool], Any]) -> Any:
 
 
 def _settings(connection: Connection) -> Any:
-    """Return the non-default configs of brokers and topics, hiding values whose names suggest a secret."""
+    """Return the non-default configs of the brokers and of the first 500 topics.
+
+    Brokers hide sensitive values. This function also hides values whose names suggest a secret.
+    """
 
     cluster = Admin(connection)
     by_resource = {f"broker {broker.id}": cluster.broker_configs(broker.id) for broker in cluster.description().brokers}

@@ -204,7 +204,10 @@ def sync_method(kind: str, *, kernel_reports: bool) -> CheckResult:
 
 
 def measure(place: Path, now: Callable[[], float] = time.perf_counter) -> float:
-    """Return the median time in milliseconds to append and sync one page in a directory."""
+    """Return the median time in milliseconds to append and sync one page in a directory.
+
+    Raise OSError if the directory cannot be written.
+    """
     took: list[float] = []
     with tempfile.TemporaryFile(dir=place) as file:
         begun = now()

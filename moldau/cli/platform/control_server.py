@@ -107,9 +107,7 @@ class ControlServer:
 
 
 def _program_settings(section: Mapping[str, str], state: Path) -> dict[str, str]:
-    """Return the settings that locate a stream program's state: `state.dir`, and the login, which implies the
-    tenant.
-    """
+    """Return the settings that locate a stream program's state: `state.dir` and its tenant's login."""
     login = from_java({key: value for key, value in section.items() if key.startswith(LOGIN_PREFIXES)})
     directory = os.path.expanduser(section.get("state.dir", str(state / "streams")))
     return {**_with_absolute_paths(login), "state.dir": os.path.abspath(directory)}

@@ -46,7 +46,7 @@ async def run_once(supervisor: PlatformSupervisor) -> None:
 def in_flow_order(programs: Mapping[str, CheckResult]) -> list[str]:
     """Return the programs' names, ordered so that each follows the programs that write its input.
 
-    Programs in a cycle keep the order of the platform file.
+    If every remaining program waits for another, as in a cycle, the first in the platform file goes next.
     """
     ordered: list[str] = []
     left = dict(programs)
@@ -65,7 +65,8 @@ def in_flow_order(programs: Mapping[str, CheckResult]) -> list[str]:
 async def _run_programs(supervisor: PlatformSupervisor) -> None:
     """Run each stream program to the end of its input.
 
-    If programs feed each other in a cycle, a program runs again when its input has grown.
+    A program runs again if it, or a later program, has written to its input. Raise CliError if a program would exceed
+    once.runs.max.
     """
     programs = {part.spec.name: part.checked for part in supervisor.of_kind(PartKind.STREAMS)}
     if not programs:
@@ -92,7 +93,7 @@ async def _run_programs(supervisor: PlatformSupervisor) -> None:
 
 
 async def _run_subscriptions(supervisor: PlatformSupervisor) -> None:
-    """Run the subscriptions until they have handled all events.
+    """Run the subscriptions until they have handled all events, or once.runs.max is reached.
 
     Handlers may append events, so a subscription runs again if events were added to its store during or after its last
     run.
@@ -126,7 +127,8 @@ async def _run_stage(supervisor: PlatformSupervisor, part: SupervisedPart, reque
 
     Raise CliError if it fails.
 
-    The part is run again if a signal stopped it, or if the broker or the registry exited in the meantime.
+    A failed part is run again if a signal stopped it, or if the broker or the registry exited in the meantime. It runs
+    at most `_ATTEMPTS` times.
     """
     name = f"{part.spec.name} ({', '.join(request.connectors)})" if request.connectors else part.spec.name
     needed = supervisor.of_kind(PartKind.BROKER, PartKind.REGISTRY)

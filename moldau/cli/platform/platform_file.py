@@ -173,7 +173,7 @@ def _connector(where: str, table: Mapping[str, Any]) -> dict[str, str]:
     """Flatten a connector's table to its settings.
 
     In TOML, `transforms` cannot be both a list of names and a table of settings. The list is therefore derived from the
-    names of the subtables. The same applies to `predicates`.
+    names of the subtables, in their order. The same applies to `predicates`.
     """
     lists = {key: ",".join(table[key]) for key in ("transforms", "predicates") if isinstance(table.get(key), dict)}
     return lists | texts(table, where)

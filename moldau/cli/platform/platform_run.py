@@ -136,8 +136,9 @@ class PlatformRun:
         await _until_first_ends([*jobs, watchdog(supervisor, once=self._once)])
 
     async def _announce_ready(self) -> None:
-        """Wait for the platform's processes, warn about any that cannot work yet, and print `ready` with the
-        addresses.
+        """Print `ready` with the addresses once no part delays it, and again whenever they change.
+
+        Before that line, warn about each part that cannot work yet. This coroutine runs until it is cancelled.
         """
         announced, due_s = "", time.monotonic() + _WAITING_NOTE_S
         while (

@@ -32,7 +32,10 @@ _HINT = 'the key state = "DIRECTORY" at the top of the file selects another dire
 
 
 def append_log(path: Path, lines: Sequence[str], max_bytes: int) -> None:
-    """Append lines to a log file, and rename the file to NAME.1 when it reaches `max_bytes`."""
+    """Append lines to a log file, and rename the file to NAME.1 when it reaches `max_bytes`.
+
+    Raise OSError if the file cannot be written.
+    """
     with path.open("a", encoding="utf-8", errors="replace") as file:
         file.write("\n".join(lines) + "\n")
         is_full = file.tell() >= max_bytes

@@ -9,8 +9,8 @@ All parts are checked before any part starts. They then start in this order:
 3. the worker, programs, projections, subscriptions and console;
 4. the services.
 
-If the broker, registry, worker or console fails at its first start, `up` exits. In all other cases, a part that ends is
-restarted.
+If the broker, registry, worker or console fails at its first start, `up` exits. A service that exits with 0 has
+finished. Any other part that ends is restarted.
 
 A shutdown stops the services and source connectors first. It then waits for the other parts to catch up, and stops them
 in reverse order.
@@ -249,7 +249,8 @@ class PlatformSupervisor:
     async def _try_resources(self) -> None:
         """Apply the platform file's topics, users and other resources.
 
-        An error is fatal only at the first start. After a reload it is just reported, so that the parts still restart.
+        A known error is fatal only at the first start. After a reload it is just reported, so that the parts still
+        restart.
         """
         try:
             await self._apply_resources()

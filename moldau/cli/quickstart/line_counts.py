@@ -108,7 +108,10 @@ class LineCounts:
 
     @classmethod
     def decode(cls, content: bytes, cluster_id: str, topic_id: str) -> LineCounts:
-        """Decode saved counts. If they are invalid or belong to another topic, return empty counts."""
+        """Decode saved counts.
+
+        If they are invalid or belong to another topic, return empty counts, so that the topic is counted again.
+        """
         try:
             saved = msgspec.json.decode(content, type=SavedCounts)
         except (msgspec.DecodeError, ValueError):

@@ -267,7 +267,10 @@ class CliProducer:
         self._raise_failed()
 
     def idle(self) -> None:
-        """Raise an error if queued records cannot be delivered. Call this regularly while there is no input."""
+        """Raise an error if queued records cannot be delivered, and pick up changed certificate files.
+
+        Call this a few times a second while there is no input.
+        """
         self._producer.poll(0)
         self._check(waiting=False)
         self._renew_certificates()

@@ -175,7 +175,7 @@ class RestoreTarget:
         return partition, origin.timestamp
 
     def finish(self) -> None:
-        """Set the backed-up topic's limits on record timestamps.
+        """Set the backed-up topic's limits on record timestamps, unless the topic existed before the restore.
 
         Call this when all records are acknowledged, because the limits could reject the restored records.
         """

@@ -139,7 +139,7 @@ class CliShareConsumer:
             )
 
     def _check_group(self, cluster: Admin) -> None:
-        """Raise an error if the name cannot be used for a share group. Print a note if records will be skipped.
+        """Raise an error if the name cannot be used for a share group. Print a note if records may be skipped.
 
         In these cases the consumer would otherwise wait without an explanation.
         """

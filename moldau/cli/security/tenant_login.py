@@ -56,7 +56,8 @@ class LoginFile:
     def check(self, connection: Connection, tenant: Tenant | None) -> None:
         """Raise CliError if the user or the file already exists, or if the file cannot be written.
 
-        Call this before changing anything. `tenant` is None if the tenant does not exist yet.
+        A file that an interrupted run has left for this user is accepted. Call this before changing anything. `tenant`
+        is None if the tenant does not exist yet.
         """
         if tenant is not None and has_user(connection, tenant.stored_user(self.user)):
             raise CliError(

@@ -36,6 +36,8 @@ connector_option = repeated_option(
 def read_connectors(files: Sequence[str], names: Sequence[str]) -> ConfigFiles:
     """Return the worker's settings and the named connectors, by default all connectors.
 
+    Raise CliError or ConfigError if a file or a name is invalid.
+
     If the file is a configuration of `moldau up`, the command also switches to that file's folder and schema registry.
     It then behaves like the worker that `moldau up` starts.
     """

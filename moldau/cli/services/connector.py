@@ -246,7 +246,10 @@ def offsets(client: ConnectClient, name: str, file: str | None, reset: bool, yes
 
 
 def _offsets_in(file: str) -> list[dict[str, Any]]:
-    """Read connector offsets from a JSON file, which has either a list or a response of the REST API."""
+    """Read connector offsets from a JSON file, which has either a list or a response of the REST API.
+
+    Raise CliError if the file has anything else.
+    """
     with usage_errors(f"{file} is not valid JSON"):
         entries = load_struct(decode_text(_content(file), file), object)
     entries = entries.get("offsets") if isinstance(entries, dict) else entries

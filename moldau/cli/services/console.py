@@ -159,7 +159,10 @@ def _connection(name: str, profile: Profile, default: Connection) -> Connection:
 
 
 def _tenant_services(arguments: tuple[str, ...]) -> dict[str, TenantServices]:
-    """Parse the --tenant-service options into the services of each tenant."""
+    """Parse the --tenant-service options into the services of each tenant.
+
+    Raise CliError or ConfigError if an option is invalid.
+    """
     from moldau.console.site import TenantServices
     from moldau.security.tenants.tenant import tenant_name_problem
 

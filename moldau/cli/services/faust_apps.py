@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 def is_faust_app(program: str) -> bool:
-    """Import the program MODULE:NAME, and return whether it is a Faust app."""
+    """Import the program MODULE:NAME, and return whether it is a Faust app. Raise CliError if the import fails."""
     if is_sql_file(program):
         return False
     app = find_object(program, object)
@@ -29,7 +29,10 @@ def is_faust_app(program: str) -> bool:
 
 
 def check_faust(program: str, settings: Mapping[str, str], *, once: bool) -> tuple[list[str], str]:
-    """Check that a Faust app can run with these options, and return its input topics and its id."""
+    """Return a Faust app's input topics and its id.
+
+    Raise CliError or ConfigError if the app cannot run with these options.
+    """
     from moldau.streams.faust_apps.runner import check_settings
     from moldau.streams.faust_apps.status import input_topics
 

@@ -1,6 +1,6 @@
 """Defines the options that tell `moldau console` and `moldau monitor` which services to watch.
 
-Such a service is called a part. It is a Connect worker, a stream program or a projection.
+Such a service is called a part. It is a Connect worker, a stream program, a projection or a subscription.
 """
 
 from __future__ import annotations

@@ -19,9 +19,11 @@ if TYPE_CHECKING:
 def program_connection(chosen: Connection, servers: str | None, settings: Mapping[str, str]) -> Connection | None:
     """Return a stream program's connection to this folder's platform, or None if it should not use the platform.
 
-    `servers` and `settings` come from the program's code. A program that is listed in the platform file always uses the
-    platform's cluster, because `moldau up` stores the program's state in that cluster. Any other program uses the
-    address in its code, if it has one.
+    The result is None if the platform is not running, or if the user has chosen a cluster.
+
+    `servers` and `settings` come from the program's code. A program that is listed in the platform file ignores
+    `servers`, because `moldau up` stores its state in the platform's cluster. Any other program uses the address in its
+    code, if it has one.
     """
     platform = running_platform(servers or chosen.bootstrap)
     if platform is None:

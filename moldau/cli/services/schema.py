@@ -127,7 +127,10 @@ schema_options = option_group(
 
 
 def schema_type_of(file: str, kind: str | None = None) -> str:
-    """Return the schema type (AVRO, JSON or PROTOBUF) from `kind`, or else from the file's extension."""
+    """Return the schema type (AVRO, JSON or PROTOBUF) from `kind`, or else from the file's extension.
+
+    Raise CliError if neither gives a type.
+    """
     schema_type = kind or KINDS.get(Path(file).suffix.lower())
     if schema_type is None:
         raise CliError(f"{file}: unknown schema type", hint="--type AVRO, JSON or PROTOBUF", code=Exit.USAGE)

@@ -21,7 +21,10 @@ def program_id(program: str) -> str:
 
 
 def read_script(path: str) -> str:
-    """Return the text of a SQL file, and make the modules beside it importable for CREATE FUNCTION."""
+    """Return the text of a SQL file, and make the modules beside it importable for CREATE FUNCTION.
+
+    Raise CliError if the file cannot be read.
+    """
     try:
         content = Path(path).read_bytes()
     except OSError as error:

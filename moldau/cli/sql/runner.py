@@ -24,7 +24,10 @@ _WITH_ONE_RESULT = ("json", "csv", "parquet")
 
 
 class ScriptRunner:
-    """Runs SQL statements and writes their results. With `strict`, an unreadable or deleted record is an error."""
+    """Runs SQL statements and writes their results.
+
+    With `strict`, it is an error if a record is unreadable, or is deleted during the scan.
+    """
 
     def __init__(self, database: Database, output: str, *, strict: bool = False, escape_formulas: bool = False) -> None:
         self.database = database
@@ -61,7 +64,7 @@ class ScriptRunner:
     def run_all(self, scripts: Sequence[tuple[str, str]], path: str | None) -> None:
         """Run scripts, given as pairs of text and file name, and write their results to `path` or standard output.
 
-        If the scripts contain no query, the rows of their materialized views are written instead. Nothing is written
+        If the scripts contain no query, the rows of their materialized views are written instead. No result is written
         unless all statements succeed.
         """
         snapshot = self.database.snapshot("\n".join(text for text, _ in scripts))
@@ -83,7 +86,7 @@ class ScriptRunner:
 
 
 def _with_place(reason: str, statement: str, file: str) -> str:
-    """Prefix an error message with the statement's file and line.
+    """Prefix an error message with the statement's file and line, if it comes from a file.
 
     Control characters are escaped, because the message may quote records.
     """

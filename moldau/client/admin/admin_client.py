@@ -376,7 +376,7 @@ class Admin:
             return group_admin.find_share_group(brokers, name)
 
     def group_configs(self, name: str) -> dict[str, str]:
-        """Return the configs that are set for a group. The group need not exist."""
+        """Return the configs that are set for a group, which need not exist. Raise KafkaError if that is rejected."""
         with BrokerPool(self._connection) as brokers:
             return {entry.name: entry.value or "" for entry in describe_group_configs(brokers, name) if entry.own}
 

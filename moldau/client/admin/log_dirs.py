@@ -85,7 +85,10 @@ def directories_in(node_id: int, results: list[DescribeLogDirsResult]) -> list[L
 
 
 def partition_sizes(brokers: BrokerPool) -> dict[PartitionKey, PartitionSize]:
-    """Return the size of each partition, as the running brokers report it. Future replicas are skipped."""
+    """Return the size of each partition, as the running brokers report it. Future replicas are skipped.
+
+    Raise KafkaError if a broker rejects the request.
+    """
     replicas: dict[PartitionKey, dict[int, DescribeLogDirsPartition]] = {}
     for node_id in sorted(brokers.nodes()):
         for result in describe_log_dirs(brokers.node(node_id)):

@@ -74,7 +74,7 @@ def partition_offsets(
 def topic_offsets(brokers: BrokerPool, topics: Iterable[TopicDescription], timestamp: int) -> dict[PartitionKey, int]:
     """Return the offset for `timestamp` in each partition of `topics`.
 
-    Raise Unreachable if a leader does not respond.
+    Partitions that have an error or no leader are omitted. Raise Unreachable if a leader does not respond.
     """
     leaders = {(topic.name, part.id): part.leader for topic in topics for part in topic.partitions if part.leader >= 0}
     results = list_offsets(brokers, leaders, dict.fromkeys(leaders, timestamp), strict=True)

@@ -41,7 +41,10 @@ def grant_role(connection: Connection, principal: str, grant: Mapping[str, Any])
 
 
 def revoke_role(connection: Connection, principal: str, grant: Mapping[str, Any]) -> list[AclBinding]:
-    """Revoke a role and return the deleted ACLs. ACLs that another role still needs are kept."""
+    """Revoke a role and return the deleted ACLs. ACLs that another role still needs are kept.
+
+    The result is empty if the principal does not have the role.
+    """
     existing = acls(connection, AclFilter(principal=principal))
     unneeded = roles.acls_to_delete(roles.parts_to_revoke(principal, grant, existing), existing)
     if unneeded:

@@ -20,7 +20,7 @@ def own_tenant(brokers: BrokerPool) -> str:
     A tenant's user sees exactly one tenant in the list of tenants, but so does the administrator of a cluster with one
     tenant. To tell them apart, this function asks for that tenant's id. The user belongs to the tenant in two cases:
 
-    - The request is denied.
+    - The request is denied. Any other user may list tenants only with the right to describe them.
     - The id equals the cluster id, because the broker shows a tenant's users their tenant's id as the cluster id.
 
     Raise Unreachable or LoginFailed if the broker cannot be asked.
@@ -51,7 +51,11 @@ def may_be_foreign(brokers: BrokerPool, topic: str) -> bool:
 
 
 def visible_tenants(brokers: BrokerPool) -> list[str] | None:
-    """Return the names of the tenants that the user can see, or None if the user may not list tenants."""
+    """Return the names of the tenants that the user can see, or None if the user may not list tenants.
+
+    If tenants are not enabled, the result is [] for every user. Raise Unreachable or LoginFailed if the broker cannot
+    be asked.
+    """
     # Check first that tenants are enabled. Otherwise each login could add a denied request to the audit log of a
     # cluster that has no tenants.
     if not any(feature.name == TENANT_VERSION and feature.level for feature in describe_features(brokers)):

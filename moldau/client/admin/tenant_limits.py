@@ -1,6 +1,6 @@
 """Parses and formats a tenant's limits as they are written in flags and files.
 
-For example, `storage = "50GiB"` stands for the setting `max.storage.bytes`.
+For example, `storage = "50GiB"` stands for the setting `max.storage.bytes`. This module does no I/O.
 """
 
 from __future__ import annotations

@@ -52,7 +52,7 @@ class _SectionProblems(Exception):
 def prepare(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
     """Check one section of the platform file, and import the code that it needs.
 
-    Return the result, and a function that runs the section's command.
+    Return the result, and a function that runs the section's command. Nothing is started until that function is called.
     """
     try:
         with _blaming(spec.name):

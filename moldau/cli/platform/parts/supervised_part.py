@@ -88,8 +88,9 @@ class SupervisedPart(ProcessSupervisor):
     def delays_ready(self) -> bool:
         """Whether `moldau up` must wait for this process before it prints `ready`.
 
-        `up` stops waiting for a process that keeps exiting. Such a process may need something, such as a topic, that
-        the user's script creates only after `ready`. However, `up` always waits for a service that has a listener.
+        `up` stops waiting for a process that starts but keeps exiting. Such a process may need something, such as a
+        topic, that the user's script creates only after `ready`. However, `up` always waits for a service that has a
+        listener.
         """
         must_listen = self.spec.kind is PartKind.SERVICES and bool(self.spec.url)
         keeps_ending = self.was_ready.is_set() and self.restarts >= _RESTARTS_BEFORE_READY
@@ -191,7 +192,10 @@ class SupervisedPart(ProcessSupervisor):
             process.waiting = ""
 
     async def _replace_process(self) -> bool:
-        """Spawn a new process, which validates its settings and the user's code. Return whether they are valid."""
+        """Spawn a new process, which validates its settings and the user's code. Return whether both steps succeed.
+
+        The check is repeated because the user's code may have changed since the last start.
+        """
         self._checked = self.checked
         try:
             self.process = self._spawn(self.spec)
