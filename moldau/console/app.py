@@ -199,7 +199,7 @@ def _referrer_path(site: Site, request: Request) -> str:
 
 
 def _error_page(site: Site, status: int, message: str, **more: Any) -> Response:
-    """Render the error page. `more` may hold `target`, `back` and `context`, which the navigation uses."""
+    """Render the error page. `more` holds optional template values: `target`, `back` and `context`."""
     return HTMLResponse(site.render("error.html", status=status, message=message, **more), status)
 
 
@@ -266,7 +266,11 @@ def _try_login(site: Site, target: ConsoleCluster, session: BrowserSession, form
 
 
 def _accepted(candidates: Sequence[Connection]) -> Connection:
-    """Return the first connection that can log in. If none can, raise the most informative error."""
+    """Return the first connection that can log in.
+
+    If the broker rejects all of them, raise the most informative LoginFailed or KafkaError. Raise Unreachable at once
+    if no broker responds.
+    """
     rejections: list[MoldauError] = []
     for connection in candidates:
         try:
@@ -302,7 +306,10 @@ def _request_path(request: Request) -> str:
 
 
 def _safe_redirect(site: Site, target: ConsoleCluster, then: str) -> str:
-    """Return the URL to open after a login: `then` if it is a console page, or else the cluster's start page."""
+    """Return the URL to open after a login, which is never on another site.
+
+    The URL is `then` if that is a console page, or else the cluster's start page.
+    """
     parts = urlsplit(then)
     if then.startswith("/c/") and not parts.netloc and "\\" not in then:
         return f"{site.options.root}{then}"

@@ -107,7 +107,10 @@ class PageContext:
         return is_authorized(latest_snapshot(self.login).value.state.operations, operation)
 
     def may_change_cluster(self, operations: int, operation: AclOperation) -> bool:
-        """Return whether the user may change brokers or replicas. A tenant's user never may, whatever its ACLs."""
+        """Return whether the user may change brokers or replicas.
+
+        A tenant's user never may, because its ACLs cover only the tenant's virtual cluster.
+        """
         return not self.login.tenant and is_authorized(operations, operation)
 
     def tenant_prefix(self, name: str) -> str:

@@ -64,7 +64,10 @@ def connect(context: PageContext) -> ConnectClient:
 
 
 def cached_connectors(context: PageContext) -> CachedValue[list[ConnectorStatus]]:
-    """Return the cached connectors that the user may see. The list is empty if no worker is configured."""
+    """Return the cached connectors that the user may see.
+
+    The list is empty if no worker is configured. It is also empty if loading fails, and `problem` then says why.
+    """
     if not context.options.connect:
         return CachedValue([], 0.0)
     try:

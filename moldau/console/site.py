@@ -108,7 +108,7 @@ class Site:
         return f"{self.options.root}/static/{path}?{__version__}"
 
     def render(self, template: str, **values: Any) -> str:
-        """Render a template. All values are HTML-escaped."""
+        """Render a template. Values are HTML-escaped unless they are Markup."""
         return self._templates.get_template(template).render(**{"context": None, **values})
 
     def close(self) -> None:

@@ -1,8 +1,8 @@
 """Compares source tables with their copies, the tables that a SQL sink writes.
 
-Each copy is scanned once. The scan reads the two databases at different moments, so a row that does not match is only a
-*suspect*. A suspect is looked up again in both databases for up to `Limits.wait_s`, and its values are converted as the
-connectors convert them. If it still does not match, it is reported as a difference.
+Each copy is scanned first. The scan reads the two databases at different moments, so a row that does not match is only
+a *suspect*. A suspect is looked up again in both databases for up to `Limits.wait_s`, and its values are converted as
+the connectors convert them. If it still does not match, it is reported as a difference.
 """
 
 from __future__ import annotations

@@ -61,7 +61,8 @@ _PROXY_ERROR = re.compile(
     rb"plain HTTP request was sent|speaking plain HTTP|sent an HTTP request to an HTTPS server"
     rb"|required SSL certificate|SSL certificate error|Invalid Hostname|Cookie Too Large|header field exceeds"
 )
-_TOPIC_RETRIES = 6  # after this many consecutive retries for one topic, other topics are sent first
+# After this many consecutive retries, the sink reports its topic as unavailable, so that other topics can continue.
+_TOPIC_RETRIES = 6
 _SUSPICIOUS_REJECTIONS = 10  # warn after this many consecutive rejected records
 
 
@@ -99,7 +100,10 @@ def is_web_page(response: HttpResponse) -> bool:
 
 
 def _is_deferral(response: HttpResponse) -> bool:
-    """Return whether the response is a 4xx with Retry-After, as gateways send for an exhausted quota."""
+    """Return whether the response is a 4xx with Retry-After, so that the same request can succeed later.
+
+    Gateways send such a response for an exhausted quota. The statuses in `_ADVICE` do not count.
+    """
     status = response.status
     return status // 100 == 4 and status not in _ADVICE and retry_after_s(response) is not None
 
@@ -160,7 +164,7 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
         """
 
     def accepted(self, items: list[Item], response: HttpResponse) -> tuple[list[Item], str | None]:
-        """Process a 2xx response, and return (items to send again, error message or None).
+        """Process a 2xx response, and return (items that stay queued, error message or None).
 
         If there is an error message, the retry waits for the backoff time.
         """
@@ -334,7 +338,7 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
     def _pump(self, longest_s: float, *, draining: bool) -> None:
         """Send due requests and process their responses, for up to `longest_s` seconds or until one fails.
 
-        Wait for a response only if the sink is draining or another request is ready.
+        Wait for a response only if the sink is draining or retrying, or if the queue holds another full request.
         """
         deadline = time.monotonic() + longest_s
         if draining:
@@ -408,7 +412,7 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
             self._sizes.clear()
 
     def _read(self, items: list[Item], response: HttpResponse) -> tuple[list[Item], str | None]:
-        """Interpret a response, and return (items to send again, error message or None).
+        """Interpret a response, and return (items that stay queued, error message or None).
 
         An error message makes the retry wait for the backoff time. If the server rejects a record without saying which,
         the next requests are made smaller to find it.

@@ -85,7 +85,7 @@ def _pkcs12(content: bytes, password: str) -> _Store:
 
 
 def _jks(content: bytes, key_password: str | None) -> _Store:
-    """Parse a JKS store. Return its first key and chain if a password is given, or else its certificates.
+    """Parse a JKS store. With a password, return its first key and that key's chain. Without, return its certificates.
 
     The header has a magic number, a version and the number of entries. Each entry has a tag, an alias and a time,
     followed by either a key with its chain or one certificate.

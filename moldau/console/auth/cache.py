@@ -82,7 +82,7 @@ class RefreshingCache:
         """Load an entry's value.
 
         If loading fails, the error is recorded and the old value is kept. If access was denied, the old value is
-        dropped.
+        dropped. The error is raised if no value is left.
         """
         asked_at = self._now()
         if not entry.lock.acquire(blocking=wait):

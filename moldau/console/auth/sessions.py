@@ -54,7 +54,10 @@ class ClusterLogin:
 
     @cached_property
     def tenant(self) -> str:
-        """The user's tenant, or an empty string. The first access asks the broker, and can fail."""
+        """The user's tenant, or an empty string.
+
+        The first access may ask the broker, and raise Unreachable or LoginFailed.
+        """
         if not self.user and not self.target.tls:
             return ""  # without a login or a client certificate, there is no tenant
         with self.brokers() as brokers:
@@ -75,7 +78,10 @@ class ClusterLogin:
         return unprefixed if tenants is None or prefix in tenants else topic
 
     def cached(self, key: str, load: Callable[[Connection], T]) -> CachedValue[T]:
-        """Return the cached result of `load`. The first call blocks, and later refreshes run in the background."""
+        """Return the cached result of `load`, which is refreshed in the background.
+
+        The call blocks if the value is missing or stale.
+        """
         return self._cache.get(key, lambda: load(self.connection))
 
     def cached_with_brokers(self, key: str, load: Callable[[BrokerPool], T]) -> CachedValue[T]:
@@ -169,7 +175,7 @@ class BrowserSessions:
         self._lock = threading.Lock()
 
     def find(self, session_id: str, *, used: bool = True) -> BrowserSession | None:
-        """Return the session with this id, or None if it has expired. `used` resets its idle time."""
+        """Return the session with this id, or None if it is unknown or expired. `used` resets its idle time."""
         self.expire_idle()
         session = self._sessions.get(session_id)
         if session is not None and used:

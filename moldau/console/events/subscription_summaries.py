@@ -30,7 +30,10 @@ def stores_with_subscriptions(topics: Sequence[TopicDescription]) -> list[str]:
 
 
 def parked_by_group(login: ClusterLogin, stores: Sequence[str]) -> dict[str, int]:
-    """Return the number of parked events of each subscription, by group. Unreadable stores are skipped."""
+    """Return the number of parked events of each subscription, by group.
+
+    Only the first STORES_MAX stores are read. An unreadable store is skipped, and its own page shows the error.
+    """
     counts: dict[str, int] = {}
     for topic in stores[:STORES_MAX]:
         with suppress(MoldauError):

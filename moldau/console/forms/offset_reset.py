@@ -100,7 +100,7 @@ def _duration(text: str) -> str:
 def plan_reset(
     brokers: BrokerPool, group: str, kind: str, value: str, topics: Sequence[str], now_ms: int
 ) -> list[OffsetChange]:
-    """Plan a group's offset reset from the form's values. Raise PageError for invalid input.
+    """Return the new offset of each partition, clamped to the partition's range. Raise PageError for invalid input.
 
     `topics` holds TOPIC or TOPIC:0,1. If it is empty, all partitions with a committed offset are reset.
     """
@@ -156,7 +156,10 @@ def plan_text(steps: Sequence[OffsetChange]) -> str:
 
 
 def apply(brokers: BrokerPool, group: str, text: str) -> int:
-    """Commit the offsets in a plan's text and return their number. Raise PageError if it is invalid or empty."""
+    """Commit the offsets in a plan's text, and return their number.
+
+    Raise PageError if the plan is invalid or empty, and KafkaError if the broker rejects it.
+    """
     with input_errors():
         steps = read_plan(text.splitlines(), {})
     if not steps:

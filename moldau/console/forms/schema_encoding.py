@@ -21,7 +21,10 @@ def encode(client: RegistryClient, schema: str, text: str, topic: str = "") -> b
 
 
 def example(client: RegistryClient, schema: str, now_ms: int) -> str:
-    """Return an example value for a schema id or subject, as indented JSON that `encode` accepts."""
+    """Return an example value for a schema id or subject, as indented JSON that `encode` accepts.
+
+    Invalid input raises PageError or SchemaError.
+    """
     _, parsed = _fetched(client, schema, "")
     text = json.dumps(parsed.example(now_ms), indent=2, ensure_ascii=False)
     return text.encode(errors="backslashreplace").decode()  # escape lone surrogates from the schema's defaults

@@ -55,7 +55,10 @@ def audit_topic(brokers: BrokerPool) -> str | None:
 
 
 def newest(connection: Connection, topic: str, count: int, before: int | None = None) -> AuditPage:
-    """Read the last `count` audit events before the offset `before`, or before the end of the topic."""
+    """Read the last `count` audit events before the offset `before`, or before the end of the topic.
+
+    Raise KafkaError or Unreachable if the topic cannot be read.
+    """
     key = (topic, 0)
     with BulkReader(connection, partition_max_bytes=PART_BYTES, max_wait_ms=100) as reader:
         start, end = (reader.offsets([key], where)[key] for where in (EARLIEST, LATEST))

@@ -202,6 +202,9 @@ def latest_snapshot(login: ClusterLogin) -> CachedValue[ClusterSnapshot]:
 
 
 def is_allowed_on_cluster(login: ClusterLogin, operation: AclOperation) -> bool:
-    """Return whether the cached snapshot allows the login a cluster operation. Without a snapshot, return True."""
+    """Return whether the login may perform a cluster operation, without sending a request.
+
+    The answer comes from the cached snapshot. If there is no snapshot yet, return True.
+    """
     known: ClusterSnapshot | None = login.known(KEY)
     return known is None or is_authorized(known.state.operations, operation)

@@ -18,7 +18,7 @@ REASSIGNMENTS_TIMEOUT_S = 2.0  # short, so that pages still load while no contro
 def new_replicas(
     login: ClusterLogin, partitions: Iterable[PartitionInfo], snapshot: ClusterSnapshot | None = None
 ) -> Copies:
-    """Return the running brokers that reassignments are adding to each partition.
+    """Return, for each partition, the running brokers to which a reassignment is copying it.
 
     The result is empty if all `partitions` are in sync, or if the user may not list reassignments.
     """

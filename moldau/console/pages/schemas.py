@@ -121,7 +121,7 @@ def _subject(context: PageContext, client: RegistryClient, subject: str, **more:
 
 
 def _used_by(client: RegistryClient, subject: str, version: int) -> list[tuple[str, int]]:
-    """Return the (subject, version) of the schemas that refer to this version of a subject."""
+    """Return the (subject, version) pairs of up to USES_MAX schemas that refer to this version of a subject."""
     return [use for schema_id in client.referenced_by(subject, version)[:USES_MAX] for use in client.uses(schema_id)]
 
 

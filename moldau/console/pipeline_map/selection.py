@@ -44,7 +44,7 @@ class MapSelection:
 
 
 def with_internal_topics(graph: PipelineGraph, rates: Mapping[str, float]) -> PipelineGraph:
-    """Return the graph with the internal topics added as nodes. `rates` must have every topic of the cluster."""
+    """Return the graph with a node added for each topic that it lacks. `rates` must have all the cluster's topics."""
     known = {node.name for node in graph.nodes if node.kind is NodeKind.TOPIC}
     added = {name: PipelineNode(NodeKind.TOPIC, name, rate=rates[name]) for name in sorted(rates.keys() - known)}
     owned = ((node.id, name) for node in graph.nodes for name in node.internal_topics if name in added)

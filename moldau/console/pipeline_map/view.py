@@ -116,7 +116,10 @@ class NodeCard:
 
     @property
     def status_address(self) -> str:
-        """The URL behind the status label: the parked events, the record that caused an error, or the node's page."""
+        """The URL behind the status label: the parked events, the record that caused an error, or the node's page.
+
+        The node's first error is used, which is the fatal one or else the newest.
+        """
         if self.parked and self.subscription:
             return self.url("topics", self.subscription[0], "parked", subscription=self.subscription[1])
         error = next(iter(self.node.errors), None)

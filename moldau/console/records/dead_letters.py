@@ -20,7 +20,10 @@ _NUMBER = re.compile(r"[0-9]{1,18}")
 
 
 class DeadLetterOrigin(NamedTuple):
-    """Where a dead letter came from, and why. `partition` and `offset` are empty if they are unknown."""
+    """Where a dead letter came from, and why.
+
+    `partition` and `offset` are empty if the record did not come directly from the topic.
+    """
 
     topic: str
     partition: str

@@ -279,7 +279,7 @@ def pretty(content: DisplayContent) -> str:
 def as_object(record: DisplayRecord, *, raw: bool = False) -> Mapping[str, Any]:
     """Return a record in the format of `moldau consume --output ndjson`, without masked data.
 
-    With `raw`, keys and values are exported as their original bytes, even if they could be decoded.
+    With `raw`, unmasked keys and values are exported as their original bytes, even if they could be decoded.
     """
     shown: dict[str, Any] = {
         "topic": record.topic,
@@ -300,7 +300,8 @@ def as_object(record: DisplayRecord, *, raw: bool = False) -> Mapping[str, Any]:
 def _put(target: dict[str, Any], name: str, content: DisplayContent, *, raw: bool = False) -> None:
     """Store a key or value in an export object under `name`.
 
-    Masked or decoded content is stored as displayed. Other content keeps its bytes, as text or as `NAME_base64`.
+    Masked content is stored as displayed. Decoded content is too, unless `raw` is set. Other content keeps its bytes,
+    as text or as `NAME_base64`.
     """
     if content.kind == "null":
         target[name] = None

@@ -124,7 +124,7 @@ def literal_of(content: DisplayContent) -> str:
 
 
 def with_condition(expression: str, condition: str) -> str:
-    """Return a valid filter expression with `and condition` added, unless it already has that condition."""
+    """Add `and condition` to a filter, unless it already has that condition. `expression` must be valid."""
     expression = expression.strip()
     if not expression:
         return condition

@@ -93,11 +93,17 @@ class MaskingRules:
         self._other_name = other_name
 
     def also_by(self, other_name: Callable[[str], str]) -> MaskingRules:
-        """Return a copy of the rules that also applies to a topic if they match `other_name(topic)`."""
+        """Return a copy of the rules that also applies to a topic if they match `other_name(topic)`.
+
+        `other_name` is called only if there are rules.
+        """
         return MaskingRules(self._rules, other_name)
 
     def touches(self, topics: Sequence[str]) -> bool:
-        """Return whether any of the topics has masking rules. For an empty list, return whether any rule exists."""
+        """Return whether any of the topics has masking rules.
+
+        An empty list means that the topics are unknown. The result is then whether any rule exists.
+        """
         return any(self.of(topic) for topic in topics) if topics else bool(self._rules)
 
     def of(self, topic: str) -> TopicMask:

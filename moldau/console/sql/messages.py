@@ -19,7 +19,10 @@ from moldau.console.records.masking import MaskingRules, TopicMask
 
 @dataclass(frozen=True, slots=True)
 class SqlLimits:
-    """The limits on SQL queries. `memory_bytes` is per process, and a `queries_max` of 0 disables SQL."""
+    """The limits on SQL queries.
+
+    `memory_bytes` covers a query's whole process. `queries_max` queries can run at a time, and 0 disables SQL.
+    """
 
     timeout_s: float = 60.0
     memory_bytes: int = 1024 << 20

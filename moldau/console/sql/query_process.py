@@ -64,7 +64,10 @@ class QuerySlots:
 
 
 class QueryProcess:
-    """Runs and supervises one SQL query. `latest` has its progress, and finally its result or failure."""
+    """Runs and supervises one SQL query.
+
+    `latest` has the query's progress. Once the process has ended, it has the result or failure.
+    """
 
     def __init__(self, job: QueryJob, children: ChildProcesses, is_logged_out: Callable[[], bool]) -> None:
         self.latest: QueryEvent = QueryProgress()

@@ -60,7 +60,8 @@ class Files(Protocol):
     def writev(self, handle: int, buffers: Sequence[Buffer]) -> int:
         """Append up to IOV_MAX buffers and return the number of bytes written. The write may be partial."""
 
-    def pwrite(self, handle: int, data: Buffer, position: int) -> int: ...
+    def pwrite(self, handle: int, data: Buffer, position: int) -> int:
+        """Write `data` at `position`, and return the number of bytes written. The write may be partial."""
 
     def pread(self, handle: int, size: int, position: int) -> bytes:
         """Read `size` bytes at `position`, or fewer if the file ends first."""
@@ -357,7 +358,7 @@ def reading(files: Files, path: str) -> Iterator[int]:
 
 @contextmanager
 def writing(files: Files, path: str) -> Iterator[int]:
-    """Open a file for writing without truncating it, and close it after the block."""
+    """Open or create a file for writing, without truncating it, and close it after the block."""
     handle = files.open_write(path)
     try:
         yield handle

@@ -96,7 +96,10 @@ class ChildProcess:
 
 
 class ProcessSupervisor(ABC):
-    """Keeps restarting a child process until `stop` is called. Use it on one event loop."""
+    """Runs a child process, and restarts it until `stop` is called or `_should_restart` returns False.
+
+    `process` is the latest process. Use the supervisor on one event loop.
+    """
 
     process: ChildProcess | None = None
 

@@ -15,7 +15,7 @@ _UNSUPPORTED = frozenset({errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.E
 
 
 def sync_file(handle: int) -> None:
-    """Make the content and the metadata of a file or directory durable."""
+    """Make the content and the metadata of a file or directory durable. Raise OSError if that fails."""
     if hasattr(fcntl, "F_FULLFSYNC"):
         try:
             fcntl.fcntl(handle, fcntl.F_FULLFSYNC)
@@ -33,7 +33,7 @@ sync_data = sync_file if hasattr(fcntl, "F_FULLFSYNC") else getattr(os, "fdatasy
 
 
 def sync_each_file(path: str) -> None:
-    """Sync a file, or a directory and everything in it."""
+    """Make a file durable, or a directory and everything in it. Raise OSError if that fails."""
     if os.path.isdir(path):
         for entry in list(os.scandir(path)):
             if entry.is_file(follow_symlinks=False) or entry.is_dir(follow_symlinks=False):

@@ -61,7 +61,7 @@ def build(records: list[CoordinatorRecord], wall_ms: int, producer: ProducerSequ
 
 
 def read_plain(data: bytes) -> list[RecordKeyValue] | None:
-    """Return a batch's keys and values, or None if it is compressed, transactional or corrupt.
+    """Return a batch's keys and values, or None if it is compressed, transactional, a control batch or malformed.
 
     This is the fast path. Use `read` for the other batches.
     """

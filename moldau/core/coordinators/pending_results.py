@@ -31,7 +31,7 @@ def when_complete(answer: Any, then: Callable[[Any], None]) -> None:
 
 
 def gather_pending(answers: Sequence[T | Pending[T]]) -> list[T] | Pending[list[T]]:
-    """Return a list of all results, or a `Pending` of that list if some are not complete.
+    """Return all results in order, or a `Pending` of that list if some are not complete.
 
     Abandoning the returned `Pending` abandons all incomplete results.
     """

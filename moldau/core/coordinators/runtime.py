@@ -146,7 +146,7 @@ class CoordinatorRuntime(Generic[S]):
         return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if slot.shard is None else ErrorCode.NONE
 
     def run(self, index: int, decide: Decide[S]) -> ErrorCode:
-        """Run `decide` on a shard and apply the result. Return an error if the shard is unavailable.
+        """Run `decide` on a shard and apply the result. Any code except NONE means that `decide` does not run.
 
         Every reply in the result is eventually sent. If writing to the log fails, an error is sent instead.
         """

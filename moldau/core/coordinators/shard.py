@@ -124,7 +124,7 @@ class ShardLog(Protocol):
         """Append one batch and return its base offset. Raise KafkaError if the log rejects it."""
 
     def when_committed(self, end_offset: int, then: Callable[[ErrorCode], None]) -> None:
-        """Call `then` exactly once: with NONE when `end_offset` is committed, or with an error.
+        """Call `then` exactly once: with NONE as soon as `committed_offset >= end_offset`, or with an error.
 
         If the log loses appended records, it must first call their callbacks with an error. Only then may it reuse
         their offsets.
@@ -144,10 +144,10 @@ class CoordinatorShard(Protocol):
         """Apply one record that was just appended."""
 
     def loaded(self, now: ClockReading) -> CoordinatorResult:
-        """Start the shard's timers after loading."""
+        """Start the shard's timers after loading, and return any records and replies that result."""
 
     def next_deadline_ms(self) -> int | None:
-        """Return the monotonic time at which the next timer is due."""
+        """Return the monotonic time at which the next timer is due, or None if no timer is set."""
 
     def expire(self, now: ClockReading) -> CoordinatorResult | None:
         """Run one due timer and return its result, or None if no timer is due."""

@@ -76,7 +76,7 @@ class TenantPurge:
             when_complete(self._groups.describe_consumers(group_id), partial(self._delete, group_id))
 
     def _delete(self, group_id: str, description: Any) -> None:
-        """Remove a group's members and delete it. Errors are ignored, because a later `tick` tries again."""
+        """Remove a group's members and delete the group. Errors are ignored, because a later `tick` tries again."""
         if isinstance(description, ErrorCode) or not group_id.startswith(self._prefixes):
             return
         if description.members:

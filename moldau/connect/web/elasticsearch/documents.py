@@ -52,7 +52,7 @@ def is_entry_list(schema: Schema, compact: bool) -> bool:
 
 
 class Documents:
-    """Encodes records as bulk actions. A retry always writes the same document to the same place."""
+    """Encodes records as bulk actions. An action depends only on its record, so a retry produces the same action."""
 
     def __init__(self, settings: ElasticsearchSettings) -> None:
         # Copy the settings that are needed for each record, because plain attributes are faster to read.

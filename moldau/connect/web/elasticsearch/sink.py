@@ -92,8 +92,8 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
     def accepted(self, items: list[Item], response: HttpResponse) -> tuple[list[Item], str | None]:
         """Process the result of each item in a bulk response.
 
-        Return the items that must be sent again, and an error message or None. With a message, the caller waits for the
-        backoff time before it retries.
+        Return the items that stay queued, and an error message or None. With a message, the caller waits for the
+        backoff time before it retries. Raise ConnectorTaskFailed for a wrong setup.
         """
         results = bulk_results(response)
         if len(results) != len(items):

@@ -83,7 +83,7 @@ def _all(connection: Connection) -> list[TenantDescription] | None:
 
 
 def _row(described: TenantDescription, shares_out: int) -> dict[str, Any]:
-    """Return a tenant's row for the list of tenants. `shares_out` is how often it shares a topic with others."""
+    """Return a tenant's row for the list of tenants. `shares_out` counts the shares of its topics."""
     usage = limit_usage(described)
     limited = (entry for entry in usage.values() if entry.limit is not None and entry.is_known)
     fullest = max(limited, key=lambda limit: limit.fraction or 0.0, default=None)

@@ -31,7 +31,8 @@ RELATED_SHOWN = 200
 def event_topic(context: PageContext) -> tuple[TopicDescription, TopicKind]:
     """Return the event topic that the URL names, and its kind.
 
-    Raise NotFound if the topic is missing, and PageError if it has no events or the user may not read them.
+    Raise NotFound if the topic is missing. Raise PageError if it is not recognized as an event topic, or if the user
+    may not read its events.
     """
     topic = find(context)[0]
     if missing := sorted({"READ", "DESCRIBE_CONFIGS"} - topic.may):

@@ -154,7 +154,10 @@ def export(context: PageContext) -> Response:
 
 
 def _found(context: PageContext, asked: SearchRequest) -> Iterator[list[DisplayRecord]]:
-    """Yield batches of the records to export. Raise PageError if the search stops before it is complete."""
+    """Yield batches of the records to export.
+
+    Raise PageError if the search stops before it has reached the requested number of records or the end of the topic.
+    """
     with bulk_reader(context) as reader:
         for update in search(context, asked, reader).run():
             if isinstance(update, SearchEnd) and not update.complete and update.reason != record_search.MORE:

@@ -264,14 +264,14 @@ class GroupCoordinator:
     def describe(self, group_id: str) -> CoordinatorReply[ClassicGroupDescription]:
         """Describe a classic group.
 
-        The error is GROUP_ID_NOT_FOUND for an unknown group, and WRONG_GROUP_TYPE for a KIP-848 group.
+        The error is GROUP_ID_NOT_FOUND for an unknown group, and WRONG_GROUP_TYPE for a group of another type.
         """
         return self._ask(group_id, lambda shard, waiter, _now: shard.describe(group_id, waiter))
 
     def describe_consumers(self, group_id: str) -> CoordinatorReply[ConsumerGroupDescription]:
         """Describe a KIP-848 group.
 
-        The error is GROUP_ID_NOT_FOUND for an unknown group, and WRONG_GROUP_TYPE for a classic group.
+        The error is GROUP_ID_NOT_FOUND for an unknown group, and WRONG_GROUP_TYPE for a group of another type.
         """
         return self._ask(group_id, lambda shard, waiter, _now: shard.describe_consumers(group_id, waiter))
 

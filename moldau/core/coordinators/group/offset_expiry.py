@@ -1,9 +1,10 @@
 """Expires committed offsets and empty groups, in small steps.
 
-The retention period normally starts when the group becomes empty. It starts at the offset's commit instead if no member
-ever joined, or if a stable group no longer subscribes to the topic. An expiry time in the commit (OffsetCommit up to
-v4) overrides both rules. Offsets of deleted topics expire at once. This covers topics that were deleted while the group
-had no coordinator.
+For a classic group, the retention period normally starts when the group becomes empty. It starts at the offset's commit
+instead if no member ever joined, or if a stable group no longer subscribes to the topic. For a KIP-848 group, it always
+starts at the commit, but the offsets of subscribed topics are kept. An expiry time in the commit (OffsetCommit up to
+v4) replaces the retention period. Offsets of deleted topics expire at once. This covers topics that were deleted while
+the group had no coordinator.
 """
 
 from __future__ import annotations
@@ -86,7 +87,8 @@ class OffsetExpiry:
     ) -> tuple[int, bool]:
         """Expire a group's offsets, and return (offsets checked, whether any remain).
 
-        `topics` holds the subscribed topics. `since_ms` is the time when the group became empty, or -1.
+        `topics` holds the subscribed topics. `since_ms` is the start of the retention period. If it is -1, the period
+        starts at each offset's commit.
         """
         looked_at, kept = 0, False
         for topic, partition, offset in self.offsets.of_group(group_id):

@@ -294,7 +294,7 @@ class GroupShard:
     # Time
 
     def next_deadline_ms(self) -> int | None:
-        """Return the monotonic time at which the next timer is due."""
+        """Return the monotonic time at which the next timer is due, or None if no timer is set."""
         return self._timers.next_deadline_ms()
 
     def expire(self, now: ClockReading) -> CoordinatorResult | None:

@@ -136,7 +136,10 @@ class InFlightRecords:
         self._advance()
 
     def take_changes(self) -> list[OffsetRange]:
-        """Return and clear the state changes that the share coordinator has yet to store."""
+        """Return and clear the state changes that the share coordinator has yet to store.
+
+        Changes below the start offset are left out, so the current start offset must be stored with the result.
+        """
         ranges: list[OffsetRange] = []
         merge(ranges, self.changes, self.start_offset)
         self.changes = []

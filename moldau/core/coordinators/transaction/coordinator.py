@@ -107,7 +107,7 @@ class TransactionCoordinator:
         self._markers.tick(now_ms)
 
     def purge(self, prefixes: tuple[str, ...]) -> bool:
-        """Delete some of the transactional ids with these prefixes, and return whether there were any."""
+        """Take one step towards deleting the transactional ids with these prefixes. Return whether any existed."""
         has_matches = False
         for index in self._runtime.indexes():
             shard = self._runtime.look(index)

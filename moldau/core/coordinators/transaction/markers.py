@@ -91,7 +91,10 @@ class TxnMarkerSender:
             self._finish(end)
 
     def forget(self, concerns: Callable[[str], bool]) -> None:
-        """Drop the transactions whose coordinator has moved. `concerns(transactional_id)` selects them."""
+        """Drop the transactions whose coordinator has moved, and wake their waiters.
+
+        `concerns(transactional_id)` selects the transactions.
+        """
         for name in [name for name in self._ends if concerns(name)]:
             _wake(self._ends.pop(name).waiters, ended=False)
 

@@ -58,7 +58,7 @@ class _AssignmentBuilder:
         self.sizes[member_id] += len(partitions)
 
     def take(self, member_id: str, topic_id: bytes, count: int) -> list[int]:
-        """Take `count` partitions of a topic from a member, starting with the most recently assigned."""
+        """Take `count` partitions of a topic from a member, newest first, so that it keeps its old partitions."""
         held = self.held[member_id][topic_id]
         taken = held[-count:]
         del held[-count:]
@@ -117,7 +117,7 @@ class _HeterogeneousBalancer:
         return (-self._builder.counts[topic_id] / readers, readers, topic_id)
 
     def run(self) -> None:
-        """Assign the free partitions, then balance the topics in rounds until nothing moves."""
+        """Assign the free partitions, then balance the topics until nothing moves, for at most ROUNDS_MAX rounds."""
         for topic_id in self._topics:
             self._assign_unassigned(topic_id)
         for _ in range(ROUNDS_MAX):

@@ -282,7 +282,8 @@ class ClassicGroup:
     def on_join_timeout(self, now: ClockReading, out: CoordinatorResult) -> None:
         """Start the next generation with the members that joined before the timeout.
 
-        If members joined during the initial delay of a new group, extend that delay instead.
+        If members joined during the initial delay of a new group, extend that delay instead, up to the rebalance
+        timeout.
         """
         if self.state is not _PREPARING:
             return

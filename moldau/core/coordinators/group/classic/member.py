@@ -38,7 +38,10 @@ class ClassicGroupMember:
 
     @property
     def keeps_session(self) -> bool:
-        """Whether the member is waiting for a response, and so keeps its session without heartbeats."""
+        """Whether the member is waiting for a response, and so keeps its session without heartbeats.
+
+        This is false for a new member, whose first join has its own time limit.
+        """
         return not self.is_new and (self.waiting_join is not None or self.waiting_sync is not None)
 
     def metadata(self, protocol: str | None) -> bytes:

@@ -4,9 +4,9 @@
     target epoch    the group epoch for which the target assignment was computed
     member epochs   the target epoch that each member has reached
 
-Only `apply` changes the state, both while serving requests and while loading the log. One request may make several
-changes that build on each other. It is therefore handled on a draft: a copy of the group that collects a record for
-every change.
+Only `apply` changes the persistent state, both while serving requests and while loading the log. One request may make
+several changes that build on each other. It is therefore handled on a draft: a copy of the group that collects a record
+for every change.
 """
 
 from __future__ import annotations

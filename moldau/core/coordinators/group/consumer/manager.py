@@ -271,7 +271,7 @@ class ConsumerGroupManager:
     def leave(
         self, group_id: str, leavers: Sequence[LeavingMember], now: ClockReading, out: CoordinatorResult
     ) -> list[LeaveResult]:
-        """Remove members that leave the group, or that an admin client evicts."""
+        """Remove members of either protocol that leave the group, or that an admin client evicts."""
         group = self.by_id[group_id]
         results = classic_members.leaving(group, leavers)
         gone = dict.fromkeys(member_id for member_id, error in results if error is ErrorCode.NONE)
@@ -311,7 +311,7 @@ class ConsumerGroupManager:
             self._remove(group, [member_id], now, out)
 
     def _watch_revocation(self, group: ConsumerGroup, member_id: str, now: ClockReading) -> None:
-        """Start a member's revocation timer if it must give up partitions, and cancel it otherwise."""
+        """Start the revocation timer of a KIP-848 member that must give up partitions. Otherwise cancel the timer."""
         key = (TimerKind.REVOKE, group.group_id, member_id)
         subscription = group.subscriptions[member_id]
         if group.current_assignment(member_id).is_revoking and subscription.classic is None:

@@ -10,8 +10,8 @@ from moldau.core.coordinators.group.requests import NO_MEMBER, OffsetCommitParam
 def validate_offset_commit(group: ConsumerGroup, request: OffsetCommitParams) -> ErrorCode:
     """Return the error code for an offset commit to a KIP-848 group, or NONE if it is allowed.
 
-    A member may commit at its current epoch, or at an older epoch in which it already owned the partitions. A commit
-    without a member id is allowed if the group is empty or the commit is transactional.
+    A member may commit at its current epoch. A KIP-848 member may also commit at an older epoch in which it already
+    owned the partitions. A commit without a member id is allowed if the group is empty or the commit is transactional.
     """
     if request.generation < 0 and not group.subscriptions:
         return ErrorCode.NONE

@@ -32,7 +32,10 @@ class ConsumerHeartbeatParams:
 
     @property
     def is_full(self) -> bool:
-        """Whether all fields are set, which means that the member needs its assignment again."""
+        """Whether the request has the subscription, the rebalance timeout and the owned partitions.
+
+        A member sends all three after it has lost a response, so it needs its assignment again.
+        """
         reads = self.topics is not None or self.regex is not None
         return reads and self.rebalance_timeout_ms != -1 and self.owned is not None
 

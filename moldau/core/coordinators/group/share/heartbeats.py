@@ -73,7 +73,7 @@ def update_member(draft: ShareGroup, request: ShareHeartbeat, image: MetadataIma
 
 
 def update_target(draft: ShareGroup, image: MetadataImage, interval_ms: int, wall_ms: int) -> None:
-    """Compute the target assignment for the group's epoch, unless one was computed in the last `interval_ms`."""
+    """Compute a new target assignment if the current one is outdated and at least `interval_ms` old."""
     is_recent = 0 <= wall_ms - draft.target.assignment_timestamp < interval_ms
     if draft.target.assignment_epoch >= draft.metadata.epoch or (draft.target.assignment_timestamp and is_recent):
         return
