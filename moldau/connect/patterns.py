@@ -96,7 +96,10 @@ class Pattern:
         return self._plain.search(text) if len(text) <= self._safe_search else self._limited("search", text)
 
     def sub(self, replacement: str | Callable[[Match], str], text: str, count: int = 0) -> str:
-        """Replace matches as `re.sub` does. A replacement function may run twice, so avoid side effects."""
+        """Replace matches as `re.sub` does.
+
+        A replacement function may run twice for a match, so it must have no side effects.
+        """
         if len(text) <= self._safe_search:
             return self._plain.sub(replacement, text, count)
         return self._limited("sub", text, replacement, count=count)  # type: ignore[no-any-return]

@@ -67,10 +67,12 @@ class BodyFormat(ABC):
         """Decode a request body into record values. Raise Malformed if the body is invalid."""
 
     @abstractmethod
-    def success(self, request: Request, items: Items, /) -> tuple[str, bytes]: ...
+    def success(self, request: Request, items: Items, /) -> tuple[str, bytes]:
+        """Return the media type and body of the response to an accepted request."""
 
     @abstractmethod
-    def failure(self, request: Request, why: str, /) -> tuple[str, bytes]: ...
+    def failure(self, request: Request, why: str, /) -> tuple[str, bytes]:
+        """Return the media type and body of an error response that gives the reason `why`."""
 
 
 @dataclass(frozen=True)

@@ -48,7 +48,10 @@ def elements(container: bytes) -> Iterator[bytes]:
 
 
 def members(container: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """Yield (name, undecoded value) for each member of a JSON object. Raise Malformed if a name is missing."""
+    """Yield (unquoted name, undecoded value) for each member of a JSON object whose brackets are balanced.
+
+    Raise Malformed if a name is missing.
+    """
     for element in elements(container):
         if (name := _NAME.match(element)) is None:
             raise Malformed("it has an object with a value that has no name")

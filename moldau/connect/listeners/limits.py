@@ -24,7 +24,7 @@ class Malformed(ValueError):
 
 
 class TooLarge(Malformed):
-    """Raised for a request or an event that exceeds a size limit."""
+    """Raised for a request or an event that exceeds a size limit. It may be accepted in smaller parts."""
 
 
 class ValueBudget:

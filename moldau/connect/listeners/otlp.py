@@ -99,7 +99,10 @@ class _Events:
         self._budget = ValueBudget(values.most_bytes)
 
     def items(self, request: ExportRequest) -> Iterator[bytes | None]:
-        """Yield the JSON record value of each log record in a request, or None if the value is too large."""
+        """Yield the JSON record value of each log record in a request, or None if the value is too large.
+
+        A log record that is too large to decode is rejected, and nothing is yielded for it.
+        """
         now_ms = time.time_ns() // 1_000_000
         for of_resource in request.resource_logs or ():
             resource = self._attributes(of_resource.resource.attributes if of_resource.resource else None, "resource.")

@@ -68,7 +68,10 @@ class WaitingLine:
 
 
 def marks_of(record: dict[str, Any]) -> PartMarks | None:
-    """Return the line id and part number of a record that is part of a split Docker line, or else None."""
+    """Return the line id and part number of a record that is part of a split Docker line.
+
+    Return None for other records, and if the `partial_*` fields are invalid.
+    """
     line_id, ordinal = record.get("partial_id"), str(record.get("partial_ordinal"))
     if type(line_id) is not str or type(record.get("log")) is not str:
         return None

@@ -26,7 +26,7 @@ from moldau.connect.records import Position
 ITEM_BYTES = 48  # Python's memory overhead for an item
 _ENTRY_BYTES = 512
 _TAKE_ITEMS, _TAKE_BYTES = 2000, 256 << 10  # the limits of one `take`, which becomes one record batch
-_ACK_DELAY_S = 0.05  # A commit waits at most this long for more items. This also delays their acknowledgement.
+_ACK_DELAY_S = 0.05  # A commit that a sender awaits is postponed at most this long while more items are taken.
 
 
 @dataclass(slots=True, eq=False)

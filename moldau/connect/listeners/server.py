@@ -134,7 +134,7 @@ class Server(TaskResource):
     def put_awaited(
         self, items: Sequence[bytes], sender: str, *, is_resent: bool = True
     ) -> tuple[Entry, asyncio.Event]:
-        """Add items to the queue. Return their queue entry, and an event that is set once they are committed.
+        """Queue at least one item. Return the queue entry, and an event that is set once all items are committed.
 
         `is_resent` says whether the sender will resend the items if they are not committed.
         """

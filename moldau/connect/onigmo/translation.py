@@ -107,7 +107,7 @@ class _Translation:
         self._is_after_repeat = False
 
     def run(self) -> str:
-        """Return the expression in Python's syntax. Raise NotOnigmo if it is invalid."""
+        """Return the expression in Python's syntax. Raise NotOnigmo if it is invalid, or ValueError if unsupported."""
         while self._at < len(self._source):
             if self._take(_IGNORED) or (self._groups[-1].is_extended and self._take(_IGNORED_IF_EXTENDED)):
                 continue

@@ -137,14 +137,15 @@ class CommonFields:
         """Return whether a time field is reliable enough to override the time that the sender gave the event.
 
         The sender's time may only be the time at which it read the line. A field overrides that time if the field has a
-        time zone, or if the two times are close. A field with an ambiguous name, such as `date`, is never trusted.
+        time zone, or if the two times are close. A field with an ambiguous name, such as `date`, is trusted only if it
+        is the configured time field.
         """
         return name not in self._doubtful_times and (abs(timestamp - event_ms) <= _NEAR_MS or has_zone(text))
 
     def _severity(self, fields: dict[str, Any], are_columns: bool) -> str | None:
         """Return the severity that the level fields state, or None.
 
-        Also remove a redundant `severity` field, and convert a numeric level to text.
+        Also remove a redundant `severity` field. If the fields include a message, convert a numeric level to text.
         """
         if (name := self._level_field) is not None:
             level = fields.get(name)

@@ -6,8 +6,8 @@ may be compiled once for each.
 - The Python version is tried on a record's first line, and on all lines only as a last resort.
 - The Onigmo version may match anywhere in the whole record.
 
-If both match, the Python result is normally used. The Onigmo result is used in two cases: the pattern has `(?m)`, or
-the results differ only in that Onigmo's fields continue on later lines.
+If both match, the Python result is normally used. For a record of several lines, the Onigmo result is used in two
+cases: the pattern has `(?m)`, or the results differ only in that Onigmo's fields continue on later lines.
 """
 
 from __future__ import annotations
@@ -100,7 +100,7 @@ class Expression:
         A match of the whole text in Onigmo's syntax is preferred in these cases:
 
         - It has the same fields, except that some continue on later lines.
-        - The pattern has `(?m)`.
+        - The pattern has `(?m)`, and the record has several lines.
         - The pattern was not compiled in Python's syntax.
         """
         if self.python is None:
@@ -224,7 +224,8 @@ def has_doubtful_slashes(pattern: Pattern) -> bool:
 def _continues(whole: Mapping[str, Any], of_first_line: Mapping[str, Any]) -> bool:
     """Return whether the fields matched in a whole record agree with the fields matched in its first line.
 
-    Two values agree if they are equal, or if the value from the whole record only has additional lines.
+    Two values agree if they are equal, or if the value from the whole record only has additional lines. A field that
+    did not match in the first line is ignored.
     """
     return all(
         value is None or whole.get(name) == value or str(whole.get(name)).startswith(f"{value}\n")

@@ -21,7 +21,7 @@ _DECODE_EXACTLY = msgspec.json.Decoder(float_hook=number_as_written).decode
 
 
 def parse_json(common: CommonFields, line: str, event_ms: int | None = None) -> ParsedLine | None:
-    """Parse a JSON object as a log line with flattened fields, or return None for any other text.
+    """Parse a JSON object as a log line with flattened fields. Return None if it is invalid or nested too deeply.
 
     `event_ms` is the time that the sender gave the event.
     """

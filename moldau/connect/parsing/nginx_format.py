@@ -88,7 +88,8 @@ class NginxFormat:
     def parse(self, line: str) -> ParsedLine | None:
         """Parse an access log line, or return None if it does not match the format.
 
-        If a numeric upstream variable has a list of values, its field gets the last one, and `NAME_all` gets the list.
+        If a numeric upstream variable has several values, its field gets the last one, and `NAME_all` gets the whole
+        text.
         """
         match = self._match(line)
         if match is None:

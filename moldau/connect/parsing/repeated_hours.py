@@ -34,7 +34,7 @@ _GUESSED = (
 
 
 class RepeatedMinute(int):
-    """The epoch time of a local minute that occurs twice. The second occurrence is `shift_ms` later."""
+    """The epoch milliseconds of the first occurrence of a repeated local minute. The second is `shift_ms` later."""
 
     shift_ms: int
 
@@ -110,7 +110,10 @@ def _origin(own: Mapping[str, Any]) -> str:
 
 
 def _is_before_second(first_ms: int, second_ms: int, read_ms: int) -> bool:
-    """Return whether a line was read between the two occurrences of its local time."""
+    """Return whether a line was read between the two occurrences of its local time.
+
+    Five minutes are added to the time of reading, because the writer's clock may be ahead.
+    """
     return first_ms <= read_ms + _DISORDER_MS < second_ms
 
 

@@ -167,7 +167,8 @@ class TimestampParser:
     def _minute_of(self, day: str, clock: str, zone: str | None, year: str | None) -> int:
         """Return the epoch milliseconds at the start of a minute.
 
-        Return a `RepeatedMinute` if that local time occurs twice because daylight saving time ends.
+        Return a `RepeatedMinute` if that local time occurs twice because daylight saving time ends, and no zone
+        abbreviation says which occurrence is meant.
         """
         if year is not None:
             date = int(year), MONTHS[day[:3]], int(day[4:])

@@ -65,7 +65,7 @@ class ValueParser:
         return texts
 
     def parse(self, text: str) -> ParsedLine | None:
-        """Parse a text's first line, and append its further lines to the message.
+        """Parse a text, normally by parsing its first line and appending the further lines to the message.
 
         If the text does not have the parser's format, count it and return None.
         """

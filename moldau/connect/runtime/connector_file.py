@@ -86,7 +86,7 @@ class ConnectorFile:
 
         The default file name is a hash of the values that identify the worker. A file is similar if only one of these
         values differs. Return the path of each such file, and a description of the difference. Skip files that have no
-        connectors or are in use.
+        connectors, are in use, or belong to another tenant.
         """
         files = []
         for path in sorted(self.path.parent.glob("connectors-*.json")) if os.path.isdir(self.path.parent) else []:

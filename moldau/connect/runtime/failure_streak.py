@@ -1,7 +1,8 @@
 """Tracks a task's consecutive failures, to decide when it has recovered and its restart delay is reset.
 
 A task has recovered when it commits past the record that failed. If that record is unknown, committing any record is
-enough. A task has also recovered after running for `moldau.restart.reset.ms`.
+enough, but after a permanent failure such a commit does not reset the delay. A task has also recovered after running
+for `moldau.restart.reset.ms`.
 """
 
 from __future__ import annotations

@@ -55,8 +55,8 @@ class HeldTopics:
         """Record a failure that one of these topics has caused.
 
         If there is only one topic, it is paused. Otherwise each topic will be written alone, to find the cause. Return
-        False if there are several topics and all were already marked to be written alone. The failure then gives no new
-        information.
+        whether the next run can get further. It cannot if `topics` is empty, or has several topics that were all
+        suspects already.
         """
         is_new = not topics <= self.suspects
         self.suspects |= topics

@@ -22,7 +22,7 @@ class TopicRoutes:
         self._routes: dict[str, str] = {}
 
     def route(self, topic: str) -> str:
-        """Return the name that the connector's transforms give a topic."""
+        """Return a topic's name after the transforms that route by the name alone. Other transforms are ignored."""
         if topic not in self._routes:
             record = Record(topic, {})
             for step in self._routers:

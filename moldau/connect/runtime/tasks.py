@@ -135,7 +135,7 @@ class WorkerTask:
 
     @property
     def trace(self) -> str:
-        """The reason why the task has failed or is waiting. A failure is shown until the task works again."""
+        """The reason why the task has failed or is waiting. A failure is shown until the task has got past it."""
         stall, held = self.stall, [failure.trace for failure in self.held.failures.values()][-RECENT_MAX:]
         return (stall and stall.message) or self._trace or "\n".join(held) or self._streak.note
 

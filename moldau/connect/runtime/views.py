@@ -140,9 +140,11 @@ class Herder(Protocol):
     Its methods may raise BadSettings, ConfigError and the errors of this module.
     """
 
-    def views(self) -> dict[str, ConnectorView]: ...
+    def views(self) -> dict[str, ConnectorView]:
+        """Return a snapshot of each connector, by name."""
 
-    def view(self, name: str) -> ConnectorView | None: ...
+    def view(self, name: str) -> ConnectorView | None:
+        """Return a snapshot of the named connector, or None if it does not exist."""
 
     def local_tasks(self) -> list[tuple[str, WorkerTask]]:
         """Return the tasks of this process, each with its connector's name."""
@@ -170,11 +172,14 @@ class ClusterHerderApi(Herder, Protocol):
     """A herder for a cluster, which also reports the cluster's health and shares log levels between workers."""
 
     @property
-    def problem(self) -> str: ...
+    def problem(self) -> str:
+        """The reason why this worker cannot run tasks now, or "" if it can."""
 
     @property
-    def workers(self) -> int: ...
+    def workers(self) -> int:
+        """The number of workers in the cluster, or 0 while this worker is not a member."""
 
     def set_level(self, logger: str, level: str) -> None: ...
 
-    def read_levels(self) -> None: ...
+    def read_levels(self) -> None:
+        """Apply the log levels that were set through other workers."""

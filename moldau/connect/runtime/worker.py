@@ -208,7 +208,10 @@ class ConnectWorker:
             self._invalid.pop(name, None)
 
     def set_state(self, name: str, state: TaskState) -> None:
-        """Pause, resume or stop a connector. May raise UnknownConnector or StorageUnavailable."""
+        """Pause, resume or stop a connector. A paused connector keeps its tasks.
+
+        May raise UnknownConnector or StorageUnavailable.
+        """
         with self._changing:
             if (invalid := self._invalid.get(name)) is not None:
                 self._keep(name, invalid.given, state, invalid.stored_passwords)

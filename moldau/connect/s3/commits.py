@@ -110,7 +110,8 @@ class PartitionCommits:
     def claim(self, topic_id: str | None, check_restart: Callable[[int], None] = lambda _: None) -> None:
         """Take over the partition: fence other tasks, and complete their last commit.
 
-        If the topic was created again, `check_restart` is called with the old topic's offset, and may raise.
+        If the topic was created again, `check_restart` is called with the old topic's offset, and may raise. It is not
+        called if a user has set the offset.
         """
         stored = self._bucket.get(self._key)
         self.record = record = CommitRecord(_VERSION) if stored is None else self._decoded(stored.content)
@@ -144,9 +145,7 @@ class PartitionCommits:
 
     @property
     def fingerprint(self) -> str | None:
-        """The fingerprint of the last committed record, or None if the commit ended in the middle of a batch of
-        records.
-        """
+        """The fingerprint of the last committed record. It is None if the commit ended inside a batch."""
         last = self.record.last_record
         return last.fingerprint if last is not None and last.offset + 1 == self.record.offset else None
 

@@ -1,7 +1,7 @@
 """The errors that the S3 sink raises for failed requests.
 
-Timeouts, lost connections, 5xx and 429 raise StoreUnavailable, which is retried without a limit. Other failures raise
-StoreRejected, which fails the task.
+Timeouts, lost connections, conflicting writes, 5xx and 429 raise StoreUnavailable, which is retried without a limit.
+Other failures raise StoreRejected, which fails the task.
 """
 
 from __future__ import annotations

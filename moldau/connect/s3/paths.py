@@ -212,7 +212,10 @@ class Paths:
         return stem
 
     def next_scheduled_ms(self, now_ms: int) -> int:
-        """Return the next rotation time: a multiple of `rotate.schedule.interval.ms` after local midnight."""
+        """Return the next rotation time: a multiple of `rotate.schedule.interval.ms` after local midnight.
+
+        With an interval of up to a day, midnight is also a rotation time, because the schedule begins again each day.
+        """
         period_ms, of_day = self._settings.schedule_ms, self._local_ms(now_ms) % DAY_MS
         wait_ms = period_ms - of_day % period_ms
         return now_ms + (min(wait_ms, DAY_MS - of_day) if period_ms <= DAY_MS else wait_ms)

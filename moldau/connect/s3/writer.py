@@ -63,7 +63,8 @@ class PartitionWriter:
     def plan(self, records: Sequence[SinkRecord], now_ms: int, reject: Reject) -> list[Run]:
         """Encode the records and split them into one `Run` for each commit. Call `reject` for bad records.
 
-        The buffer is not changed, so the batch can still be rejected.
+        The buffer is not changed, so the batch can still be rejected. Raise OffsetWentBack if the records begin below
+        the expected offset.
         """
         if self._offset is not None and records[0].offset < self._offset:
             raise OffsetWentBack(
@@ -193,7 +194,7 @@ class PartitionWriter:
     def store(self, count: Callable[[Commit], None]) -> None:
         """Store the queued commits in order, and call `count` for each.
 
-        Raise StoreRejected, Fenced or StoreUnavailable. After StoreUnavailable, the next call resumes the work.
+        May raise StoreRejected, Fenced or StoreUnavailable. After StoreUnavailable, the next call resumes the work.
         """
         while self._closed:
             self.commits.store(self._closed[0])

@@ -97,8 +97,8 @@ def parse_address(
 
     The driver `properties` are treated as additional URL parameters.
 
-    With `generic`, a SQLAlchemy URL uses the generic dialect even if Moldau has a dedicated dialect for that database.
-    Raise ValueError for an invalid URL. The message never contains the password.
+    With `generic`, a URL of the form DIALECT+DRIVER:// uses the generic dialect even if Moldau has a dedicated dialect
+    for that database. Raise ValueError for an invalid URL. The message never contains the password.
     """
     text = url.removeprefix("jdbc:")
     jdbc = text != url

@@ -268,7 +268,7 @@ class Database(ABC):
         return frozenset(column["name"] for column in columns if column["nullable"]) - set(self.primary_key(name))
 
     def constrained(self, table: SqlTable, columns: Collection[str]) -> dict[str, str | None]:
-        """Return the `columns` that have a default or a constraint, as a dict.
+        """Return the `columns` that have a default or a constraint other than NOT NULL, as a dict.
 
         Each value is the text of the column's default, or None if it has no default.
         """
@@ -429,7 +429,10 @@ class Database(ABC):
     def within(
         self, select: Selected, column: Column, ranges: Sequence[tuple[int, int]], limit: int, *, indexed: bool = True
     ) -> Selected:
-        """Limit `select` to rows whose column is in one of the ranges, which must be sorted and disjoint."""
+        """Limit `select` to at most `limit` rows whose column is in one of the ranges.
+
+        The ranges must be sorted and disjoint.
+        """
         del indexed
         return select.where(sa.or_(*(column.between(*ends) for ends in ranges))).limit(limit)
 
@@ -555,7 +558,7 @@ class Database(ABC):
         return False
 
     def rounded(self, table: SqlTable, column: str, value: Any) -> Any:
-        """Convert a value that the column cannot store exactly. Raise ValueError if it does not fit at all."""
+        """Convert a value for which `fitted` raised ValueChanged. Raise ValueError if it does not fit at all."""
         return convert_inexactly(table.kinds[column], value)
 
     @abstractmethod

@@ -14,7 +14,7 @@ from moldau.core.base.extras import install_command
 def connect(address: Address, *, writes: bool, once: bool = False) -> Database:
     """Connect to the database with the dialect for its address, or raise ConnectionError.
 
-    With `once`, every wait for a lock has a time limit.
+    Raise BadSettings if the driver is not installed. With `once`, MySQL and PostgreSQL limit every wait for a lock.
     """
     if isinstance(address, SQLiteAddress):
         return SQLite(address, writes=writes)

@@ -4,8 +4,9 @@ The sink stores a fingerprint of its last record. The fingerprint is compared wi
 and after a lost connection. If they differ, the sink fails at every start until the user sets its offsets.
 
 No comparison is possible if compaction or retention has removed the record, or if no fingerprint was stored, as in
-version 0.3 and earlier. The sink then continues. It warns if its consumer group's offset is lower than the stored
-offset. That is not an error, because it happens after a crash as well as after a restore.
+version 0.3 and earlier. The sink then continues if the log reaches its stored offset. It warns if its consumer group's
+offset is lower than the stored offset. That is not an error, because it happens after a crash as well as after a
+restore.
 """
 
 from __future__ import annotations
@@ -144,7 +145,7 @@ class SinkHistoryCheck:
             self._is_supported = False
 
     def _lost(self, sink: FingerprintingSink) -> Offsets:
-        """Return the stored offsets that are past the end of the log, or whose record has a different fingerprint."""
+        """Return the stored offsets that are past the log's end, are marked lost, or have another fingerprint."""
         offsets, stored = dict(self._next_offsets), sink.stored_fingerprints()
         if not can_log_in(self._connection.settings):
             raise UnsupportedApi("the check does not support its login or key store")

@@ -21,8 +21,8 @@ logger = logging.getLogger("moldau.connect")
 class RepeatedRows:
     """Finds and counts the repeated rows that a sink must skip, during one run of a task.
 
-    `is_taken(topic)` returns whether the sink accepts that topic's repeated rows. Repeated rows without a key are
-    always skipped.
+    `is_taken(topic)` returns whether the sink accepts that topic's repeated rows. Repeated rows without a key, and
+    records with the `CARRIER` header, are always skipped.
     """
 
     def __init__(self, connector: str, is_taken: Callable[[str], bool], counts: Counter[str]) -> None:
@@ -46,7 +46,10 @@ class RepeatedRows:
         return skipped
 
     def report(self, skipped: dict[int, str]) -> None:
-        """Count and warn about the skipped rows of a batch. Call this once the batch will not be retried."""
+        """Count and warn about a batch's skipped rows that come from re-reading a whole table.
+
+        Call this once the batch will not be retried.
+        """
         for topic, count in Counter(filter(None, skipped.values())).items():
             self._counts["skipped_repeated_rows"] += count
             self._warnings.warn(

@@ -90,7 +90,10 @@ def can_use_bulk_producer(
 
 
 class BulkSourceTask(SourceTask):
-    """One run of a source with the bulk producer. Errors of that producer are raised as BulkInterrupted."""
+    """One run of a source with the bulk producer.
+
+    Errors of that producer are raised as BulkInterrupted, except for fencing, which raises TaskFenced.
+    """
 
     _bulk: BulkProducer
 

@@ -131,7 +131,10 @@ class LongValues:
             return False
 
     def fitted(self, value: Any) -> list[Any]:
-        """Split a value into smaller values that fit the size limit. Return `[value]` if it already fits."""
+        """Split a value into smaller values that fit the size limit.
+
+        Return `[value]` if it already fits or cannot be split.
+        """
         self._is_result_split = False
         try:
             values = self._fitted(value, self._split.most)

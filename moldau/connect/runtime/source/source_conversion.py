@@ -112,7 +112,8 @@ class SourceConversion:
     def direct_converters(self) -> tuple[Converter, Converter] | None:
         """The key and value converters if the source may encode its records itself, otherwise None.
 
-        It may do so if there are no transforms, or if they can work on JSON.
+        It may do so if there are no transforms. A source with `gives_same_keys` may also do so if the transforms can
+        work on JSON.
         """
         if self.chain and not (self.chain.takes_json and getattr(self._config.kind, "gives_same_keys", False)):
             return None
@@ -198,8 +199,8 @@ class SourceConversion:
     def _key_of_later_pieces(self, key: Any, long_values: LongValues) -> Any:
         """Return the key for the second and later records into which a long line is split.
 
-        Return None if the key was taken from the line. Such a key may be a unique id, and records that share it would
-        replace each other.
+        Return None if the key was taken from the line, or if a transform parses the line. Such a key may be a unique
+        id, and records that share it would replace each other.
         """
         if self.chain.parses or long_values.is_from_line(key):
             return None

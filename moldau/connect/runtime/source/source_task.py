@@ -59,7 +59,10 @@ _PURGED = frozenset({KafkaError._PURGE_QUEUE, KafkaError._PURGE_INFLIGHT})
 
 
 def transactional_id(worker: WorkerSettings, connector: str, index: int = 0) -> str:
-    """Return a source task's transactional id. It is stable, so that a restarted task fences its predecessor."""
+    """Return a source task's transactional id.
+
+    It is stable, so that a restarted task fences its predecessor and aborts its open transaction.
+    """
     return f"{worker.group}-{connector}-{index}"
 
 

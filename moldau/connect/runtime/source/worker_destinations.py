@@ -52,7 +52,7 @@ class WorkerDestinations(TopicRoutes, Destinations):
     def has_added_partitions(self) -> bool:
         """Return whether a topic has more partitions than the source connector was told.
 
-        The cluster is queried at most once every few seconds.
+        The cluster is queried only if records were committed since the last check, and at most once every few seconds.
         """
         if not (self._has_written and self._counts) or time.monotonic() < self._check_due_s:
             return False

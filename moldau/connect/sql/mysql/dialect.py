@@ -172,7 +172,7 @@ class MySQL(MySQLWrites):
         return columns.schema_of(column, self._address), self.field(column, values)[1]
 
     def writers(self, name: TableName, counting: str | None = None) -> frozenset[str]:
-        """Return the ids of all running write transactions on the server.
+        """Return the ids of all running transactions and statements on the server that may write.
 
         They cannot be filtered by table, because MySQL does not show which tables a transaction writes to.
 

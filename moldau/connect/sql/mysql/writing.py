@@ -70,7 +70,7 @@ WHERE unique_constraint_schema = COALESCE(%s, DATABASE()) AND referenced_table_n
 class _Description(NamedTuple):
     declared: Mapping[str, str]  # each column's type
     definition: str | None  # from SHOW CREATE TABLE; None for a view
-    # The character set of each text column whose collation treats different spellings as equal.
+    # The character set of each text column with a non-binary collation, which may treat different spellings as equal.
     charsets: Mapping[str, str]
 
 

@@ -172,7 +172,10 @@ def shape(connection: Connection, table: str) -> object:
 
 
 def writers(connection: Connection, table: str, counting: str | None) -> frozenset[str]:
-    """Return the running transactions that write to a table or use the sequence of its column `counting`."""
+    """Return the running transactions that write to a table or use the sequence of its column `counting`.
+
+    If that column has no sequence of its own, the use of any sequence counts.
+    """
     return frozenset(row[0] for row in connection.execute(_WRITERS, {"table": table, "column": counting}))
 
 
@@ -198,7 +201,7 @@ def ancestors(connection: Connection) -> list[tuple[str, str, str, str]]:
 def describe(connection: Connection, table: str) -> tuple[TableTraits, dict[str, BaseType]]:
     """Return the properties that decide how a table may be written, and the base types of its columns.
 
-    The properties include the table's constraints, unique indexes and triggers.
+    The properties include the table's constraints, unique indexes and triggers. The table must exist.
     """
     args = {"table": table}
     [(is_view, row_by_row, is_ordered, has_checks, can_stage, any_deferred)] = connection.execute(_TABLE, args)

@@ -290,7 +290,10 @@ class PostgreSQL(Database):
     def within(
         self, select: Selected, column: Column, ranges: Sequence[tuple[int, int]], limit: int, *, indexed: bool = True
     ) -> Selected:
-        """Limit `select` to rows whose column is in one of the ranges, which must be sorted and disjoint."""
+        """Limit `select` to at most `limit` rows whose column is in one of the ranges.
+
+        The ranges must be sorted and disjoint.
+        """
         # The ranges are passed as arrays, so that the statement is the same for any number of them.
         if not indexed:
             # Scan the table once. `width_bucket` counts the range starts and the range ends that a number has passed.

@@ -510,7 +510,10 @@ class BaseSqlSink(FingerprintingSink):
             self._reminders.warn(message, self.name, self._rejections, reasons[-1])
 
     def _rejected(self, records: Sequence[SinkRecord]) -> dict[int, str]:
-        """Find the bad records with trial writes that are rolled back. Return the reasons by record index."""
+        """Find the bad records with trial writes that are rolled back. Return the reasons by record index.
+
+        Each record is tried after the records before it have been written.
+        """
         # Bisect the whole batch first, which is fast if few records are bad. If that finds none, try each record alone.
         count = len(records)
         for parts in ([range(count)], [range(index, index + 1) for index in range(count)]):
@@ -521,7 +524,8 @@ class BaseSqlSink(FingerprintingSink):
     def _bisect(self, records: Sequence[SinkRecord], parts: Sequence[range]) -> dict[int, str]:
         """Try to write these ranges of the records, and return the reason for each rejected record by index.
 
-        A rejected range is halved until single records remain. The whole transaction is rolled back.
+        A rejected range is halved until single records remain. If the sink does not skip bad records, the search ends
+        at the first one. The whole transaction is rolled back.
         """
         reasons: dict[int, str] = {}
         left = list(reversed(parts))
