@@ -74,7 +74,7 @@ class AsyncTruncation:
         self._scan_step(self._rebuild_producer_state())
 
     def finish(self) -> None:
-        """End the truncation now: cancel it if no file was touched yet, otherwise complete it, which blocks."""
+        """End the truncation now. Cancel it during the scan; after the scan, complete it, which blocks."""
         with self._lock:
             over, self._over = self._over, True
         if over:

@@ -37,7 +37,7 @@ class LeaderEpochCache:
         self.saved_version = version
 
     def assign(self, epoch: int, start_offset: int) -> None:
-        """Record that `epoch` starts at `start_offset`, unless it is known. Conflicting entries are removed."""
+        """Record that `epoch` starts at `start_offset`, if it is above the latest epoch. Remove conflicting entries."""
         entries = self.entries
         if entries and entries[-1][0] >= epoch:
             return
@@ -80,7 +80,7 @@ class LeaderEpochCache:
             self.version += 1
 
     def advance_start(self, start_offset: int) -> None:
-        """Remove the epochs that end before `start_offset`, and let the first remaining epoch start there."""
+        """Remove the epochs that end before `start_offset`, and let the epoch that contains it start there."""
         entries = self.entries
         following = bisect_right(entries, start_offset, key=_START)
         if following == 0 or entries[0][1] >= start_offset:

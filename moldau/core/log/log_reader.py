@@ -104,7 +104,7 @@ class LogReader:
             save_damage(self.files, self.directory, damage)
 
     def restore_damage(self) -> None:
-        """Load the range of missing records that `mark_missing` saved before the broker restarted."""
+        """Load the range of missing records that `mark_missing` saved before a restart. May raise OSError."""
         self.damage = load_damage(self.files, self.directory)
 
     def add_gap(self, start: int, end: int) -> None:
@@ -296,7 +296,10 @@ class LogReader:
         return segment, segment.size if position is None else position
 
     def batch_start(self, offset: int) -> int:
-        """Return the base offset of the batch that holds `offset`, or `offset` itself if no batch holds it."""
+        """Return the base offset of the batch that holds `offset`, or `offset` itself if no batch holds it.
+
+        May raise OSError or CorruptData.
+        """
         segment, position = self.position_of(offset)
         if position >= segment.size:
             return offset

@@ -309,7 +309,7 @@ class PartitionLog(LogReader):
         self.checkpoint.postpone(segment for segment in self.checkpoint.captured if segment in self.segments)
 
     def exclusive_files(self) -> FencedFiles:
-        """Return file operations for one background job, and revoke the file access of all earlier jobs.
+        """Return file operations for one background job, and revoke the file access of all other jobs.
 
         The next call of `fence` revokes this job's access too.
         """
@@ -359,8 +359,9 @@ class PartitionLog(LogReader):
         The batch is written at the end of this iteration of the event loop.
 
         `batch` is one partition's records field of a Produce request; the caller may reuse the buffer afterwards.
-        `internal` batches come from the broker and may hold control records and have any size. `transactional` means
-        that the coordinator has confirmed the transaction. If it is false, transactional batches are rejected.
+        `internal` batches come from the broker, and may hold control records and exceed `max.message.bytes`.
+        `transactional` means that the coordinator has confirmed the transaction. If it is false, transactional batches
+        are rejected.
 
         Return a Refusal if the batch is rejected, and a `DuplicateBatch` if it is already in the log. The response to a
         duplicate must wait until the original batch is committed.

@@ -87,7 +87,10 @@ def _local_limits(config: LogConfig) -> tuple[int, int]:
 
 
 def expired_local_copies(log: PartitionLog, now_ms: int) -> int:
-    """Return how many segments of a tiered log are beyond its local retention, whether uploaded or not."""
+    """Return how many segments of a tiered log are beyond its local retention, whether uploaded or not.
+
+    Return 0 if uploads are disabled. May raise OSError.
+    """
     if log.config.remote_log_copy_disable:
         return 0
     size, age_ms = _local_limits(log.config)
@@ -96,7 +99,10 @@ def expired_local_copies(log: PartitionLog, now_ms: int) -> int:
 
 
 def roll_expired_segment(log: PartitionLog, now_ms: int) -> None:
-    """Close a tiered log's only segment if it is beyond the local retention, so that it can be uploaded."""
+    """Close a tiered log's only segment if it is beyond the local retention, so that it can be uploaded.
+
+    May raise OSError.
+    """
     if len(log.segments) == 1 and expired_local_copies(log, now_ms):
         log.roll_soon()
 

@@ -65,7 +65,10 @@ DEFAULT_LEVELS = {
 
 
 def node_features(*, has_authorizer: bool) -> Mapping[str, FeatureRange]:
-    """Return the features that a node registers with. Tenant support needs an authorizer."""
+    """Return the features that a node registers with.
+
+    Tenant support needs an authorizer, because the node could not keep tenants apart without one.
+    """
     return NODE_FEATURES if has_authorizer else SUPPORTED
 
 
@@ -169,7 +172,10 @@ def _update_problem(image: MetadataImage, update: FeatureUpdate, node_id: int, i
 def _other_nodes(
     image: MetadataImage, ignored_controllers: Collection[int]
 ) -> Iterator[tuple[str, Mapping[str, tuple[int, int]]]]:
-    """Yield the name and supported feature levels of each registered node, running or not."""
+    """Yield the name and supported feature levels of each registered node, except `ignored_controllers`.
+
+    Stopped nodes are included.
+    """
     for broker in image.brokers.values():
         yield f"Broker {broker.id}", broker.features
     for controller in registered_controllers(image):

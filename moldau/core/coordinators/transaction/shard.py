@@ -240,7 +240,7 @@ class TransactionShard:
         return out
 
     def purge(self, names: list[str], now: ClockReading) -> CoordinatorResult:
-        """Delete the given transactional ids.
+        """Delete the given transactional ids, at most IDS_CHECKED_AT_ONCE per call.
 
         An id with an open transaction is not deleted yet. Its transaction is made to time out, and a later call deletes
         the id.

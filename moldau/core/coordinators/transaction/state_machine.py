@@ -11,7 +11,8 @@ transaction.
 
 While markers are being written, a request gets the retriable error CONCURRENT_TRANSACTIONS, without a check of its
 producer id and epoch. That check could fail wrongly, because the producer may already use the id and epoch of its next
-transaction. The exception is EndTxn in TV1: the id and epoch do not change there, so they are checked first.
+transaction. EndTxn in TV1 is an exception: the id and epoch do not change there, so they are checked first. `verify`
+also checks them first.
 """
 
 from __future__ import annotations

@@ -360,7 +360,11 @@ class LogCleaner:
         self._due_ms = 0  # look for the next log at once
 
     def _is_obsolete(self, running: _ActiveRound) -> bool:
-        """Return whether the log has changed so much during its cleaning that the result must be discarded."""
+        """Return whether the round's result must be discarded.
+
+        That is the case if the log was deleted, truncated or taken offline, if retention removed the segments being
+        cleaned, or if the round may remove records that must now be kept.
+        """
         log = running.log
         if log.deleted or log.offline or log.fencing.generation != running.generation or _removes_too_much(running):
             return True

@@ -1,7 +1,8 @@
 """Removes the events of deleted streams from an event topic. This code runs in the cleaner process.
 
 The stream index tells which segments have new deletion markers, whether the markers are committed, and which segments
-have records of the deleted streams. No other segment is read, apart from small neighbours that are merged.
+have records of the deleted streams. The only other segments that are read are small neighbours that are merged, and a
+first segment that begins below the log's start offset.
 
 Every batch keeps its header, even if all its records are removed. There are therefore no offset gaps between batches.
 Producer state, transactions, leader epochs and the stream index all stay valid.

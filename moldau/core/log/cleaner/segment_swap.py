@@ -130,7 +130,10 @@ class SegmentSwap:
 
 
 def complete_interrupted_swaps(files: Files, directory: str) -> None:
-    """Complete or undo the segment swaps that a crash interrupted. Call this before loading the log."""
+    """Complete or undo the segment swaps that a crash interrupted.
+
+    Call this before loading the log. It may raise OSError.
+    """
     cleaned: list[tuple[int, str]] = []
     swaps: list[tuple[int, str]] = []
     for name in files.list(directory):

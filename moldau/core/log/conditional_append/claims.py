@@ -120,7 +120,7 @@ def read_claims(data: bytes, count: int, stored: bool = False) -> list[VersionCl
 
 
 def _usual_claim(key: bytes, headers: bytes) -> VersionClaim | None:
-    """Quickly parse headers that are exactly a type, a version and an id. Return None for any other headers."""
+    """Quickly parse the usual headers: a short type, a version and an id. Return None for any other headers."""
     if headers[:_TYPE_SIZE_AT] != _USUAL_START or (size := headers[_TYPE_SIZE_AT]) & 0x81:
         return None
     match = _USUAL_REST(headers, _TYPE_SIZE_AT + 1 + (size >> 1))

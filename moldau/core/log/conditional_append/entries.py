@@ -81,7 +81,7 @@ def find_last(data: bytes | bytearray, prefix: bytes) -> int:
 class Memtable:
     """Holds index entries in memory.
 
-    Entries with the same name share one bytearray, because fewer objects mean less work for the garbage collector.
+    Entries with the same name share one bytearray, which the garbage collector does not have to visit.
     """
 
     __slots__ = ("by_name", "count", "keys")

@@ -13,7 +13,7 @@ from typing import Protocol
 from moldau.core.base.options import MIB
 
 MEMORY_BYTES = 128 * MIB
-ENTRY_MEMORY = 256  # bytes per memtable entry, including its own copy of the stream's name
+ENTRY_MEMORY = 256  # bytes per memtable entry, if no other entry has the same name
 PAGE_MEMORY = 13_000  # bytes per parsed page of a full section
 
 

@@ -142,7 +142,10 @@ class VersionIndexStore:
         return self.replayed
 
     def _open_runs(self, names: list[str]) -> None:
-        """Open the index files in `names` that match the log, and delete all other index files."""
+        """Open the index files in `names` that match the log, and delete all other index files.
+
+        Raise CorruptData or OSError if the log cannot be read.
+        """
         log = self._log
         self._earliest_offset = log.earliest_offset
         for run in open_runs(log, names, self.memory):
@@ -433,8 +436,8 @@ class VersionIndexStore:
     def _needs_rewrite(self) -> bool:
         """Return whether all index files should be rewritten as one.
 
-        The reasons are that the log has moved, a file is outdated, the keys must be recounted, or more than half of the
-        covered offsets have been trimmed.
+        The reasons are that the log has moved, the cleaner needs an outdated file, the keys must be recounted, or more
+        than half of the covered offsets have been trimmed.
         """
         log, floor = self._log, self.runs[0].scope.floor
         if self._has_moved or (self._outdated and self.last_marker >= 0):

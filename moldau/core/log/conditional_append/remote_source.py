@@ -48,7 +48,10 @@ _download_numbers = count()
 
 
 class RemoteSource:
-    """Fetches remote data for one load of a stream index. `on_ready` is called after index files were downloaded."""
+    """Fetches remote data for one load of a stream index.
+
+    `on_ready` is called when a download of index files has succeeded or failed.
+    """
 
     def __init__(
         self, log: PartitionLog, in_background: Callable[[Work, DoneCallback], None], on_ready: Callable[[], None]
@@ -79,7 +82,8 @@ class RemoteSource:
     def run_names(self, upto: int | None) -> list[str]:
         """Return the names of the files to load the index from, downloading a copy from the bucket if needed.
 
-        `upto` is a follower's committed offset. Raise NotCached while a download is pending.
+        `upto` is a follower's committed offset. Raise NotCached while a download is pending, and OSError or CorruptData
+        if the log cannot be read.
         """
         log = self._log
         if log.config.remote_storage_enable and log.start_offset and not log.has_remote_start:

@@ -44,7 +44,10 @@ def open_runs(log: PartitionLog, names: list[str], memory: IndexMemory) -> Itera
 
 
 def covered_end(log: PartitionLog, names: list[str]) -> int:
-    """Return the offset up to which the valid index files in `names` cover the log."""
+    """Return the offset up to which the valid index files in `names` cover the log.
+
+    Raise OSError or CorruptData if the log cannot be read.
+    """
     end = 0
     for run in open_runs(log, names, IndexMemory()):
         end = run.scope.end

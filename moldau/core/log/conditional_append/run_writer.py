@@ -50,7 +50,7 @@ class RunWriter:
         self._position = self._synced = 0
 
     def flush(self, table: Memtable) -> Task:
-        """Write the in-memory index entries to the file.
+        """Write the entries of `table` to the file. The memtable must not change meanwhile.
 
         The entries are grouped by their first byte, and each group is sorted separately, so that each step is short.
         """
@@ -140,7 +140,10 @@ def _without_trimmed(entries: list[bytes], floor: bytes) -> list[bytes]:
 
 
 def _take_upto(buffers: dict[Run, list[bytes]], bound: bytes | None) -> list[bytes]:
-    """Remove the entries up to `bound` from the buffers and return them sorted. A `bound` of None takes all."""
+    """Remove the entries up to `bound` from the buffers and return them sorted. A `bound` of None takes all.
+
+    No unread section may have an entry below `bound`.
+    """
     entries: list[bytes] = []
     for buffer in buffers.values():
         count = len(buffer) if bound is None else bisect_right(buffer, bound)

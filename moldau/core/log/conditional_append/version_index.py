@@ -8,8 +8,8 @@ A record is accepted if its version is one above the current version of its key.
 deletion marker) is accepted at any version, unless the stream is already deleted. A batch is accepted or rejected as a
 whole.
 
-A batch that is sent again with the same ids is a duplicate, and gets its original offset. This works only until
-something else is appended to one of its keys.
+A non-transactional batch that is sent again with the same ids is a duplicate, and gets its original offset. This works
+only until something else is appended to one of its keys.
 
 New entries go into a memtable. They are removed again if their write fails or their transaction is aborted. Entries
 that can no longer be removed in this way are called *final*. `settle` tells the index which writes can no longer fail,

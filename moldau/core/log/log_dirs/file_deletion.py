@@ -134,7 +134,7 @@ def _create_empty_segment(files: Files, fresh: str, snapshot: tuple[str, bytes] 
 
 
 def rename_to_deleted(files: Files, paths: Sequence[str]) -> list[str]:
-    """Rename the existing files among `paths` to `.deleted`, and return their new paths."""
+    """Rename the existing files among `paths` to `.deleted`, and return their new paths. May raise OSError."""
     renamed: list[str] = []
     for path in paths:
         if files.exists(path):

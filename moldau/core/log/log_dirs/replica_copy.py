@@ -74,7 +74,10 @@ class FinalCopy(NamedTuple):
 
 
 def copy_round(files: Files, what: CopyRound) -> None:
-    """Copy and sync a set of a partition's files. A byte range that starts at 0 replaces the target file."""
+    """Copy and sync a set of a partition's files. May raise OSError.
+
+    A byte range that starts at 0 replaces the target file.
+    """
     unlink_all(files, what.gone)
     for piece in what.pieces:
         _write(files, piece.path, piece.start, piece)

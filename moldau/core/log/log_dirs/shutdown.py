@@ -54,6 +54,6 @@ def write_shutdown_checkpoint(files: Files, last: ShutdownCheckpoint) -> None:
 
 
 def write_offset_checkpoints(files: Files, root: str, start_offsets: bytes, high_watermarks: bytes) -> None:
-    """Write the checkpoint files of log start offsets and high watermarks."""
+    """Write the checkpoint files of log start offsets and high watermarks. May raise OSError."""
     files.write_file(f"{root}/{file_names.START_OFFSETS_FILE}", start_offsets)
     files.write_file(f"{root}/{file_names.HIGH_WATERMARKS_FILE}", high_watermarks)

@@ -27,7 +27,10 @@ class DirectoryInUse(StorageError):
 
 
 def lock_directory(files: Files, root: str) -> int:
-    """Lock the directory and return the lock's handle. Raise DirectoryInUse if another process has the lock."""
+    """Lock the directory and return the lock's handle.
+
+    Raise DirectoryInUse if another process has the lock, and OSError for other failures.
+    """
     try:
         return files.lock(f"{root}/{file_names.LOCK_FILE}")
     except BlockingIOError as error:
@@ -37,7 +40,10 @@ def lock_directory(files: Files, root: str) -> int:
 
 
 def read_meta(files: Files, root: str) -> MetaProperties | None:
-    """Return the content of meta.properties, or None if it is missing. Raise StorageError if it is malformed."""
+    """Return the content of meta.properties, or None if the directory is not formatted.
+
+    Raise StorageError if the file is malformed, and OSError if it cannot be read.
+    """
     path = f"{root}/{file_names.META_FILE}"
     if not files.exists(path):
         return None
@@ -48,7 +54,10 @@ def read_meta(files: Files, root: str) -> MetaProperties | None:
 
 
 def read_offsets(files: Files, root: str, name: str) -> dict[Key, int]:
-    """Return the offsets in the checkpoint file `name`, or an empty dict if it is missing or malformed."""
+    """Return the offsets in the checkpoint file `name`, or an empty dict if it is missing or malformed.
+
+    Raise OSError if the file cannot be read.
+    """
     path = f"{root}/{name}"
     content = files.read_file(path) if files.exists(path) else b""
     if not content:

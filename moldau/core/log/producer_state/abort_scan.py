@@ -93,7 +93,7 @@ class AbortCheck:
             spans.reverse()
 
     def problem(self, marker: ScannedMarker) -> str | None:
-        """Return a message if the transaction index contradicts `marker`, or None if they agree."""
+        """Return a message if the transaction index contradicts `marker` in a way that would mislead a consumer."""
         at = bisect_left(self._marker_offsets, marker.since)
         if at < len(self._marker_offsets) and self._marker_offsets[at] < marker.offset:
             return f"the transaction index names an abort at offset {self._marker_offsets[at]}, which has no marker"

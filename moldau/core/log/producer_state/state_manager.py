@@ -1,9 +1,9 @@
 """Tracks the producers of one partition for idempotence and transactions, and encodes their snapshots.
 
 Sequences run from 0 to 2^31-1 and wrap around. A batch is a duplicate if its first and last sequence match one of the
-producer's last five batches. Any other batch must continue the sequence of the latest batch. A transaction is
-`unstable` while it is open or its marker is not committed, and read_committed consumers stop at the first such
-transaction.
+producer's last five batches. Any other batch of the same epoch must continue the sequence of the latest batch, unless
+gaps are allowed. A transaction is `unstable` while it is open or its marker is not committed, and read_committed
+consumers stop at the first such transaction.
 
 A snapshot has this format:
 
@@ -241,7 +241,10 @@ class ProducerStateManager:
         return self.admit(producer_id, epoch, sequence, delta, base_offset, timestamp)
 
     def admit_marker(self, producer_id: int, epoch: int, marker: EndTxnMarker) -> Refusal | int:
-        """Validate and record a marker. Return its transaction's first offset, which is negative if none was open."""
+        """Validate and record a marker. Return a Refusal, or the first offset of its transaction.
+
+        The offset is negative if no transaction was open.
+        """
         known = self.transactions.get(producer_id)
         old = self._states.get(producer_id)
         if (known is not None and epoch < known.epoch) or (old is not None and epoch < old[0]):
@@ -314,7 +317,8 @@ class ProducerStateManager:
     def remove_expired(self, now_ms: int, after_ms: int) -> int:
         """Forget producers that have been idle for at least `after_ms`, and return their number.
 
-        Call this periodically. It checks once per `after_ms`, so a producer may stay for up to twice that time.
+        Call this periodically. It checks once per `after_ms`, so a producer may stay for up to twice that time. A
+        producer with an open transaction is kept.
 
         Idle time is not measured by record timestamps. Otherwise a producer that sends old timestamps would expire
         while it is active, and its retries would be stored twice.

@@ -111,7 +111,10 @@ class TransactionIndex:
         self.flushed += size // self.layout.size
 
     def load(self) -> None:
-        """Load the valid entries, and cut off any partial entry or zeros that a crash left after them."""
+        """Load the valid entries, and cut off any partial entry or zeros that a crash left after them.
+
+        May raise OSError.
+        """
         self.entries, self.flushed = _NONE, 0
         if not self._files.exists(self.path):
             return
@@ -132,12 +135,12 @@ class TransactionIndex:
             self.trim_file()
 
     def save(self) -> None:
-        """Write all entries to the file and sync it."""
+        """Write all entries to the file and sync it. May raise OSError."""
         self._files.write_file(self.path, encode_aborted(self.entries))
         self.flushed = len(self.entries)
 
     def trim_file(self) -> None:
-        """Truncate the file to the valid entries, and sync it.
+        """Truncate the file to the valid entries, and sync it. May raise OSError.
 
         Without this sync, a power loss could undo the truncation. A checkpoint syncs only files that have new entries.
         """

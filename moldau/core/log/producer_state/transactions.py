@@ -74,7 +74,7 @@ def _admit_marker(
 
 
 def content_at(files: Files, handle: int, position: int, size: int) -> bytes:
-    """Read the bytes after the header of the batch at `position`."""
+    """Read the bytes after the header of the batch at `position`. May raise OSError."""
     return files.pread(handle, size - HEADER_SIZE, position + HEADER_SIZE)
 
 

@@ -141,7 +141,7 @@ def decode_clean_shutdown(content: bytes) -> int:
 
 
 def write_at(files: Files, path: str, position: int, content: bytes) -> None:
-    """Write `content` at `position` and truncate the file after it. A missing file is always created."""
+    """Write `content` at `position` and truncate the file after it. Create the file even for empty content."""
     with writing(files, path) as handle:
         if content:
             write_all(files, handle, content, position)  # a single write may be partial if the disk is nearly full

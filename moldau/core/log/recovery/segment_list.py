@@ -44,7 +44,10 @@ def encode_segment_list(logs: Iterable[PartitionLog], recovery_points: bytes) ->
 
 
 def take_segment_list(files: Files, root: str) -> dict[tuple[str, int], dict[int, int]]:
-    """Read and delete the segment list of the last shutdown. Return each partition's sizes by base offset."""
+    """Read and delete the segment list of the last shutdown. May raise OSError.
+
+    Return each partition's segment sizes by base offset.
+    """
     path, points = f"{root}/{SEGMENTS_FILE}", f"{root}/{RECOVERY_POINTS_FILE}"
     if not files.exists(path):
         return {}

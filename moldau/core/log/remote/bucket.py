@@ -80,7 +80,7 @@ def takeover_hint(token: str) -> str:
 
 
 def require_known_stamp(claim: Claim, writer: Writer) -> None:
-    """Raise Superseded if the storage's ownership file (`claim`) has a newer timestamp than this cluster wrote.
+    """Raise Superseded if the storage's ownership file (`claim`) has a newer timestamp that this cluster does not know.
 
     If a job has waited in the queue for a long time, `writer.stamps` is outdated and this check can fail wrongly. So
     call this only in jobs that are retried.
@@ -93,8 +93,9 @@ def require_known_stamp(claim: Claim, writer: Writer) -> None:
 def may_delete(claim: Claim, writer: Writer) -> bool:
     """Return whether this node may delete objects from remote storage.
 
-    Deleting is allowed once the storage's ownership file (`claim`) has been updated since this node started. Before
-    that, the node might be a clone started from a disk snapshot, and the original cluster might still need the objects.
+    Deleting is allowed if the cluster has created or timestamped the storage's ownership file (`claim`) since this node
+    started. Before that, the node might be a clone started from a disk snapshot, and the original cluster might still
+    need the objects.
     """
     return claim.stamp >= writer.started_ms or claim.generation >= writer.started_ms // 1000
 
@@ -180,7 +181,7 @@ class Bucket:
         return None if stored is None else StoredManifest(decode(stored.content, Manifest, key), stored.version)
 
     def commit(self, path: str, manifest: Manifest, version: str | None) -> StoredManifest:
-        """Replace a partition's manifest, and delete the segment folders that it does not list.
+        """Replace a partition's manifest, and then delete the unlisted folders from its own or an earlier epoch.
 
         Raise Conflict if the stored manifest no longer has `version`.
         """

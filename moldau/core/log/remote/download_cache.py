@@ -70,7 +70,7 @@ class DownloadCache(Generic[V]):
     def get(self, key: Hashable, size: int, download: Download[V]) -> V:
         """Return the cached value of `key`, or start its download and raise NotCached.
 
-        Raise KafkaError if the download has just failed.
+        The download starts only if the cache has room. Raise KafkaError if the download has just failed.
         """
         now_ms, entry = self._clock.monotonic_ms(), self._entries.get(key)
         if entry is not None and entry.value is not None:

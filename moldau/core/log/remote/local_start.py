@@ -75,7 +75,7 @@ class LocalStart:
 def _store(files: FencedFiles, source: SegmentSource, snapshot: bytes | None, start: tuple[str, bytes]) -> None:
     """Write the producer snapshot and the file with the remote start offset. This runs on a thread.
 
-    If `snapshot` is None, it is first rebuilt from the log.
+    If `snapshot` is None, it is first rebuilt from the log. May raise OSError or MoldauError.
     """
     files.write_file(snapshot_path(source.directory, source.end_offset), snapshot or producer_snapshot(files, source))
     files.write_file(*start)

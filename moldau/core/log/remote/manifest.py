@@ -46,8 +46,8 @@ PRODUCERS = "producers.snapshot"
 class Claim(msgspec.Struct, frozen=True):
     """The content of cluster.json, which names the one cluster that may write below the bucket's key prefix.
 
-    `generation` is incremented each time that a cluster takes over the prefix. `replaces` holds the `token` of the
-    previous cluster.json.
+    `generation` rises each time that a cluster takes over the prefix. `replaces` holds the `token` of the previous
+    cluster.json.
 
     `key_checks` has an encrypted test key for each master key that was used. A node decrypts it to verify its master
     key.

@@ -18,7 +18,10 @@ from moldau.core.protocol.batch import HEADER, HEADER_SIZE, NO_TIMESTAMP
 
 
 def anchor_before(log: PartitionLog, end: int) -> int:
-    """Return a checksum that identifies the local batch ending at `end`, or 0 if no batch ends there."""
+    """Return a checksum that identifies the local batch ending at `end`, or 0 if no batch ends there.
+
+    May raise OSError or CorruptData.
+    """
     segment, position = log.position_of(end - 1)
     if position >= segment.size:
         return 0

@@ -24,7 +24,10 @@ def encode_remote_start(directory: str, earliest_offset: int, local_start_offset
 
 
 def read_remote_start(files: Files, directory: str) -> tuple[int, int] | None:
-    """Return the stored log start offset and local start offset, or None if the file is malformed."""
+    """Return the stored log start offset and local start offset. May raise OSError.
+
+    Return None if the file is malformed. The log start offset then comes from the manifest.
+    """
     path = f"{directory}/{REMOTE_START_FILE}"
     try:
         earliest_offset, local_start_offset = map(int, files.read_file(path).split())

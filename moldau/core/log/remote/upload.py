@@ -108,7 +108,10 @@ def upload_segment(bucket: Bucket, files: Files, path: str, source: SegmentSourc
 
 
 def producer_snapshot(files: Files, source: SegmentSource) -> bytes:
-    """Return the producer snapshot at the end of `source`, replaying batches if the snapshot file is lost."""
+    """Return the producer snapshot at the end of `source`, replaying batches if the snapshot file is lost.
+
+    May raise RemoteError, DamagedSegment or OSError.
+    """
     producers, replayed_to = _load_snapshot(files, source)
     replay = _replayer(files, producers, replayed_to)
     for batch in _batches(files, source, replayed_to, source.end_offset):
@@ -144,7 +147,7 @@ def _load_snapshot(files: Files, source: SegmentSource) -> tuple[ProducerStateMa
 
 
 def _batches(files: Files, source: SegmentSource, start: int, end: int) -> Generator[_Batch]:
-    """Yield the verified batches of the local segments that overlap the offsets [start, end)."""
+    """Yield all batches of each local segment that overlaps the offsets [start, end), and verify them."""
     limits = [*(segment.base_offset for segment in source.segments[1:]), LONG_MAX]
     for (base_offset, size), limit in zip(source.segments, limits, strict=True):
         if limit <= start or base_offset >= end or not size:
@@ -193,7 +196,10 @@ class _ChunkWriter:
 
 
 class _Aborts:
-    """Finds the aborted transactions in a range of batches. Batches before the range are not considered."""
+    """Finds the aborted transactions in a range of batches.
+
+    A transaction that began before the range is listed from its first batch in the range.
+    """
 
     def __init__(self, files: Files) -> None:
         self._files = files

@@ -75,11 +75,11 @@ class FileSlice:
         self.file.release()
 
     def read(self) -> bytes:
-        """Return the bytes of the slice. This blocks if they are not in the page cache."""
+        """Return the bytes of the slice. This blocks if they are not in the page cache, and may raise OSError."""
         return self.file._files.pread(self.file.handle, self.length, self.position)
 
     def drop_partial_batch(self, batches_max: int) -> None:
-        """Cut a partial last batch off the slice. Give up after reading `batches_max` batch headers."""
+        """Cut a partial last batch off the slice. Give up after `batches_max` batch headers. May raise OSError."""
         whole = 0
         for _ in range(batches_max):
             prefix = self.file._files.pread(self.file.handle, PREFIX.size, self.position + whole)
@@ -133,7 +133,10 @@ class LogSegment:
         return f"{self.directory}/{segment_file(self.base_offset, suffix)}{self.suffix}"
 
     def rename(self, suffix: str, files: Files) -> None:
-        """Rename the segment's files so that they have the extra `suffix`, such as `.swap`. The log file goes last."""
+        """Replace the extra suffix of the segment's files with `suffix`, such as `.swap`. May raise OSError.
+
+        The log file is renamed last.
+        """
         for kind in (TIME_INDEX_SUFFIX, INDEX_SUFFIX, TRANSACTION_INDEX_SUFFIX, LOG_SUFFIX):
             path = self.path(kind)
             if files.exists(path):
@@ -149,7 +152,7 @@ class LogSegment:
         self.durable = self.size > 0
 
     def measure(self) -> None:
-        """Load the size, indexes and largest timestamp from the files of a complete segment."""
+        """Load the size, indexes and largest timestamp from the files of a complete segment. May raise OSError."""
         with reading(self._files, self.path()) as handle:
             self.size = self._files.size(handle)
         self.durable = True
@@ -158,7 +161,7 @@ class LogSegment:
             self.max_timestamp, self.max_timestamp_offset = self.times.last
 
     def opened(self, files: Files | None = None) -> OpenFile:
-        """Return the log file, opening or creating it if necessary.
+        """Return the log file, opening or creating it if necessary. May raise OSError.
 
         If `files` is given, the file is opened through it. The write thread passes a `FencedFiles`, so that the event
         loop can stop the thread from opening or creating files.
@@ -169,7 +172,7 @@ class LogSegment:
         return file
 
     def borrow_file(self) -> OpenFile:
-        """Return the open log file, which the caller must release.
+        """Return the open log file, which the caller must release. May raise OSError.
 
         If it was not open, it is opened just for the caller.
         """
@@ -187,7 +190,7 @@ class LogSegment:
             file.release()
 
     def roll_ms(self, config: LogConfig) -> int:
-        """Return the age at which the segment is rolled.
+        """Return the maximum time between the segment's first and last record. A later record causes a roll.
 
         The jitter is derived from the segment's path, so it stays the same after a restart.
         """
@@ -202,7 +205,7 @@ class LogSegment:
         """Return the position of the first batch that ends at or after `offset`, or None.
 
         Only the bytes below `end` are searched. An index entry that does not match the log is ignored. Raise
-        DamagedSegment at an invalid batch.
+        DamagedSegment at an invalid batch, and OSError if the file cannot be read.
         """
         entry = self.offsets.floor(offset)
         if entry is not None and entry[1] >= self.size:  # the entry points to a batch that is not written yet
@@ -222,7 +225,10 @@ class LogSegment:
         return None
 
     def end_offset(self) -> int | None:
-        """Return the offset after the segment's last batch, or None if the file ends with an invalid batch."""
+        """Return the offset after the segment's last batch, or None if the file ends with an invalid batch.
+
+        A closed file stays closed. May raise OSError.
+        """
         entry = self.offsets.last
         file = self.borrow_file()
         try:

@@ -273,7 +273,7 @@ class LogWriter:
     def update_disk_full(self) -> None:
         """Start or stop rejecting appends when the disk becomes full or has space again.
 
-        Metadata is always accepted.
+        The metadata log still accepts appends while the disk is full.
         """
         if self._full == self.reserve.released:
             return
@@ -456,7 +456,10 @@ def _notify(written: list[PartitionLog]) -> None:
 
 
 def write_in_reserve(files: Files, run: PendingWrite, error: OSError, reserve: DiskReserve) -> None:
-    """Release the reserved disk space and retry a write. Raise `error` again if freeing space cannot help."""
+    """Release the reserved disk space and retry a write. Raise `error` again if freeing space cannot help.
+
+    The retry may raise OSError or WriteRollbackFailed.
+    """
     if error.errno not in DISK_FULL or not reserve.release():
         raise error
     write_pending(files, run)

@@ -1,8 +1,8 @@
 """Syncs the logs of one directory in rounds (group commit). A round covers everything written before it began.
 
 A directory has two `SyncRounds` instances. One is for durable logs, which are synced after every append. The other is
-for page-cache logs, which are synced only at a segment roll or for `flush.messages`. So a large sync of page-cache logs
-cannot delay the durable logs.
+for page-cache logs, which are synced occasionally, such as at a segment roll or for `flush.messages` and `flush.ms`. So
+a large sync of page-cache logs cannot delay the durable logs.
 
 A partition's synced offset advances only after its files, their directory entries and its leader epochs are synced. A
 failed sync is never retried: the kernel has dropped the pages, and a second call would report success.
@@ -224,7 +224,10 @@ class SyncRounds:
             file.release()
 
     def _plan(self, logs: Iterable[PartitionLog]) -> SyncPlan:
-        """Collect the files to write and sync for `logs`, and choose between a sync per file and one syncfs."""
+        """Collect the files to write and sync for `logs`, and choose between a sync per file and one syncfs.
+
+        This clears each log's unsynced segments, so the caller must run the plan.
+        """
         directories: dict[str, Files] = {}
         contents: list[tuple[Files, str, bytes]] = []
         known: list[tuple[Files, str, bytes]] = []  # small files that are written already, and only need a sync
@@ -295,7 +298,10 @@ class SyncRounds:
 
 
 def run_plan(files: Files, plan: SyncPlan, make_room: Callable[[], bool] = _no_reserve) -> None:
-    """Write and sync the files in `plan`. `make_room` is called to free space if the disk is full."""
+    """Write and sync the files in `plan`. May raise OSError.
+
+    `make_room` is called to free space if the disk is full.
+    """
     try:
         _write_contents(plan)
     except OSError as error:

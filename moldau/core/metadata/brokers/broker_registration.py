@@ -126,7 +126,7 @@ def _directories_problem(image: MetadataImage, request: BrokerRegistrationReques
 
 
 def _features_problem(image: MetadataImage, request: BrokerRegistrationRequest) -> Refusal | None:
-    """Return an error if a registering broker lacks a feature that the cluster uses."""
+    """Return an error if a registering broker does not support a feature level that the cluster uses."""
     ranges = {
         feature.name: (feature.min_supported_version, feature.max_supported_version) for feature in request.features
     }
@@ -158,8 +158,8 @@ def restart_partition_changes(
 ) -> Iterator[MetadataRecord]:
     """Yield the partition changes that take leadership and ISR membership from a restarted broker.
 
-    The caller must write these changes before the registration record. If the controller fails in between, the broker
-    is still unregistered and tries again, so no change is missed.
+    The caller must write these changes before the registration record. If the controller fails in between, the new
+    process is not registered yet and tries again, so no change is missed.
     """
     known = image.brokers.get(request.broker_id)
     if known is None or known.incarnation_id == request.incarnation_id:

@@ -110,7 +110,7 @@ class ConfigView:
     """Resolves configs for one broker.
 
     `options` holds all broker options by key, and `given` holds the validated static configs. The values of unknown
-    keys are hidden, except for the keys in `plain`.
+    keys are hidden, except for the keys in `plain`, which are not secret.
     """
 
     def __init__(
@@ -218,7 +218,7 @@ class ConfigView:
             yield option, option_entry(option, value, chosen)
 
     def broker_rows(self, image: MetadataImage) -> list[ConfigEntry]:
-        """Return this broker's DescribeConfigs entries, sorted by name. Unknown keys show no values."""
+        """Return this broker's DescribeConfigs entries, sorted by name. Values that may be secret are hidden."""
         settings = self.settings(image)
         rows: list[ConfigEntry] = []
         for key, option in self.options.items():

@@ -71,7 +71,10 @@ def creation_problem(
 
 
 def change_problem(image: MetadataImage, name: str, after: Mapping[str, str], defaults: LogConfig | None) -> str | None:
-    """Return why tiered storage forbids changing a topic's configs to `after`, or None."""
+    """Return why tiered storage forbids changing a topic's configs to `after`, or None.
+
+    The topic must exist, and `after` must hold valid configs.
+    """
     before = image.config(ResourceType.TOPIC, name)
     if origin(before) != origin(after):
         return f"{RESTORE_ID} and {RESTORE_EPOCH} are set when a topic is restored, and cannot be changed."

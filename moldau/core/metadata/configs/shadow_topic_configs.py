@@ -24,7 +24,10 @@ KIND = "spare"  # the first part of a copy's key in `image.kept`
 
 
 def shadow_records(image: MetadataImage, records: Sequence[MetadataRecord]) -> Iterator[ConfigRecord]:
-    """Yield the records that update the backup copies of the Moldau-only topic configs in `records`."""
+    """Yield the records that update the backup copies of the Moldau-only topic configs in `records`.
+
+    The caller must append the result after `records`.
+    """
     new_topics: dict[str, bytes] = {}
     for record in records:
         if isinstance(record, TopicRecord):

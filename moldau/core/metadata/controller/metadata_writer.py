@@ -145,7 +145,10 @@ class MetadataWriter:
         return self.respond(refused, decision.answer, timeout_ms)
 
     def accept(self, decision: Decision[Refusal | None]) -> Pending[Refusal | bool]:
-        """Append the records of `decision`. Return a `Pending` that gets True once they are committed, or an error."""
+        """Append the records of `decision`, and return a `Pending` that completes once they are committed.
+
+        The result is True, the decision's own Refusal, or the error of a failed write.
+        """
         return self.submit(Decision(decision.records, decision.answer or True))
 
     def append_all(self, decisions: Iterable[Decision[None]]) -> Refusal | None:

@@ -366,7 +366,7 @@ class QuorumController:
         return self.writer.accept(Decision(records, None))
 
     def cordon_directories(self, cordoned: Sequence[bytes]) -> Pending[Refusal | bool]:
-        """Record that these directories take no new replicas, and complete with True once committed."""
+        """Record that these directories of this broker take no new replicas. Complete with True once committed."""
         return self.writer.accept_all(log_directories.decide_cordon(self.latest, self.broker_id, cordoned))
 
     def tick(self) -> None:

@@ -60,5 +60,5 @@ def registered_controllers(image: MetadataImage) -> list[RegisterControllerRecor
 
 
 def dump(image: MetadataImage) -> Iterator[Any]:
-    """Yield the stored records of SCRAM credentials, tokens and controllers, for a snapshot."""
+    """Yield the stored SCRAM credentials, tokens, controllers and shadow topic configs, for a snapshot."""
     yield from image.kept.values()

@@ -3,9 +3,9 @@
 The rules are those of Kafka's PartitionChangeBuilder. A leader comes from the ISR, or from the ELR if the ISR is empty.
 An unclean election can lose records, so the topic's config or an operator must allow it.
 
-Moldau adds one rule. A replica is elected at once only if it is in the ISR and replaces a current leader. Any other
-candidate may have lost records in a crash. The partition then stays leaderless until `log_comparison` has compared the
-replicas' logs and chosen a leader.
+Moldau adds one rule. An ISR member that replaces a current leader is elected at once. Any other eligible candidate may
+have lost records in a crash. If its log can be compared with another replica's, the partition stays leaderless until
+`log_comparison` has chosen a leader. An operator's unclean election does not wait.
 """
 
 from __future__ import annotations
@@ -98,7 +98,7 @@ def reports_log_ends(broker: BrokerImage) -> bool:
 
 
 def awaits_comparison(image: MetadataImage, partition: PartitionImage, broker_id: int) -> bool:
-    """Return whether a broker's log must be compared with other replicas before the broker may lead.
+    """Return whether a broker's log must be compared with other replicas before it leads a leaderless partition.
 
     A comparison is needed if this broker and at least one other replica can report their log ends.
     """
