@@ -48,11 +48,14 @@ class Connector(Protocol):
     @property
     def kept_operations(self) -> Sequence[str]: ...
 
-    def reread_obstacle(self, table: TableId) -> str | None: ...
+    def reread_obstacle(self, table: TableId) -> str | None:
+        """Return why a table cannot be read again automatically, or None if it can."""
 
-    def snapshot_select(self, table: TableId) -> str | None: ...
+    def snapshot_select(self, table: TableId) -> str | None:
+        """Return the user's own SELECT statement for a table's snapshot, or None."""
 
-    def topic(self, *parts: str) -> str: ...
+    def topic(self, *parts: str) -> str:
+        """Return the name of the topic that consists of the connector's prefix and `parts`."""
 
 
 class Events(Protocol):
@@ -64,6 +67,8 @@ class Events(Protocol):
     @property
     def key_fields(self) -> Sequence[object]: ...
 
-    def truncate(self, source: Source) -> list[SourceRecord]: ...
+    def truncate(self, source: Source) -> list[SourceRecord]:
+        """Return a truncate event for the table, or no record if `skipped.operations` has truncates."""
 
-    def carrier(self, source: Source, mark: SnapshotMark) -> list[SourceRecord]: ...
+    def carrier(self, source: Source, mark: SnapshotMark) -> list[SourceRecord]:
+        """Return a record that brings `mark` to the sinks of an empty table, or none if its columns are unknown."""

@@ -201,7 +201,8 @@ class TableHistory:
     def had_namesake(self, table: TableId) -> bool:
         """Return whether a new table's topic already has records, which means that an earlier table had its name.
 
-        If so, also record that the sinks' tables may have unknown columns.
+        If so, also record that the sinks' tables may have unknown columns. The result is False if another captured
+        table shares the topic.
         """
         connector = self._connector
         if self._shared_with(table) or not connector.destinations.has_records(connector.topic(*table)):
@@ -227,7 +228,8 @@ class TableHistory:
     def altered(self, table: TableId) -> None:
         """Record that a table's columns have changed.
 
-        If no change event follows, one row is sent again, so that sinks learn the new columns.
+        If no change event follows, one row is sent again, so that sinks learn the new columns. No row is sent if the
+        settings forbid reading the table again, or give it a custom SELECT.
         """
         connector, entry = self._connector, self._entry(table)
         entry.lacks_row = connector.reread_obstacle(table) is None and connector.snapshot_select(table) is None
@@ -296,7 +298,7 @@ class TableHistory:
     def emptied(self, events: Events, source: Source, reason: str) -> list[SourceRecord]:
         """Return the records that tell sinks that a table is now empty.
 
-        If the settings do not allow sinks to remove rows, warn and return no record.
+        If the settings do not allow sinks to remove rows, or another table shares the topic, warn and return no record.
         """
         table = events.table
         if not self._connector.rereads:

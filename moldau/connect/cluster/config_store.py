@@ -74,8 +74,8 @@ class ConfigStore:
     def write(self, decide: Decision, subject: str = "", *, as_leader: bool = False) -> None:
         """Call `decide` with the current state, and write the records that it returns to the config topic.
 
-        Exceptions from `decide` propagate. Raise StorageUnavailable if the write fails. After a successful write, every
-        worker that reads the topic to its end sees the records.
+        Exceptions from `decide` propagate. Raise ConfigError if a record is too large, and StorageUnavailable if the
+        write fails otherwise. After a successful write, every worker that reads the topic to its end sees the records.
 
         `decide` may be called several times, on any thread. With `as_leader`, it is called only if this worker is still
         the leader.
@@ -100,7 +100,8 @@ class ConfigStore:
     def _take_turn(self, awaited: _Change) -> list[_Change]:
         """Wait until no other thread is writing, and return the oldest waiting change for each connector.
 
-        Return an empty list once the `awaited` change is done.
+        If the oldest change needs its own transaction, return only that change. Return an empty list once the `awaited`
+        change is done.
         """
         with self._turn:
             self._turn.wait_for(lambda: awaited.is_done or not self._is_writing)

@@ -50,7 +50,8 @@ _SETTLE_MARGIN_S = 10.0  # added to the tasks' stop timeout when waiting for the
 class ClusterHerder:
     """Manages the connectors of a cluster on behalf of the REST API. Thread-safe.
 
-    Every method may raise StorageUnavailable. Methods that take a connector name may raise UnknownConnector.
+    Methods that read or write the topics may raise StorageUnavailable. Methods that change an existing connector may
+    raise UnknownConnector.
     """
 
     def __init__(

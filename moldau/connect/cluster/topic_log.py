@@ -24,7 +24,8 @@ _FETCH_WAIT_MS = 500
 
 
 class _Replayable(Protocol):
-    def replay(self, offset: int, key: str, value: bytes | None, /) -> None: ...
+    def replay(self, offset: int, key: str, value: bytes | None, /) -> None:
+        """Apply one record of the topic to the state. A `value` of None is a tombstone."""
 
 
 S = TypeVar("S", bound=_Replayable)

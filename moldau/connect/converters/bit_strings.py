@@ -1,7 +1,7 @@
 """Preserves the lengths of bit strings, because Debezium's `Bits` type loses leading zeros.
 
-The header `moldau.bits` is a JSON list with the path and length of each bit string: `[[["value", "after", "mask"],
-5]]`.
+The header `moldau.bits` is a JSON list with the path and length of each bit string:
+`[[["value", "after", "mask"], 5]]`.
 """
 
 from __future__ import annotations

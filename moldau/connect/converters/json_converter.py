@@ -83,7 +83,10 @@ class JsonConverter(Converter):
         return b'{"schema":%b,"payload":%b}' % (self._schema_of(value, schema), payload)
 
     def payload(self, value: Any, schema: Schema) -> bytes:
-        """Return the JSON of a value or of a single field, for a source that assembles records itself."""
+        """Return the JSON of a value or of a single field, for a source that assembles records itself.
+
+        Raise ConversionFailed for a `BitString`, because its length needs a header.
+        """
         if (schema.items or schema).name == BITS and value is not schema.default and any(bit_lengths(value)):
             raise ConversionFailed("the length of a bit string needs a header")
         fill = self._filler(schema)

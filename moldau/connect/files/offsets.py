@@ -10,7 +10,8 @@ An offset may have further fields:
 - `closed` is true if the content is gone and needs no further warning.
 - `earlier` has the positions of older generations as JSON, until they are stored separately. A record that spans a
   rotation advances two positions at once, but a batch has only one offset.
-- `header` is the header of a CSV file.
+- `header` is the header of a CSV file. `later_header` is a further header, at the byte `later_header_start`.
+- `born` is the file's creation time in microseconds.
 - `checksum` is the CRC of the first `checked` bytes of a data file.
 - `repeated_hour` is for the hour that occurs twice when summer time ends. It is the last time read in that hour.
 - `modified` is the file's modification time at its first read. An older file with the same lines is a different

@@ -99,7 +99,10 @@ class RuntimeMarks:
         return mark is not None and mark.boot in cursor and int(cursor_fields(cursor)["m"], 16) <= mark.monotonic_us
 
     def take_copy(self, name: str, cursor: str) -> bool:
-        """Return whether the next entry of the persistent journal was already read from the runtime journal."""
+        """Return whether the next entry of the persistent journal was already read from the runtime journal.
+
+        Call it once for each entry, in order, because the last duplicate changes the mark.
+        """
         if not self.covers(name, cursor):
             return False
         mark, fields = self._marks[name], cursor_fields(cursor)

@@ -66,7 +66,8 @@ class Journalctl:
     def read(self, wait_s: float, most: int) -> list[bytes | Oversized]:
         """Return the entries that journalctl has printed, waiting up to `wait_s` for the first one.
 
-        Reading stops once there are at least `most` entries.
+        Reading stops once there are at least `most` entries, or their size reaches the limit. Raise JournalError if
+        journalctl has failed and no entries remain.
         """
         entries: list[bytes | Oversized] = []
         deadline, size = time.monotonic() + wait_s, 0
@@ -89,7 +90,7 @@ class Journalctl:
         return entries
 
     def check(self) -> None:
-        """Wait for journalctl to exit, and raise JournalError if it has failed."""
+        """Wait for journalctl to exit, and raise JournalError if it has failed. Call it once `has_ended` is true."""
         if status := self._process.wait():
             raise JournalError(f"journalctl ended with status {status}: {self.take_messages() or 'no message'}")
 

@@ -5,8 +5,8 @@ connection is closed, because the protocol has no error response.
 
 Container runtimes split long lines, so a request may end in the middle of a line. The request is then acknowledged only
 after the whole line is committed. This works because Fluentd and Fluent Bit keep sending meanwhile. Docker, however,
-sends one event per request and waits for each acknowledgement. Partial lines from Docker are therefore stored at once,
-without being joined.
+sends one event per request, and with `fluentd-request-ack` it waits for each acknowledgement. Its partial lines are
+then stored at once, without being joined.
 """
 
 from __future__ import annotations

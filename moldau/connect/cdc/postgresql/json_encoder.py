@@ -94,7 +94,7 @@ def json_converters(settings: PostgresSettings) -> tuple[JsonConverter, JsonConv
 class _RowSource:
     """Generates Python source that builds the JSON object of `fields` from the column texts v0, v1 and so on.
 
-    Column names and values never appear in the source. They are passed as globals.
+    No text from the database appears in the source. Column names and values are passed as globals.
     """
 
     def __init__(

@@ -14,7 +14,10 @@ _WAITING = "SELECT pid FROM pg_locks WHERE NOT granted AND locktype = 'relation'
 
 
 class LockWatch:
-    """Terminates a snapshot's session, `reader`, if it blocks another session. A `timeout_ms` of 0 turns this off."""
+    """Terminates a snapshot's session, `reader`, if it blocks another session for too long.
+
+    It checks at intervals of half of `timeout_ms`, through `connection`. A `timeout_ms` of 0 turns this off.
+    """
 
     def __init__(self, connection: Connection, reader: Connection, timeout_ms: int) -> None:
         self._connection = connection

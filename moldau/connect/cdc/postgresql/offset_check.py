@@ -215,7 +215,7 @@ class History:
     def mark(self) -> None:
         """Write a logical message into the log, so that a later restore to before this moment can be detected.
 
-        Call this before a snapshot reads rows.
+        Call this before a snapshot reads rows. It does nothing on a standby or before PostgreSQL 14.
         """
         evidence = self._evidence
         if evidence is None or self._connection.info.server_version < MESSAGES_SINCE:

@@ -17,7 +17,7 @@ _INTEGERS = frozenset({"smallint", "integer", "bigint"})
 
 
 class RowOrder:
-    """The order of a table's rows: by key, or by a hash of the whole row if there is no key.
+    """The order of a table's rows: by key, or by a hash of the row if there is no usable key.
 
     The physical order cannot be used, because the replication stream does not say where a changed row is stored.
     """

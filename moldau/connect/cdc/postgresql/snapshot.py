@@ -50,7 +50,7 @@ JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname = %s AND relname = %s 
 
 
 class SnapshotOutdated(Exception):
-    """The snapshot cannot continue, because a table was altered, or DDL is waiting for the snapshot's locks.
+    """The snapshot cannot continue, because a table was altered, dropped or locked, or DDL waits for its locks.
 
     The caller opens a new snapshot for the remaining rows.
     """

@@ -1,8 +1,8 @@
 """Turns the rows of a captured PostgreSQL table from text into records.
 
 PostgreSQL does not send a large (TOAST) value that an update left unchanged. The record then has
-`unavailable.value.placeholder` instead. If the update changes the key, such values are read from the table, because no
-reader has them under the new key.
+`unavailable.value.placeholder` instead. Such a value is read from the table if its type has no placeholder, or if the
+update changes the key, because no reader has the value under the new key.
 """
 
 from __future__ import annotations

@@ -26,7 +26,8 @@ class ServerLog(NamedTuple):
     def left_at(self, timeline: Timeline) -> int | None:
         """Return the LSN at which the server switched away from `timeline`.
 
-        Return None if the server is still on that timeline, and 0 if its history does not include the timeline.
+        Return None if the server is still on that timeline, or if its history is not available. Return 0 if the history
+        does not include the timeline.
         """
         if not self.timelines or timeline == self.timelines[-1]:
             return None

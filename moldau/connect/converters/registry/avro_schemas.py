@@ -148,9 +148,9 @@ class AvroSchemaWriter:
         return _UNNAMED if self._unnamed == 1 else f"{_UNNAMED}{self._unnamed}"
 
     def _known(self, name: str, schema: Schema) -> str | None:
-        """Return `name` if the type is already defined.
+        """Return `name` if the type is already defined. Otherwise remember the type, and return None.
 
-        Otherwise remember it and return None, so the caller defines it.
+        The caller must then define it. Raise UnsupportedSchema if the name belongs to a struct with other fields.
         """
         if name not in self._defined:
             self._defined[name] = schema

@@ -100,7 +100,8 @@ def _json_type(schema: Schema, mapping: JsonMapping) -> dict[str, Any]:
 def keep_dropped_properties(schema: dict[str, Any], before: Any) -> None:
     """Copy the properties that `schema` lacks from its earlier version `before`, and make them optional.
 
-    Removing a property would be an incompatible change if the object allows no additional properties.
+    This is done only for objects that allow no additional properties, where removing a property would be an
+    incompatible change. Properties that contain a `$ref` are not copied.
     """
     schema, before = _not_null(schema), _not_null(before)
     if not isinstance(before, dict):

@@ -1,6 +1,7 @@
 """Implements `ProtobufConverter`, and maps values between Protobuf's types and Connect's.
 
-Protobuf has no null lists or maps, so they are written as empty. A null inside a list makes a bad record.
+Protobuf has no null lists or maps, so they are written as empty. A null inside a list makes a bad record. Captured rows
+are an exception: they keep such values in a header.
 """
 
 from __future__ import annotations
@@ -181,7 +182,7 @@ class _ProtobufValueReader:
         if field.enum_type is None:
             return _scalar_reader(schema)
         numbers = {symbol.name: symbol.number for symbol in field.enum_type.values}
-        # An enum number that the schema does not define is passed through.
+        # An enum number that the schema does not define stays a number, or becomes text if enums are read as names.
         return (lambda value: numbers.get(value, value)) if self._mapping.enums_as_numbers else str
 
 

@@ -50,7 +50,10 @@ class LineReader:
         return self._guarded(tracker, self._last_line)
 
     def hold_last_line(self, tracker: TrackedFile) -> None:
-        """Keep a copy of a last line that waits for its newline, in case the file is overwritten."""
+        """Keep a copy of a last line that waits for its newline, in case the file is overwritten.
+
+        A line longer than `_EDGE_BYTES` is not kept.
+        """
         if tracker.held_line is None and tracker.stat.size - tracker.offset <= _EDGE_BYTES:
             tracker.held_line = self._guarded(tracker, self._unterminated)
 
@@ -72,7 +75,8 @@ class LineReader:
     def is_not_text(self, path: str, stat: FileStat) -> bool:
         """Return whether an earlier read found that this file is binary or compressed.
 
-        If the inode now has another name or a smaller size, it counts as a different file.
+        The file is examined again if it now has another name or a smaller size, or if it was shorter than the sample
+        and has grown.
         """
         name, size = self._not_text.get(stat.id, ("", 0))
         return name == path and (stat.size == size or stat.size > size >= SAMPLE_BYTES)

@@ -28,7 +28,7 @@ class TrackedFile:
     header: bytes | None = None
     exhausted: bool = False  # whether all whole lines were read; reset when `stat` changes
     replaces_unread: bool = False  # whether this file is a copy of a deleted file that was never read
-    # Whether the last search for a copy of this file was started. That search follows the file's deletion.
+    # Whether the final search for a copy of this deleted file has been requested.
     was_copy_sought: bool = False
     birth_us: int | None = None
     # The earliest time at which the file is known to have had its current `generation`.
@@ -51,7 +51,8 @@ class TrackedFiles:
 
     The key is the path of a log. For example, `app.log` and its rotated file `app.log.1` have the same key.
 
-    At most `most_open` files are open at once. At that limit, the least recently used file is closed.
+    At most `most_open` files are open at once. At that limit, the least recently used file is closed. Rotated files
+    with unread lines are closed last.
     """
 
     def __init__(self, files: LogFiles, plain_files: LogFiles, most_open: int) -> None:

@@ -103,7 +103,10 @@ def _time_ms(text: str) -> int | None:
 
 
 def container_fields(path: str) -> dict[str, Any]:
-    """Return the namespace, pod and container fields that can be derived from a log file's path."""
+    """Return the namespace, pod and container of a log file, as far as they are known.
+
+    They come from the file's path. For Docker's logs, the names are read from a file in the same folder.
+    """
     for pattern in (_LINK, _POD_LOG):
         if match := pattern.search(path):
             return match.groupdict()

@@ -91,7 +91,10 @@ class MultilineRule(Protocol):
         """Return the state of a record that begins with `line`."""
 
     def next(self, state: str, line: str, first_line: str) -> str | None:
-        """Return the current record's state after `line`, or None if `line` begins a new record."""
+        """Return the current record's state after `line`, or None if `line` begins a new record.
+
+        `first_line` is the first line of the current record.
+        """
 
 
 class StartPattern:

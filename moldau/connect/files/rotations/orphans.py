@@ -40,7 +40,10 @@ class OrphanedRotations:
         self._reported: set[FileStat] = set()
 
     def take_keys(self, listings: DirectoryListings) -> set[str]:
-        """Return the paths of the logs that have a new, untracked rotated file. Call it after a full scan."""
+        """Return the paths of the logs that have a new, untracked rotated file. Call it after a full scan.
+
+        Each file counts only once. The result is empty during the pause between two searches.
+        """
         context, clock = self._context, self._context.clock
         if clock.running_since_ms is None or clock.now_ms < self._due_ms:
             return set()

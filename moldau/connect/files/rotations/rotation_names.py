@@ -114,8 +114,9 @@ def scheme_of(rotated: str, original: str) -> re.Pattern[str]:
 def oldest_first(modified_ns: Mapping[str, int], *, trust_times: bool) -> list[str]:
     """Return the paths of a log's rotated files, oldest first, judging by names and modification times.
 
-    Tools disagree on whether app.log.2 is older or newer than app.log.1, so the modification times decide. Time
-    differences of up to two seconds are ignored, unless `trust_times` is set.
+    Names with dates are sorted by name. Tools disagree on whether app.log.2 is older or newer than app.log.1, so for
+    such names the modification times decide the direction. A difference of up to two seconds is ignored for that,
+    unless `trust_times` is set. All other names are sorted by modification time.
     """
     by_name = sorted(modified_ns, key=lambda path: [int(run) for run in re.findall(r"\d+", os.path.basename(path))])
     if all(map(is_dated, by_name)):

@@ -4,8 +4,8 @@
 2. That file's new name shows how rotated files are named. Any newer file with such a name has not been read.
 
 The search covers the log's folder, the folder of its symlink target, and their subfolders. If the most recently read
-file is not there, two more places are searched: sibling folders, and configured folders that have rotated files of a
-log with the same name. If the file is still missing, a possible loss is reported.
+file is not there, it also covers the parent folder, the sibling folders, and configured folders that have rotated files
+of a log with the same name. If the file is still missing, a possible loss is reported.
 """
 
 from __future__ import annotations
@@ -67,16 +67,16 @@ class RotationSearch:
 
     @property
     def lost(self) -> str | None:
-        """The id of the log's most recently read file if it is missing and that was not reported yet, or else None."""
+        """The id of the log's most recently read file, if that file is missing.
+
+        It is None if the file was found, or needs no warning because it was fully read or already reported.
+        """
         missing = self._locator.missing
         return missing if missing in self.log.positions and missing not in self._context.generations.closed else None
 
     @property
     def replaced(self) -> str | None:
-        """The id of the log's most recently read file, if it was replaced and no rotated copy exists.
-
-        Otherwise None.
-        """
+        """The id of the log's most recently read file if it was replaced and has no rotated copy, or else None."""
         is_gone = self._locator.last_path() in (None, self.log.target + BACKUP_SUFFIX)
         return self.log.generations[-1] if self.log.generations and self.log.exists and is_gone else None
 

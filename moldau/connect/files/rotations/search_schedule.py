@@ -39,7 +39,7 @@ class SearchSchedule:
         self._unsettled.pop(key, None)
 
     def note_unsettled(self, key: str, until_ms: int) -> None:
-        """Make a log's unread files wait until `until_ms`, because a search may have missed an older file.
+        """Make a log's unread files wait, at most until `until_ms`, because a search may have missed an older file.
 
         An existing deadline is not extended.
         """
@@ -62,7 +62,7 @@ class SearchSchedule:
         return bool(self._retry_ms) or any(late.due_ms <= now_ms for late in self._late_copies.values())
 
     def retries(self, now_ms: int) -> set[str]:
-        """Return the logs that are due for another search, because their files moved during the last one."""
+        """Return the logs whose scheduled retry is due, for example because their files moved during a search."""
         return {key for key, due_ms in self._retry_ms.items() if due_ms <= now_ms}
 
     def retry_at(self, key: str, due_ms: int) -> None:

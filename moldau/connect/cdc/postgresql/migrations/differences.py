@@ -1,7 +1,7 @@
 """Compares two catalog states of a table, to decide whether a migration may have changed rows without events.
 
 Such a table must be read again. Examples are a new column with a default, a changed column type, and a detached
-partition. Renaming or dropping a column needs no read. This module does no I/O.
+partition. Renaming or dropping a column usually needs no read. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ def difference(
 
 
 def has_new_expression(old: TableState, new: TableState) -> bool:
-    """Return whether the expression of a virtual generated column has changed."""
+    """Return whether the expression of a virtual generated column has changed. Such a change rewrites no row."""
     return any(new.expressions.get(number, oid) != oid for number, oid in old.expressions.items())
 
 

@@ -49,7 +49,10 @@ class Layout(msgspec.Struct, array_like=True, frozen=True):
 
 
 def kinds_of(columns: Iterable[ColumnState | RelationColumn]) -> dict[str, str]:
-    """Return the kind of each column's type, such as "date" or "json". Text and integer columns are left out."""
+    """Return the kind of each column's type, such as "date" or "json", by column name.
+
+    Columns whose type is not in `_KINDS`, such as text and integers, are left out.
+    """
     return {column.name: _KINDS[column.type_oid] for column in columns if column.type_oid in _KINDS}
 
 

@@ -129,7 +129,7 @@ class TableState(msgspec.Struct, array_like=True, frozen=True):
 
     oid: int
     shape: Shape
-    storage: dict[int, Storage]  # by the oid of the table itself, or of each partition that has rows
+    storage: dict[int, Storage]  # by the oid of the table itself, or of each leaf partition
     memberships: list[str]  # an identifier for each way in which the table belongs to the publication
     # For each enum label that the selected columns use: the transaction that created or last renamed the label.
     labels: dict[int, int]

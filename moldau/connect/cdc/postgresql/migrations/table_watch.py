@@ -452,7 +452,7 @@ class TableWatch:
         """Record the columns in a RELATION message, and report renamed, dropped and retyped columns.
 
         Return the table's description from the catalog, with the column names that `relation` uses. If the message
-        lacks the key's columns, request a snapshot of the table and return None.
+        lacks the key's columns and the previous key is not usable either, request a snapshot and return None.
         """
         table, oid, names = relation.table, relation.oid, [column.name for column in relation.columns]
         if self._had_namesake(table):
@@ -498,7 +498,10 @@ class TableWatch:
             self._changing(table).generated = columns
 
     def _drop_generated(self, table: TableId, columns: Collection[str], lsn: int) -> None:
-        """Report generated columns as dropped. If the table has new generated columns, request a snapshot."""
+        """Report these generated columns as dropped.
+
+        If a column was dropped and the table has a new generated column, as after a rename, request a snapshot.
+        """
         for name in columns:
             entry = self._changing(table)
             entry.generated = [other for other in entry.generated if other != name]

@@ -71,9 +71,10 @@ class Identities:
         return is_allowed and not (table.has_identity or VIRTUAL in table.generated or table.oid in self._impossible)
 
     def set_full(self, table: Table) -> None:
-        """Give a table REPLICA IDENTITY FULL.
+        """Try to give a table REPLICA IDENTITY FULL.
 
-        If the table is locked, do nothing, so that a later call can try again.
+        If the table is locked, a later call can try again. If the connector may not alter the table, or the table would
+        reject writes, `may_set_full` is false from then on.
         """
         statement = f"ALTER TABLE {table.quoted} REPLICA IDENTITY FULL;"
         try:

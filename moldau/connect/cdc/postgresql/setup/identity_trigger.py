@@ -58,7 +58,7 @@ EXECUTE FUNCTION moldau_capture.set_identities();"""
 def keep_tables_writable(connection: Connection, settings: PostgresSettings) -> None:
     """Create or drop the event trigger, as `moldau.replica.identity.full.enabled` says.
 
-    Warn if the trigger was just created, or if it is missing afterwards.
+    Warn if the trigger was just created, or if it is missing or disabled afterwards.
     """
     existed = bool(connection.execute(_IS_ENABLED).rowcount)
     if existed != settings.sets_full_identity:

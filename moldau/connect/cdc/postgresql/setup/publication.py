@@ -258,7 +258,8 @@ class Publication:
     def _repair(self, wanted: Sequence[Table], tables: Sequence[Table], published: _Published) -> list[str]:
         """Remove the tables that reject UPDATE and DELETE from the publication, if a connector created it.
 
-        Return the SQL statements that the administrator still has to run.
+        Captured tables that may still get REPLICA IDENTITY FULL are kept. Return the SQL statements that the
+        administrator still has to run.
         """
         settings, existing = self._settings, self._existing()
         if existing is None or not existing.is_created_by_connector:
@@ -362,7 +363,7 @@ class Publication:
         return [fix for table in tables if (fix := identity_fix(table, self._version))]
 
     def _needs_generated(self, tables: Sequence[Table]) -> bool:
-        """Return whether generated columns must be published, or else one of these tables rejects UPDATE and DELETE."""
+        """Return whether any of these tables rejects UPDATE and DELETE in a publication without generated columns."""
         return self._version >= GENERATED_SINCE and any(STORED in table.generated_in_identity for table in tables)
 
     def _create(self, members: Sequence[Table], tables: Sequence[Table], *, may_run: bool) -> list[str]:

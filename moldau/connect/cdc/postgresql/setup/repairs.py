@@ -1,6 +1,6 @@
 """Builds the statements that remove tables without a key from a publication.
 
-PostgreSQL rejects updates and deletes in a published table that has no key. No table can be removed from a publication
+PostgreSQL rejects updates and deletes in a published table without a replica identity. No table can leave a publication
 FOR ALL TABLES, so such a publication is replaced by one that lists its tables. The replacement loses no changes.
 """
 
@@ -61,9 +61,9 @@ def replacement(
 
 
 def writers_lock(members: Sequence[Table]) -> str:
-    """Return a LOCK statement which ensures that no writing transaction is open while a publication is replaced.
+    """Return a LOCK statement that keeps writers out of `members` while a publication is replaced.
 
-    The server would skip the earlier changes of such a transaction, because the new publication had no tables when they
-    were made.
+    No transaction that writes to these tables may span the replacement. The server would skip its earlier changes,
+    because the new publication had no tables when they were made.
     """
     return f"LOCK {listed(members)} IN SHARE MODE;" if members else ""
