@@ -167,7 +167,10 @@ class ConnectClient(WorkerClient):
         return [Plugin(row["class"], row.get("type") or "", row.get("version") or "") for row in rows]
 
     def validate(self, config: Mapping[str, str]) -> list[SettingCheck]:
-        """Validate a connector's config, and return a result for each setting that the connector knows."""
+        """Validate a connector's config, and return a result for each setting that the connector knows.
+
+        Raise ConfigError if `connector.class` is missing.
+        """
         plugin = config.get("connector.class", "")
         if not plugin:
             raise ConfigError("connector.class is missing: set it to the connector's class")

@@ -1,4 +1,4 @@
-"""Decides from the cluster's ACLs which connectors a user may see. Workers and the console both use it."""
+"""Decides from the cluster's ACLs which connectors a user may see. Workers with logins and the console use it."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ def own_connectors(connectors: Sequence[ConnectorStatus], user: Permissions) -> 
 
     A user with DESCRIBE, DESCRIBE_CONFIGS or ALTER on the cluster sees all connectors. Other users see a connector if
     they may write all its topics. They also see a sink if they may describe its topics and its group. Read access to
-    the topics is not enough, because teams read each other's topics. A connector that selects topics by pattern or
-    prefix is visible only with one of the rights on the cluster.
+    the topics is not enough, because teams read each other's topics. A connector that lists no topics, because it uses
+    a pattern or prefix, is visible only with one of the rights on the cluster.
     """
     if user.allows_cluster(AclOperation.DESCRIBE) or may_see_details(user):
         return list(connectors)

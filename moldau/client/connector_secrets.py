@@ -1,7 +1,7 @@
 """Finds and hides the secrets in a connector's config, and restores them when a client submits it again.
 
-The worker's REST API, `moldau apply`, `moldau export` and the console use this module. A config provider reference is
-not a secret. The argument `passwords` names the settings that a connector declares as secret.
+This module does no I/O. The worker's REST API, `moldau apply`, `moldau export` and the console use it. A config
+provider reference is not a secret. The argument `passwords` names the settings that a connector declares as secret.
 """
 
 from __future__ import annotations
@@ -87,7 +87,7 @@ def _is_literal(value: str) -> bool:
 
 
 def secret_values(config: Mapping[str, str], passwords: Collection[str] = ()) -> set[str]:
-    """Return the secrets of a config in every form in which an error message might quote them."""
+    """Return the secrets of a config, including the decoded and escaped forms that an error might quote."""
     whole = {name: value for name, value in config.items() if name in passwords or is_secret_setting(name)}
     secrets = {*secrets_in(whole), *(value.strip() for value in whole.values())}
     secrets |= {value.partition(":")[2] for name, value in whole.items() if name.endswith("user.info")}

@@ -203,7 +203,7 @@ class GroupDescription:
         return self.owners_of(self.committed)
 
     def owners_of(self, known: Iterable[PartitionKey]) -> dict[PartitionKey, MemberDescription]:
-        """Return the member that reads each partition.
+        """Return the member that reads each partition. Connect workers read no partitions and are left out.
 
         The group assigns only one of a stream program's input topics. A member also reads the same partition numbers of
         the other inputs. These other partitions are included if they are in `known`.

@@ -12,7 +12,8 @@ from moldau.security.acl import AclOperation
 class Permissions(Protocol):
     """One user's permissions. A call may query the broker, so ask about many names at once."""
 
-    def allows_cluster(self, operation: AclOperation) -> bool: ...
+    def allows_cluster(self, operation: AclOperation) -> bool:
+        """Return whether the user may perform the operation on the cluster."""
 
     def allowed_topics(self, operation: AclOperation, names: Collection[str]) -> Collection[str]:
         """Return the topics among `names` on which the user may perform the operation."""

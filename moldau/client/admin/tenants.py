@@ -205,7 +205,10 @@ def suspend_tenant(connection: Connection, name: str) -> None:
 
 
 def resume_tenant(connection: Connection, name: str) -> None:
-    """Let a suspended tenant log in again. This also cancels the rest of an interrupted deletion."""
+    """Let a suspended tenant log in again.
+
+    This also cancels an interrupted deletion. The tenant keeps whatever was not deleted yet.
+    """
     alter_tenant(connection, name, removing=[SUSPENDED, DELETING])
 
 

@@ -178,7 +178,10 @@ def expire_token(connection: Connection, token_id: str) -> None:
 
 
 def _token_secret(connection: Connection, token_id: str) -> bytes:
-    """Look up a delegation token's HMAC by its id. Requests need the HMAC, but users know only the id."""
+    """Look up a delegation token's HMAC by its id.
+
+    Requests need the HMAC, but users give the id, which is not secret.
+    """
     match = next((token for token in tokens(connection) if token.id == token_id), None)
     if match is None:
         raise NotFound(f"there is no delegation token {token_id} that you may see")

@@ -218,8 +218,8 @@ class BulkReader:
         """Return each partition's first offset at or after `timestamp` (ms, EARLIEST or LATEST), or -1.
 
         With read_committed, LATEST gives the last stable offset. With `with_open`, it gives the high watermark instead,
-        which includes the records of open transactions. If `refresh` is False, the cached leaders are used. Raise
-        Unreachable or KafkaError if a lookup fails.
+        which `read` reaches only after the open transactions have ended. If `refresh` is False, the cached leaders are
+        used if all are known. Raise Unreachable or KafkaError if a lookup fails.
         """
         wanted = dict.fromkeys(keys)
         if refresh or any(self._leaders.of(key) is None for key in wanted):

@@ -40,7 +40,8 @@ def read_fingerprints(
     """Return the fingerprints of the records at `offsets`. Omit records that retention or compaction removed.
 
     The offsets must be before the high watermarks, and `reader` must have no other partitions. `waiting` is called
-    while a broker is down or a transaction is open, and may raise to give up.
+    while a broker is down or a transaction is open, and may raise to give up. Errors of `BulkReader.read` other than
+    OffsetOutOfRange are raised.
     """
     fingerprints: dict[PartitionKey, str] = {}
     reader.seek(offsets)

@@ -197,7 +197,8 @@ class RecordMeter:
     ) -> dict[MeterKey, int]:
         """Record the current offsets, and return a running total of records for each key.
 
-        A key's total counts the records from the offset in its first call up to its current offset.
+        A key's total counts the records from the offset in its first call up to its current offset. A key that is
+        missing from `offsets` is forgotten. Raise KafkaError or LoginFailed if a broker rejects a fetch.
         """
         scans = {
             name: RangeScan(name[1], before, before)

@@ -32,7 +32,10 @@ class TopicIdWatch:
         self.ids = {topic.name: topic.id for topic in described if topic.id != _NO_ID}
 
     def replaced(self) -> list[str]:
-        """Return the topics whose id changed since `assign`. The list is empty if no check is due yet."""
+        """Return the topics whose id changed since `assign`.
+
+        The list is empty if no check is due or the check fails.
+        """
         if not self.ids or self._clock() < self._due_s:
             return []
         try:

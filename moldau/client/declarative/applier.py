@@ -77,7 +77,8 @@ _TOPIC_ERRORS = frozenset(
 class Applier:
     """Validates and applies planned changes.
 
-    The `ledger` records which items `moldau apply` has created. `--prune` deletes only items that are recorded there.
+    The `ledger` records which items `moldau apply` has created. `--prune` deletes only items that are recorded there,
+    so items that are created without a ledger can never be pruned.
     """
 
     def __init__(
@@ -89,10 +90,11 @@ class Applier:
         self._connect = connect
 
     def check(self, changes: Sequence[PlannedChange]) -> None:
-        """Validate planned changes without applying them. Raise PlanRejected with all problems found.
+        """Validate planned changes without applying them. Raise PlanRejected with the problems found.
 
         Changes of tenants, topics and groups are sent to the broker for validation. This method also checks that the
-        cluster has an authorizer for any new ACLs, and that all passwords are available.
+        cluster has an authorizer for any new ACLs. Finally, it raises InvalidDeclaration if a password is not
+        available.
         """
         problems = tenant_problems(self._connection, changes)
         new_limits = {change.key for change in changes if change.key.kind == TENANT_SETTING}

@@ -144,7 +144,7 @@ class DocumentTable:
         return DocumentTable(self.take(name), f"{self.where}: {name}")
 
     def tables(self, name: str) -> Iterator[tuple[str, DocumentTable]]:
-        """Yield the name and content of each subtable of the table `name`."""
+        """Consume the table `name`, and yield the name and content of each of its subtables."""
         for key, content in self.table(name).left.items():
             yield key, DocumentTable(content, f"{self.where}: {name}: {key}")
 

@@ -109,7 +109,8 @@ class DeclaredState:
     def limit_replicas(self, most: int) -> None:
         """Limit all topics to `most` replicas.
 
-        Also lower min.insync.replicas to `most` - 1 (at least 1), so that writes succeed while one broker is down.
+        Also cap min.insync.replicas at `most` - 1, but not below 1. With two or more replicas, writes then succeed
+        while one broker is down.
         """
         for key, value in self.items.items():
             if isinstance(value, TopicSize) and (value.replicas or 0) > most:

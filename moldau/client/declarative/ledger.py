@@ -74,9 +74,9 @@ class Ledger:
     def topic(self) -> str:
         """The topic that records which items this set of files has created.
 
-        A named set normally has its own topic. If that topic does not exist yet, the default set's topic is used in two
-        cases: version 0.2 stored the named set there, or the user has access only to the default set's topic. The
-        lookup can raise Unreachable or KafkaException.
+        A named set normally has its own topic. If that topic is missing or hidden from the user, the default set's
+        topic is used in two cases: version 0.2 stored the named set there, or the user has access only to the default
+        set's topic. The lookup can raise Unreachable or KafkaException.
         """
         dedicated = topic_of(self._set)
         if dedicated == NAME or self._is_visible(dedicated):
@@ -171,7 +171,7 @@ class Ledger:
             raise failures[0]
 
     def prepare(self) -> None:
-        """Check that the user may write the ledger topic, and create the topic if it is missing."""
+        """Create the ledger topic if it is missing. Raise KafkaException if the user may not write it."""
         if self._exists:
             return
         require_permissions(self._connection, [self._right("write,create", optional="read")])

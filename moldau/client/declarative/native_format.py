@@ -77,7 +77,10 @@ def declare(document: dict[str, Any], source: str, wanted: DeclaredState) -> Non
 
 
 def declare_topic(name: str, table: DocumentTable, source: str, wanted: DeclaredState) -> None:
-    """Add a topic and its configs to `wanted`, from the table's `partitions`, `replicas` and `config`."""
+    """Consume the table's `partitions`, `replicas` and `config`, and add the topic and its configs to `wanted`.
+
+    Raise InvalidDeclaration if a value is invalid.
+    """
     size = TopicSize(table.positive_int("partitions"), table.positive_int("replicas"))
     wanted.add(ItemKey(TOPIC, name), size, source)
     config = table.table("config")

@@ -153,7 +153,7 @@ def _tenant_problems(
     """Return the plan's errors that concern tenants.
 
     A shared topic and the tenant that reads it must both exist. A tenant that will be pruned must have no declared
-    items.
+    topics, group configs or users.
     """
     problems: list[str] = []
     doomed = {key.name for key in pruned if key.kind == TENANT}

@@ -153,8 +153,9 @@ def _user(name: str, spec: DocumentTable, source: str, wanted: DeclaredState, se
 def _password(name: str, login: DocumentTable, source: str, secrets: Mapping[str, Any]) -> PasswordSource:
     """Return the password source of a KafkaUser with SCRAM.
 
-    The password comes from the Secret that the KafkaUser refers to, or else from the Secret with the user's name. If
-    there is no such Secret, a password is generated and saved as `NAME.password`, beside the file `source`.
+    If the KafkaUser refers to a Secret, that Secret must be in the files, or InvalidDeclaration is raised. Otherwise
+    the Secret with the user's name is used. Without either, the source is a generated password in `NAME.password`,
+    beside the file `source`.
     """
     reference = login.table("password").table("valueFrom").table("secretKeyRef")
     secret, key = reference.text("name"), reference.text("key")

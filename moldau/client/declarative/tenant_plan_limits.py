@@ -23,7 +23,10 @@ Items = Mapping[ItemKey, ItemValue]
 
 
 def limit_problems(changed: Items, current: Items, pruned: Collection[ItemKey]) -> list[str]:
-    """Return an error for each tenant limit that a plan violates. `changed` has its new and changed items."""
+    """Return an error for each partition limit or topic bound of a tenant that a plan violates.
+
+    `changed` has the plan's new and changed items.
+    """
     limits = {
         key: int(str(value))
         for key, value in {**current, **changed}.items()

@@ -32,7 +32,8 @@ from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 
 # The timeout of each step. It is short because the caller has already waited.
 PROBE_TIMEOUT_S = 2.0
-# Only this many brokers are probed. That is enough to detect a cluster that advertises unreachable addresses.
+# `find_lasting_cause` probes only this many brokers. That is enough to detect a cluster that advertises unreachable
+# addresses.
 BROKERS_TRIED = 3
 # A disk counts as full if it has less space than the default maximum batch size.
 FULL_BYTES = 1 << 20
@@ -89,8 +90,8 @@ def _check_quorum(connection: Connection) -> NoQuorum | None:
 def find_lasting_cause(connection: Connection) -> AdvertisedUnreachable | LogDirUnwritable | None:
     """Probe the cluster for a failure that waiting does not fix. Return it as an exception, or None.
 
-    There are two such failures: a disk is full or has failed, or no broker is reachable at its advertised address. A
-    restarting broker does not count.
+    There are two such failures: a disk is full or has failed, or the cluster responds but none of the probed brokers is
+    reachable at its advertised address. A restarting broker does not count.
     """
     quick = connection.with_timeout_at_most(PROBE_TIMEOUT_S)
     try:
@@ -203,7 +204,10 @@ class FailureWatch:
         self._had_error = True
 
     def check(self, waited_s: float = 0.0) -> None:
-        """Probe the cluster if the client had an error since the last call, and once during a long wait."""
+        """Probe the cluster if the client had an error since the last call, and once during a long wait.
+
+        Raise AdvertisedUnreachable or LogDirUnwritable if further waiting cannot help.
+        """
         long = waited_s > USUAL_WAIT_S
         should_probe = self._had_error or (long and not self._probed)
         self._had_error, self._probed = False, long

@@ -166,5 +166,5 @@ def _missing_on_id(brokers: BrokerPool, right: RequiredAcl) -> RequiredAcl | Non
 
 
 def _principal(connection: Connection) -> str:
-    """Return the connection's principal, or the placeholder `User:NAME` if the settings have no user name."""
+    """Return the connection's principal, or `User:NAME` if only a token or certificate has the user name."""
     return f"User:{connection.settings.get('sasl.username') or 'NAME'}"

@@ -163,14 +163,17 @@ class AsyncTopic:
     def _other_broker(self, than: Address | None) -> Address | None:
         """Return a broker other than `than`, if there is one.
 
-        Successive calls return different brokers, because any one broker may be cut off and have stale metadata.
+        The other brokers take turns, because any one broker may be cut off and have stale metadata.
         """
         others = [address for address in self.brokers if address != than]
         self._confirmations += 1
         return others[self._confirmations % len(others)] if others else than
 
     async def ask_controller(self, request: Any, response: type[R]) -> R:
-        """Send a request to the controller that Metadata names. Raise KafkaError if there is no controller."""
+        """Send a request to the controller that Metadata names.
+
+        Raise KafkaError if there is no controller, and Unreachable or LoginFailed if the request fails.
+        """
         answer = await self.ask_any(MetadataRequest([]), MetadataResponse)
         nodes = {node.node_id: (node.host, node.port) for node in answer.brokers}
         if answer.controller_id not in nodes:
@@ -332,7 +335,7 @@ class AsyncTopic:
         uncommitted. Raise Unreachable or KafkaError on failure.
 
         The broker returns nothing while it downloads the records from remote storage. This method then retries until
-        the connection's timeout.
+        the connection's timeout, so an empty result never means a gap in the log.
         """
         now, deadline = asyncio.get_running_loop().time, None
         while True:

@@ -100,8 +100,8 @@ def encode_events(
     Each write is (stream, expected version, events), and each event is (type, JSON, metadata). `checks` has the
     versions that other streams must have, and is stored in the last record.
 
-    Each record gets the append's `id` as a header. A receipt, which is an internal record that stores the result of a
-    write, gets `receipt_id` instead if that is given.
+    Each record gets the append's `id` as a header, except that a DatedEvent keeps its own id. A receipt, which is an
+    internal record that stores the result of a write, gets `receipt_id` instead if that is given.
     """
     shared = [_ID + _octets(id.encode())] if id else []
     if trace:

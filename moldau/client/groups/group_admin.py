@@ -147,7 +147,7 @@ def group_states(connection: Connection) -> dict[str, str]:
 
 
 def share_groups(brokers: BrokerPool) -> list[GroupDescription]:
-    """Return all share groups without their members. Raise if any broker fails."""
+    """Return all share groups, which librdkafka does not list, without their members. Raise if any broker fails."""
     return [group for group in _list_groups(brokers) if group.kind == SHARE]
 
 

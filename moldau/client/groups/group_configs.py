@@ -22,7 +22,10 @@ SHARE_PREFIXES = ("share.", "moldau.share.", "errors.deadletterqueue.")  # prefi
 
 
 def configured_groups(brokers: BrokerPool) -> list[str]:
-    """Return the names of the groups that have configs set. Raise UnsupportedApi before Kafka 4.1."""
+    """Return the names of the groups that have configs set.
+
+    Raise UnsupportedApi before Kafka 4.1, and KafkaError on a rejection.
+    """
     if brokers.any.versions().get(schema_of(ListConfigResourcesRequest).key, (0, 0))[1] < 1:
         raise UnsupportedApi("this cluster cannot list the groups that have configs")
     response = brokers.any.ask(ListConfigResourcesRequest([GROUP_RESOURCE]), ListConfigResourcesResponse)
@@ -31,7 +34,10 @@ def configured_groups(brokers: BrokerPool) -> list[str]:
 
 
 def describe_group_configs(brokers: BrokerPool, group: str) -> list[ConfigDescription]:
-    """Return all configs of a group, sorted by name, including those that apply to other group types."""
+    """Return all configs of a group, sorted by name, including those that apply to other group types.
+
+    Raise KafkaError on a rejection.
+    """
     (result,) = describe_configs(brokers.any, GROUP_RESOURCE, [group], details=True)
     raise_for_error(result.error_code, result.error_message, resource=f"group {group}")
     return config_descriptions(result)

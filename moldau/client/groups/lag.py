@@ -36,7 +36,7 @@ _REMOTE_WAIT_MS = 1000  # if remote storage takes longer than this, the lag in s
 class PartitionLag:
     """A group's lag in one partition. `committed`, `end` and `records` are None if unknown.
 
-    `waiting_since_ms` is the timestamp of the next record to read, or None if there is no lag.
+    `waiting_since_ms` is the timestamp of the next record to read. It is None if it is unknown or there is no lag.
     """
 
     topic: str
@@ -276,7 +276,8 @@ def unfinished_records(
     """Return a share group's lag in one partition. `offsets` runs from the group's start offset to the log end.
 
     The result is the smaller of two upper bounds. The count from `scan` includes records that are already finished. The
-    broker's `share_lag` includes offsets that hold no record. If both may be too high, the result is marked as inexact.
+    broker's `share_lag` includes offsets without a record that the group has not reached yet. If both may be too high,
+    the result is marked as inexact.
     """
     after_start = scan.count(offsets.stop, with_aborted=with_aborted is not False)
     if share_lag is None:

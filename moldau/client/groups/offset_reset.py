@@ -166,7 +166,10 @@ def _step(target: ResetTarget, key: PartitionKey, current: int | None, bounds: O
 
 
 def duration_s(text: str) -> int:
-    """Parse a duration such as -PT1H30M into seconds, or raise ValueError. Huge values are capped."""
+    """Parse a duration such as -PT1H30M into seconds, or raise ValueError.
+
+    The result is capped at an age that is older than any record.
+    """
     match = _DURATION.fullmatch(text)
     numbers = match.groups() if match is not None else ()
     if not any(numbers) or text.endswith("T"):

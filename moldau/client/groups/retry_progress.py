@@ -5,8 +5,8 @@ the committed offset therefore holds the topic's id, and each leader epoch with 
 
     TOPIC_ID EPOCH@OFFSET EPOCH@OFFSET ...
 
-Earlier epochs are stored too. After a truncation, the leader's log may lack the last epoch that was read. The earlier
-epochs then show where the two logs diverge.
+Earlier epochs are stored too, because the leader's log may lack the last epoch that was read. The two logs then diverge
+no later than where that epoch began.
 """
 
 from __future__ import annotations

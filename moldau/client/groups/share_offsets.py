@@ -48,7 +48,7 @@ def require_share_groups(brokers: BrokerPool) -> None:
 
 
 def readable_ends(brokers: BrokerPool, group: str, ends: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
-    """Return `ends` limited to the last stable offsets, unless the share group uses read_uncommitted.
+    """Return `ends` limited to the last stable offsets, unless the share group is known to use read_uncommitted.
 
     Without this limit, the group could start in the middle of an open transaction, and get only a part of it. Raise
     OffsetsUnknown if a leader does not respond.
@@ -80,7 +80,10 @@ def reset_share_offsets(brokers: BrokerPool, group: str, offsets: Mapping[Partit
 
 
 def delete_share_offsets(brokers: BrokerPool, group: str, topics: Iterable[str]) -> None:
-    """Delete an empty share group's offsets in `topics`. Raise NotFound if the group does not exist."""
+    """Delete an empty share group's offsets in `topics`.
+
+    Raise NotFound if the group does not exist, and KafkaError for the first topic that is rejected.
+    """
     request = DeleteShareGroupOffsetsRequest(group, [DeleteShareGroupOffsetsRequestTopic(name) for name in topics])
     for topic in _change(brokers, request, DeleteShareGroupOffsetsResponse).responses:
         raise_for_error(topic.error_code, topic.error_message, resource=f"topic {topic.topic_name}")

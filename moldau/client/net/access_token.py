@@ -1,8 +1,8 @@
 """Access tokens for OAUTHBEARER: given directly, read from a file, or requested with client credentials.
 
 librdkafka requests tokens itself (`sasl.oauthbearer.method=oidc`). Our own connections use the same settings and the
-OAuth 2.0 client credentials grant (RFC 6749, section 4.4), as Kafka's Java clients do. All connections of a process
-share one token until most of its lifetime has passed.
+OAuth 2.0 client credentials grant (RFC 6749, section 4.4), as Kafka's Java clients do. Connections of a process that
+have the same credentials share one token until most of its lifetime has passed.
 
 The calls block. Redirects are not followed, so credentials go only to the configured address.
 """

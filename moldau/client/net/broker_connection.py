@@ -110,7 +110,10 @@ class BrokerConnection:
         return self._state.versions
 
     def send(self, request: Any, version: int | None = None) -> PendingResponse:
-        """Send a request without waiting for its response. Raise UnsupportedApi or Unreachable on failure."""
+        """Send a request without waiting for its response. Several requests may be in flight.
+
+        Raise UnsupportedApi or Unreachable on failure.
+        """
         if version is None and not self._state.versions:
             self.versions()
         frame, awaited = self._state.encode(request, version)
@@ -124,7 +127,10 @@ class BrokerConnection:
         return awaited
 
     def receive(self, awaited: PendingResponse, response: type[R]) -> R:
-        """Wait for the response to the oldest request in flight. Raise Unreachable or CorruptData on failure."""
+        """Wait for the response to `awaited`, which must be the oldest request in flight.
+
+        Raise Unreachable or CorruptData on failure.
+        """
         try:
             frame = self._read_exactly(frame_size(self._read_exactly(SIZE.size)))
         except CorruptData:

@@ -40,7 +40,10 @@ class HttpResponse(NamedTuple):
 
 
 class TrustedCas(TypedDict):
-    """The CAs to trust, as keyword arguments for `trusting` and the REST clients."""
+    """The CAs to trust, as keyword arguments for `trusting` and the REST clients.
+
+    `ca_file` is a PEM file or a directory, and `ca_pem` is PEM text.
+    """
 
     ca_file: str | None
     ca_pem: str | None

@@ -289,7 +289,7 @@ class _GraphBuilder:
     # Nodes that are derived from the cluster's groups and topics.
 
     def _other_groups(self, discovered: Mapping[str, DiscoveredProgram]) -> None:
-        """Add a node for each group that does not belong to an existing node."""
+        """Add nodes for the groups that do not belong to an existing node. Housekeeping groups are skipped."""
         claimed = {node.group for node in self._nodes}
         taken = {node.id for node in self._nodes}
         for name, group in self._sample.groups.items():

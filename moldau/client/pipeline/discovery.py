@@ -30,7 +30,8 @@ class DiscoveredProgram(NamedTuple):
 def discover_programs(groups: Mapping[str, GroupDescription], topics: Iterable[str]) -> dict[str, DiscoveredProgram]:
     """Return the groups that are stream programs, with their libraries and internal topics.
 
-    A group without members counts as a program if it has internal topics.
+    A group without members counts as a program if it has internal topics, such as a changelog. A manifest or join table
+    alone is not enough.
     """
     groups = {name: group for name, group in groups.items() if group.kind != SHARE}
     libraries = {name: library for name, group in groups.items() if (library := _library(group)) or not group.members}
@@ -80,7 +81,10 @@ def _library(group: GroupDescription) -> str:
 
 
 def _owner(stem: str, programs: Mapping[str, str]) -> str | None:
-    """Return the program in a name of the form `PROGRAM-STORE`, or None. The longest match wins."""
+    """Return the program in a name of the form `PROGRAM-STORE`, or None.
+
+    Both parts may contain dashes, so the longest matching program name wins.
+    """
     while stem := stem.rpartition("-")[0]:
         if stem in programs:
             return stem

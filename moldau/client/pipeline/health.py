@@ -90,7 +90,10 @@ class HealthTracker:
         return health
 
     def _advance(self, before: dict[str, _Wait], inputs: list[WaitingInput], now_ms: int) -> dict[str, _Wait]:
-        """Return the updated waiting time of each input. An input's clock restarts when its offset moves."""
+        """Return the updated waiting time of each input.
+
+        An input's clock restarts when its `offset` or `work` changes.
+        """
         waits, busy_readers = {}, set()
         for waiting in inputs:
             wait = before.get(waiting.name) or _Wait(waiting, now_ms, waiting.end, now_ms)
@@ -149,7 +152,8 @@ class HealthTracker:
 def _waiting_inputs(node: PipelineNode) -> list[WaitingInput]:
     """Return the inputs that wait for a node. If it makes no progress on them, it is reported as blocked.
 
-    For a process that is down, a placeholder input is added, so that the node is reported even without lag.
+    A process that is down, or that is starting with an unknown lag, cannot tell whether input waits. A placeholder
+    input is added for it, so that the node is reported even without lag.
     """
     # Idle nodes need not make progress. The exception is a program or sink whose group has no members: the process may
     # be hanging, which would have caused its removal from the group.

@@ -26,7 +26,8 @@ logger = logging.getLogger("moldau.client")
 class LastReportFile:
     """The JSON file in which a process leaves its last status report.
 
-    `directory` defaults to `$MOLDAU_STATUS_DIR`. Without a directory or a port, all methods do nothing.
+    `directory` defaults to `$MOLDAU_STATUS_DIR`. Without a directory or a port, all methods do nothing. A missing or
+    damaged file is read as None.
     """
 
     def __init__(self, port: int | str, directory: str | None = None) -> None:

@@ -107,7 +107,7 @@ class PartProgress:
 
 
 def node_id(kind: NodeKind, name: str) -> str:
-    """Return a node's stable, unique id, such as ``topic:orders``. The name in it is not escaped."""
+    """Return a node's stable, unique id, such as ``topic:orders``. The caller must escape it for display."""
     return f"{kind}:{name}"
 
 

@@ -110,7 +110,7 @@ class PipelineSampler:
         return replace(sample, passed=self._meter.advance(brokers, sample.cluster.topics, metered_offsets(sample)))
 
     def graph(self, sample: PipelineSample) -> PipelineGraph:
-        """Build the graph of a sample, with rates and health that take earlier samples into account."""
+        """Build the graph of a sample, and add the sample to the history from which rates and health are derived."""
         now_s = self._now()
         graph = build_graph(sample, lambda key, count: self._rates.rate(key, count, now_s))
         return self._health.assess(graph, time.time_ns() // 1_000_000)

@@ -23,7 +23,7 @@ class RateTracker:
     def rate(self, key: Hashable, count: int | None, now_s: float) -> float | None:
         """Add a sample of a counter and return its rate.
 
-        Return None for the first sample, and after a counter reset.
+        Return None if `count` is None, for the first sample, after a counter reset, and after a gap of over `FORGET_S`.
         """
         self._sweep(now_s)
         if count is None:

@@ -30,7 +30,7 @@ class LogExtents(NamedTuple):
         return self.scan(key, offset).count(self.ends[key]) if key in self.ends else None
 
     def scan(self, key: PartitionKey, offset: int) -> RangeScan:
-        """Return the count of the records from `offset` on, or from the log start offset if that is later."""
+        """Return the scan of the records from `offset` on, or from the log start offset if that is later."""
         offset = max(offset, self.starts.get(key, 0))
         return self.scans.get((key, offset)) or RangeScan(key, offset, offset)
 
@@ -42,7 +42,10 @@ class ExtentReader:
         self._counter = RecordCounter()
 
     def read(self, brokers: BrokerPool, state: ClusterState, offsets: Collection[ReadOffset]) -> LogExtents:
-        """Read the end offsets of all partitions, and count the records after each consumer offset in `offsets`."""
+        """Read the end offsets of all partitions, and count the records after each consumer offset in `offsets`.
+
+        Raise KafkaError or LoginFailed if a broker rejects a request.
+        """
         ends = partition_offsets(brokers, state.leaders, state.leaders, LATEST)
         behind = [(key, offset) for key, offset in offsets if offset < ends.get(key, 0)]
         starts = partition_offsets(brokers, state.leaders, {key for key, _ in behind}, EARLIEST)

@@ -26,7 +26,7 @@ _NEEDS_READ = "The message is hidden: it may quote a record, and viewing a recor
 
 
 def without_message(error: PipelineError, why: str = _NEEDS_READ) -> PipelineError:
-    """Return the error with its message replaced by `why`, for a user who may not see the record."""
+    """Return the error with `why` as its message and without its origin, for a user who may not see the record."""
     return replace(error, message=why, origin="")
 
 
@@ -171,7 +171,8 @@ class ProgramReport(msgspec.Struct, frozen=True):
         def is_shown(topic: str) -> bool:
             """Return whether the user may see a topic's name.
 
-            Hide internal names that contain a hidden joined topic.
+            The names of a join's internal topics contain the joined topic's name, so they are hidden together with that
+            topic.
             """
             return topic not in hidden and not any(f"-{joined}-" in topic for joined in hidden & {*self.joined_topics})
 

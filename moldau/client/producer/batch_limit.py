@@ -24,8 +24,8 @@ def batch_settings(cluster: Admin, topics: Iterable[str], rejecting: Collection[
     """Return the `batch.size` setting for a producer that writes to `topics`, or nothing if the default fits.
 
     A topic's limit may be unreadable, because the topic is missing or the user may not describe its configs. The
-    default limit is then assumed. A small limit is assumed for the topics in `rejecting`, which have already rejected a
-    batch as too large.
+    default limit is then assumed. If such a topic is in `rejecting`, it has already rejected a batch as too large, and
+    a small limit is assumed instead.
     """
     limits = [
         max_message_bytes(cluster, topic) or (CAUTIOUS_BYTES if topic in rejecting else DEFAULT_BYTES)

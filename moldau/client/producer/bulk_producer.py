@@ -177,7 +177,7 @@ class BulkProducer:
             self._send(place)
 
     def _send(self, place: PartitionKey) -> None:
-        """Send a partition's open batch to its leader, without waiting for the response."""
+        """Send a partition's open batch to its leader. Wait for responses only if too many requests are in flight."""
         self._add_partitions([place])
         batch = self._batches.pop(place)
         leader = self._leaders.of(place)

@@ -49,7 +49,7 @@ class _Pieces(dict[int, bytes]):
 
 
 class SameKeyEncoder:
-    """Encodes records that share one key. `headers` are already encoded, and are not added to tombstones."""
+    """Encodes records that share one key. `headers` are already encoded with their count; tombstones get none."""
 
     def __init__(self, key: bytes, headers: bytes = _NO_HEADERS) -> None:
         self._headers = headers

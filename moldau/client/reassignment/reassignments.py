@@ -138,8 +138,8 @@ def list_reassignments(connection: Connection) -> list[PartitionReassignment]:
 def constrained_topics(connection: Connection, names: Sequence[str]) -> dict[str, list[int]]:
     """Return the topics that only Moldau's brokers can host, each with the ids of those brokers.
 
-    These topics have configs that Apache Kafka does not support or report. The result is empty if the cluster does not
-    mix both kinds of brokers.
+    These topics have configs that Apache Kafka does not support or report, so a Moldau broker is asked. The result is
+    empty if the cluster does not mix both kinds of brokers.
     """
     with BrokerPool(connection) as brokers:
         ids = sorted(brokers.nodes())

@@ -36,7 +36,10 @@ ReplicaLists = dict[tuple[str, str], frozenset[str]]
 def planned_moves(
     current: Mapping[PartitionKey, Sequence[int]], targets: Mapping[PartitionKey, Sequence[int]]
 ) -> list[PartitionReassignment]:
-    """Return the reassignments that changing the replicas from `current` to `targets` would start."""
+    """Return the reassignments that changing the replicas from `current` to `targets` would start.
+
+    `current` must have the replicas that hold the data.
+    """
     return [
         PartitionReassignment(
             *key,
@@ -141,7 +144,10 @@ def rates(brokers: BrokerPool) -> set[int]:
 
 
 def _on_brokers(ids: Iterable[int], change: Callable[[int], None]) -> list[int]:
-    """Call `change` with each broker's id, and return the ids of the brokers that were unreachable."""
+    """Call `change` with each broker's id, and return the ids of the brokers that were unreachable.
+
+    Each broker is contacted directly, because only a broker itself accepts changes to its settings.
+    """
     unreachable = []
     for id in sorted(ids):
         try:

@@ -390,7 +390,7 @@ class CaptureSource(SourceConnector):
     def rereads_cascades(self) -> bool:
         """Whether to take a new snapshot of a table after a foreign key has cascaded to it.
 
-        The database does not log the changes that a cascade makes.
+        This is true only if the database does not log cascaded changes and the settings ask for such snapshots.
         """
         return False
 

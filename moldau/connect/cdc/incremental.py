@@ -65,7 +65,10 @@ class TableScan(msgspec.Struct, omit_defaults=True):
 
 
 class Chunk(NamedTuple):
-    """The result of one query of an incremental snapshot. `rows` is indexed by a hashable form of each row's key."""
+    """The result of one query of an incremental snapshot.
+
+    The keys of `rows` must be the identities that the connector passes to `IncrementalSnapshot.changed`.
+    """
 
     rows: dict[Hashable, Any]
     after: Key | None  # the key of the last row; None if the table has no more
@@ -279,7 +282,8 @@ class IncrementalSnapshot:
     def changed(self, identity: Hashable, merge: Callable[[Any], Any] | None = None) -> None:
         """Drop a row from the chunk that has not been sent yet, because the stream has delivered a change of that row.
 
-        If the change lacks some values, pass `merge`. The row then stays in the chunk, and `merge` updates it.
+        Call this only for changes of the table `watched`. If the change lacks some values, pass `merge`. The row then
+        stays in the chunk, and `merge` updates it.
         """
         if self._chunk is not None and identity in self._chunk.rows:
             if merge is None:
@@ -288,7 +292,7 @@ class IncrementalSnapshot:
                 self._chunk.rows[identity] = merge(self._chunk.rows[identity])
 
     def discard_chunk(self) -> None:
-        """Discard the unsent chunk so that it is read again, for example because its table was truncated."""
+        """Discard the unsent chunk so that it is read again, for example because its table was truncated or altered."""
         self._chunk = self.watched = None
 
     def _altered(self, table: TableId) -> None:
@@ -345,7 +349,8 @@ class IncrementalSnapshot:
     def _announce(self, scan: TableScan, place: Any) -> bool:
         """Record that a table's scan begins, so that sinks can be told.
 
-        Return False if the scan must wait for the stream to catch up.
+        Return False if the scan must wait for the stream to catch up. Raise CannotScan if the connector itself asked
+        for the scan and the table has no key.
         """
         events, source = self._reader.describe(scan.table)
         if not events.key_fields and scan.is_reread:

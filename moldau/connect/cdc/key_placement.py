@@ -62,7 +62,10 @@ class KeyPlacement:
         return self._position
 
     def moved(self, records: Sequence[SourceRecord]) -> list[tuple[TableId, str]]:
-        """Inspect a batch, and return the tables whose rows have moved to other partitions, each with the reason."""
+        """Record a batch's key schemas, and return the tables whose rows have moved to other partitions.
+
+        Each table comes with the reason, and must be read again. A move is reported only once.
+        """
         if len(self._placements) > self._prune_above:
             self._forget_dropped_tables()
         for record in dict(zip(map(id, map(_KEY_SCHEMA, records)), records, strict=True)).values():

@@ -367,10 +367,10 @@ class Capture:
         return True
 
     def _batch(self, is_urgent: bool) -> SourceBatch | None:
-        """Return the collected records with the current position, or None if there is nothing to store yet.
+        """Take the collected records and return them with the current position, or None if there is nothing to store.
 
-        If there are no records, an empty batch is returned from time to time to store the position. `is_urgent` returns
-        that batch at once.
+        If there are no records but the position has changed, an empty batch is returned from time to time to store it.
+        `is_urgent` returns that batch at once.
         """
         self._records += self._incremental.complete(self._records, is_suspended=self._snapshot is not None)
         if not (self._records or is_urgent or time.monotonic() >= self._offset_due_s):

@@ -68,7 +68,7 @@ class Catalog:
         return self.describe(table) is None and not self._server.may_read(table)
 
     def describe(self, table: TableId) -> Table | None:
-        """Return a table's current definition, or None if the table does not exist."""
+        """Return a table's current definition, or None if the table does not exist or the user may not see it."""
         database, name = map(self.literal, table)
         where = f"WHERE TABLE_SCHEMA = {database} AND TABLE_NAME = {name}"
         facts = self.rows(f"SELECT TABLE_TYPE, TABLE_COLLATION FROM information_schema.TABLES {where}")

@@ -49,7 +49,7 @@ class TransactionMark(msgspec.Struct, frozen=True, array_like=True):
         """Return whether two fingerprints belong to the same transaction.
 
         Between different servers, a match of either the time or the checksum is enough. Another server may log its own
-        time, or encode the change differently.
+        time, or encode the change differently. An empty transaction on the other server matches too.
         """
         same_time, same_change = self.time_us == other.time_us, self.checksum == other.checksum
         if self.server_id == other.server_id:

@@ -46,8 +46,8 @@ class _State(msgspec.Struct, omit_defaults=True):
 class KnownTables:
     """The definitions of the captured tables at the current binlog position.
 
-    If the encoded definitions exceed `bytes_max`, their columns are left out of the offset. If they are still too
-    large, the dropped tables are left out too.
+    If the encoded definitions exceed `bytes_max`, most columns are left out of the offset. If they are still too large,
+    the dropped tables are left out too, and finally all tables.
     """
 
     def __init__(self, position: Position | None, bytes_max: int) -> None:

@@ -160,8 +160,8 @@ class Migrations:
     def _with_columns(self, table: TableId, known: KnownTable, columns: Mapping[str, ColumnType]) -> KnownTable:
         """Compare a known definition with new columns, and report the differences to the connector's history.
 
-        The reported differences are dropped columns, names whose case has changed, and changed kinds of type. Return
-        `known` with an updated list of dropped columns.
+        The reported differences are dropped columns, names whose case has changed, and changed kinds of type. Only
+        captured columns are reported. Return `known` with an updated list of dropped columns.
         """
         require_no_successor(self._settings, table, known.columns.keys(), columns.keys())
         spellings = {name.lower(): name for name in columns}

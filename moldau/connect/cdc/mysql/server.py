@@ -75,7 +75,10 @@ class Server:
         self._session_locks = dict.fromkeys(names)
 
     def connect(self) -> Connection:
-        """Open a connection and take a named lock on it, so that this connector's next task can find the session."""
+        """Open a connection.
+
+        After `take_over`, try to take a named lock, so that the next task can find the session.
+        """
         connection = Connection(self._settings)
         self._connections = [*(other for other in self._connections if other.driver.open), connection]
         for name, holder in self._session_locks.items():
@@ -125,7 +128,10 @@ class Server:
         return bool(tables or re.search(r"\b(SELECT|ALL PRIVILEGES)\b", grants))
 
     def may_read(self, table: TableId, columns: str = "*") -> bool:
-        """Return whether the user may select these columns. If the query fails for another reason, return True."""
+        """Return whether the user may select these columns.
+
+        Also return True if the query fails for another reason, such as a missing table. A lost connection raises.
+        """
         try:
             self.control.rows(f"SELECT {columns} FROM {quoted(*table)} LIMIT 0")
         except pymysql.MySQLError as error:
@@ -206,7 +212,8 @@ class Server:
     def mentions_later(self, file: str, pos: int, name: str) -> bool:
         """Return whether a statement after this binlog position may have changed the table `name`.
 
-        Also return True if too many events follow to check them all.
+        Also return True if the later events cannot all be checked: there are too many, they continue in another file,
+        or they cannot be decoded.
         """
         if self.log_end()[0] != order_of(file, pos)[0]:
             return True

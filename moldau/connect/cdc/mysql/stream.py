@@ -294,8 +294,9 @@ class Stream:
             for table in named:
                 self._migrations.cascades.changed_by_statement(table)
         elif kind == "TEMPORARY" and not settings.captures(statement.effects[0].table):
-            # Ignore DDL on temporary tables. Other DDL makes an incremental snapshot read its current chunk again.
-            # Temporary tables can be so frequent that the snapshot would never advance.
+            # Ignore a temporary table that does not have a captured table's name. Other DDL makes an incremental
+            # snapshot read its current chunk again. Temporary tables can be so frequent that the snapshot would never
+            # advance.
             return
         elif kind == "GRANT":  # new privileges may make more foreign keys visible in the catalog
             self._tables.forget_definitions()
@@ -328,7 +329,7 @@ class Stream:
             )
 
     def _is_unread(self, table: TableId) -> bool:
-        """Return whether a snapshot is running and has not begun to read this table.
+        """Return whether a running snapshot will read all of this table, and has not begun to read it.
 
         Changes to such a table are skipped, because the snapshot will include them.
         """

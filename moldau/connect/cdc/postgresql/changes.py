@@ -221,7 +221,10 @@ class ChangeDecoder:
         return is_repeated
 
     def _begin(self, data: bytes) -> list[SourceRecord]:
-        """Handle a BEGIN message. Return its transaction metadata record, if transaction metadata is enabled."""
+        """Handle a BEGIN message.
+
+        Return its transaction metadata record, if that is enabled and was not sent before.
+        """
         lsn, commit, time_us, xid = pgoutput.read_begin(data)
         live, resumed, context = self._live, self._resumed, self._context
         live.commit, live.changes, live.change_lsn = commit, 0, lsn
@@ -243,7 +246,10 @@ class ChangeDecoder:
         return [] if self._resumed else [record]
 
     def _commit(self, data: bytes) -> list[SourceRecord]:
-        """Handle a COMMIT message. Return its transaction metadata record, if transaction metadata is enabled."""
+        """Handle a COMMIT message.
+
+        Return its transaction metadata record, if that is enabled and was not sent before.
+        """
         live, transactions = self._live, self._context.transactions
         (end,) = pgoutput.read_commit(data)
         if self._deferrable.tables:
@@ -474,10 +480,10 @@ class ChangeDecoder:
         return []
 
     def _overtake_chunk(self, table: CapturedTable, old: RawRow | None, new: RawRow | None) -> None:
-        """Apply a streamed change to the snapshot rows that were read but not yet sent, by dropping or updating its
-        row.
+        """Drop or update a changed row in the snapshot chunk that was read but not yet sent.
 
-        Otherwise the incremental snapshot would send an outdated value.
+        Otherwise the incremental snapshot would send an outdated value. If the chunk's columns differ from the
+        change's, the whole chunk is discarded.
         """
         places, chunk_table = table.places(self.chunks.identity), self.chunks.table
         if places is None or chunk_table is None or chunk_table.names != table.names:

@@ -106,7 +106,10 @@ class Connections:
         return connection
 
     def configure(self, connection: Connection, *, replication: bool = False) -> None:
-        """Turn off the session's timeouts and set its text formats. Inside a transaction, a rollback undoes this."""
+        """Set the session's timeouts and text formats. Inside a transaction, a rollback undoes this.
+
+        Except on a replication connection, also run the user's initial statements and extend the search path.
+        """
         settings, version = self._settings, connection.info.server_version
         connection.execute("".join(f"SET {name} = 0;" for name, since in _TIME_LIMITS.items() if version >= since))
         if replication:

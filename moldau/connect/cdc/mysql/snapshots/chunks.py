@@ -81,9 +81,10 @@ class Chunks:
             self._end_view()
 
     def _begin_view(self) -> bool:
-        """Prepare a query, and return False if it would miss a transaction that was already streamed.
+        """Return False if a query would now miss a transaction that was already streamed.
 
-        The server sends a transaction in the binlog shortly before the transaction becomes visible to queries.
+        The server sends a transaction in the binlog shortly before the transaction becomes visible to queries. On
+        MariaDB, this method begins a transaction, so the caller must call `_end_view` afterwards.
         """
         streamed = self._streamed()
         if self._server.is_mariadb:

@@ -6,7 +6,7 @@ have all rows up to the cursor, as they were at that position.
 
 After a crash, a new view is opened. First the binlog is read up to the new view's position, skipping the changes of
 rows after the cursor. Then the view is read from the cursor on. In this way no row is sent twice, and no change of a
-row that was already sent is lost.
+row that was already sent is lost. A partly read table without a key has no cursor, and is read again from its start.
 
 The snapshot also continues in a new view if it blocks a schema change, or if a table was altered after the view began.
 """

@@ -41,7 +41,11 @@ _LONG_STATEMENTS = (
 def begin_snapshot(
     settings: BinlogSettings, server: Server, connection: Connection, captured: Callable[[], list[TableId]]
 ) -> Place:
-    """Begin a snapshot transaction, and return the binlog position that matches its view of the captured tables."""
+    """Begin a snapshot transaction, and return the binlog position that matches its view of the captured tables.
+
+    On MySQL with `snapshot.locking.mode=none`, the view may also have later changes. Otherwise, raise ConfigError if no
+    lock is granted in time.
+    """
     if server.is_mariadb and (view := server.begin_view(connection)):
         return server.place_at(view.file, view.pos)
     if settings.locking_mode == "none":

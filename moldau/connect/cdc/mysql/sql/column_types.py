@@ -100,6 +100,9 @@ def _kind(column: ColumnType) -> str:
 
 
 def _capacity(column: ColumnType, family: tuple[str, ...]) -> int:
-    """Return how many characters or bytes a text or binary column can hold. For TEXT(N) and BLOB(N), return N."""
+    """Return how many characters or bytes a text or binary column can hold.
+
+    For TEXT(N) and BLOB(N), return N, which is a lower bound.
+    """
     rank = family.index(column.name) - 1
     return column.size or (256**rank - 1)

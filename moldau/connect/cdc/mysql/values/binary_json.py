@@ -16,7 +16,7 @@ _DECIMAL, _DATE, _TIME, _DATETIMES = 246, 10, 11, (7, 12)  # the column types of
 
 
 def json_text(content: bytes) -> str:
-    """Convert a binary JSON value to text. Empty content gives "null", which is also how the server reads it."""
+    """Convert a binary JSON value to text. A NOT NULL column may be empty, which gives "null", as on the server."""
     return _value(content, content[0], 1) if content else "null"
 
 

@@ -50,7 +50,8 @@ class Charsets:
     def _translated(self, charset: str, known: dict[int, str], content: bytes) -> str:
         """Decode text in a non-Unicode character set.
 
-        The server is asked to convert each character once. `known` caches its answers.
+        `known` caches the server's conversion of each character. If Python cannot split the text into characters, the
+        server converts the whole text.
         """
         codec = _MULTIBYTE.get(charset, "latin-1")
         try:
