@@ -128,8 +128,8 @@ class SQLite(Database):
     def jdbc_time(self, table: SqlTable, time: Column, column: TypeEngine[Any], at: datetime) -> Any:
         """Convert the instant `at` to a value that can be compared with the time column.
 
-        If the column holds text, return the column's latest value at or before `at`. Otherwise return `at` as
-        milliseconds since 1970.
+        If the column holds text, return the column's latest value at or before `at`. If there is no such text, return
+        `at` as milliseconds since 1970.
         """
         del column
         # SQLite compares text character by character, so the time must be in the column's own format.

@@ -268,7 +268,10 @@ class Chain:
             self._warn_of_unparsed_lines()
 
     def _warn_of_unparsed_lines(self) -> None:
-        """Warn once if a line could not be parsed. Such a line may still contain data that should have been removed."""
+        """Warn once that a line was not parsed, and may still contain data that should have been removed.
+
+        The source's parser and the Parse transform count such lines.
+        """
         counters = ["unparsed_lines", *(f"transforms.{step.name}.unparsed_lines" for step in self.steps)]
         if any(map(self.counts.get, counters)):
             self._warns_of_unparsed = False
@@ -289,7 +292,10 @@ def _enters_as_log(record: Record) -> bool:
 
 
 def _reshaped(records: SameKeyRecords, steps: Sequence[Step]) -> tuple[SameKeyRecords, int]:
-    """Apply the leading steps that can work on JSON without decoding it. Return the result and their count."""
+    """Apply the leading steps that can work on JSON without decoding it.
+
+    Return the resulting records and the number of steps that were applied.
+    """
     reshapes = []
     for step in steps:
         if step.transform.reshape is None or step.predicate is not None or step.transform.changes_removed:

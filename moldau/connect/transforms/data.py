@@ -42,7 +42,10 @@ def field_schema(schema: Schema, name: str) -> Schema:
 
 
 def struct_like(schema: Schema, fields: Iterable[tuple[str, Schema]], *, optional: bool = False) -> Schema:
-    """Return a struct schema with these fields and the metadata of `schema`. Duplicates raise TransformFailed."""
+    """Return a struct schema with these fields and the name, version, doc and parameters of `schema`.
+
+    Raise TransformFailed if two fields have the same name.
+    """
     by_name: dict[str, Schema] = {}
     for name, field in fields:
         if name in by_name:

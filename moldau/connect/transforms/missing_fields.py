@@ -43,7 +43,7 @@ class MissingFields:
         }
 
     def look_at(self, values: Iterable[Any]) -> None:
-        """Record which fields occur in these record keys or values."""
+        """Record which fields occur in these record keys or values. Warn once `most_records` were seen."""
         for value in values:
             if not self.unseen:
                 return
@@ -62,7 +62,7 @@ class MissingFields:
                 self.warn()
 
     def warn(self) -> None:
-        """Warn about the fields that have not occurred, and stop checking. If no record was seen, log nothing."""
+        """Warn about the fields that have not occurred, and stop checking. If no record was seen, do nothing."""
         if not self.records:
             return
         for field in self.unseen:

@@ -214,7 +214,11 @@ class Copy:
 
     @property
     def hashes_on_servers(self) -> bool:
-        """Whether the databases can hash the rows themselves. This requires that the connectors change no values."""
+        """Whether the databases can hash the rows themselves.
+
+        Rows with the same texts in both databases must be certain to be what the sink should have written. Masks, time
+        zones and transforms that change values rule that out.
+        """
         if self.absent or self.origins_failed or any(self._normalizers[: self.width]):
             return False
         kinds = {self._table.kinds[column] for column in self.columns}
@@ -332,7 +336,8 @@ class Copy:
     def look_up(self, identities: Collection[Texts], range_rows: int) -> tuple[RowsByIdentity, RowsByIdentity]:
         """Look up rows by their identifying columns, in the source and in the target table.
 
-        Return each row as one digest per column.
+        Return the source's rows and the target's rows by identity. A row has one digest for each column that is not
+        part of its identity.
         """
         source: RowsByIdentity = defaultdict(list)
         target: RowsByIdentity = defaultdict(list)

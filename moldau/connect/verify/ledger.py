@@ -59,7 +59,7 @@ class Ledger:
         self._bytes = 0
 
     def settle(self) -> int:
-        """Collect the ids of the rows that differ, and return their number. Call this after the last `add`."""
+        """Collect the identities whose rows differ, and return their number. Call this after the last `add`."""
         self._spill()
         self._file.executescript("""
             CREATE TABLE unmatched AS SELECT DISTINCT identity FROM (

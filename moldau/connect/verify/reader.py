@@ -101,7 +101,7 @@ class TableReader(ABC):
         return (int(rows), int(total or 0)) if rows == hashes else None
 
     def pieces(self, rows: int) -> Iterator[str]:
-        """Return conditions that divide the table into disjoint parts of about `rows` rows each."""
+        """Return conditions that together select each row once, in parts of about `rows` rows if possible."""
         if not self.range_columns:
             return self.keyless_pieces(rows)
         return (self.within(self.range_columns, key_range) for key_range in self.ranges(rows))

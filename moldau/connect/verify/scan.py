@@ -72,7 +72,7 @@ class Scan:
     def _by_rows(self) -> None:
         """Record the hashes of all source and target rows, so that they can be matched.
 
-        Source and target are read alternately, so that most rows are matched before they would spill to disk.
+        Source and target are read alternately, so that rows in the same order are matched in memory.
         """
         copy, rows = self._copy, self._range_rows
         sources = ((feed, piece) for feed in copy.feeds for piece in feed.table.reader.pieces(rows))

@@ -35,7 +35,8 @@ class SourceTable(Protocol):
     heirs: Sequence[str]  # the names of the child tables that inherit from this table
 
     @property
-    def events(self) -> TableEvents: ...
+    def events(self) -> TableEvents:
+        """The builder of this table's change events."""
 
     def rows(self, texts: Sequence[str], condition: str, limit: int | None = None) -> Iterator[SourceRow]:
         """Yield the rows that match a condition, together with the results of the SQL expressions in `texts`.
@@ -64,7 +65,8 @@ class TargetDatabase(ABC):
         self.database = database
 
     @abstractmethod
-    def reader(self, table: SqlTable) -> TableReader: ...
+    def reader(self, table: SqlTable) -> TableReader:
+        """Return a reader of the table's rows as texts or hashes."""
 
     def without_children(self, table: SqlTable, children: Collection[str]) -> str | None:
         """Return a SQL condition that excludes the rows of the named child tables, or None if none is needed."""

@@ -4,7 +4,7 @@ Such a row, a *suspect*, is looked up repeatedly in both databases. It matches a
 version that the source row had during that time.
 
 A row that never matches is reported as `changing` if it changed on both sides, and lag can explain every differing
-column. If it changed only in the source, it is reported as `different`.
+column. Otherwise it is reported as `missing`, `extra` or `different`.
 """
 
 from __future__ import annotations
@@ -85,7 +85,10 @@ class Suspect:
         return _differing(self._source.rows, self._target.rows)
 
     def columns(self, names: Sequence[str]) -> list[str]:
-        """Return the names of the columns that differ between the source and the target."""
+        """Return the names of the columns that differ between the source and the target.
+
+        The list is empty if the two sides have different numbers of rows.
+        """
         differing = self._differing if len(self._source.rows) == len(self._target.rows) else 0
         return [name for index, name in enumerate(names) if differing >> index & 1]
 

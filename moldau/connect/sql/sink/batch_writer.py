@@ -275,7 +275,10 @@ class BatchWriter:
             )
 
     def _keyless_rows(self, event: SinkRecord, operation: str) -> Iterator[SinkRecord]:
-        """For a change event without a key, yield the row to delete and then the row to insert."""
+        """For a change event without a key, yield the row to delete and then the row to insert, if it has them.
+
+        Raise ValueError if the old row is needed and the event lacks it.
+        """
         before, after = event.value.get("before") or {}, event.value.get("after")
         flat = structs.replace(event, value_schema=row_schema(event))
         if operation == "u" or (operation == "d" and self._is_enabled(self._options.deletes, "delete")):
@@ -354,7 +357,7 @@ def _has_lost_key(record: SinkRecord) -> bool:
 def _with_flatness(events: _Events, stored: set[EventKind]) -> Iterator[tuple[bool, SinkRecord, EventKind | None]]:
     """Yield each event with a flag that says whether to write it as a plain row.
 
-    A tombstone gets the flag of the record before it.
+    A tombstone gets the flag of the record before it, or True if it comes first.
     """
     is_flat = True
     for record, kind in events:

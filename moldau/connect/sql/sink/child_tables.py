@@ -32,7 +32,7 @@ class Children(NamedTuple):
     """Describes the child tables of a table: the tables that refer to it with a cascading foreign key."""
 
     has_copies: bool
-    has_own: bool  # whether a child has rows but is not a copy of a captured table
+    has_own: bool  # whether a child that is not a copy has rows, or cannot be read
     lose_gone_rows: bool  # whether a new snapshot would delete stale rows from every captured child table
 
 

@@ -63,7 +63,7 @@ class ColumnMeanings:
             self._checked.add(form)
 
     def _has_base64(self, table: SqlTable, column: str, schema: Schema) -> bool:
-        """Return whether the column holds Base64 text for a field of decimals or bits.
+        """Return whether a sample value of the column looks like Base64, although its field has decimals or bits.
 
         Earlier releases stored such text, because JSON records did not carry their types in a header.
         """

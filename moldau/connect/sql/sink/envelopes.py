@@ -52,7 +52,7 @@ def event_kind(record: SinkRecord) -> EventKind | None:
 
 
 def with_carrier_source(record: SinkRecord) -> SinkRecord:
-    """Convert a tombstone with a snapshot header to a delete event. Leave other records unchanged.
+    """Convert a tombstone whose snapshot header names a source to a delete event. Leave other records unchanged.
 
     Unlike a tombstone, a delete event names its source table, which the sink needs to choose the target table.
     """

@@ -39,7 +39,10 @@ class Explanations:
         self._retyped = RetypedColumns(database, options)
 
     def enter(self, name: TableName) -> None:
-        """Note that the following writes, and thus their errors, belong to this table."""
+        """Wait for the previous table's pending statements, and attribute later errors to this table.
+
+        Call this before writing to a table.
+        """
         if name != self.table:
             # Finish pending statements first, so that their errors are attributed to the previous table.
             self._db.finish()

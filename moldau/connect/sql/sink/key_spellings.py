@@ -28,7 +28,10 @@ class KeySpellings:
         return table.name not in self._warnings.logged and not {*key_columns}.isdisjoint(self._db.loose_columns(table))
 
     def check(self, table: SqlTable, key_columns: Sequence[str], keys: Rows, *, is_captured: bool) -> None:
-        """Warn if upserting these keys would overwrite a row whose key is spelled differently."""
+        """Warn if upserting these keys would overwrite a row whose key is spelled differently.
+
+        Call this before the upsert.
+        """
         loose = self._db.loose_columns(table)
         places = [at for at, column in enumerate(key_columns) if column in loose]
 

@@ -64,8 +64,8 @@ class LogColumns:
     ) -> Collection[str]:
         """Return the fields that must have a column, and try to add columns for the optional ones.
 
-        A field is optional if all the records that have it are log records. `types_of` takes field names and returns
-        their column types.
+        A field can be optional only if it is not in the key, and all the records that have it are log records.
+        `types_of` takes field names and returns their column types.
         """
         table = self._tables.get(name)
         missing = _without_column(table, fields)
@@ -175,8 +175,8 @@ class LogColumns:
     ) -> tuple[dict[str, Any], dict[str, Any]]:
         """Split a log row into the fields to write and the values that the table cannot store.
 
-        A field such as `level` is dropped entirely if the table uses its column for something else. All omitted values
-        are counted.
+        A field such as `level` is dropped entirely if the table uses its column for something else. Omitted values are
+        counted, except for nulls.
         """
         misfits = self._misfitting(table, row, lambda field: [row[field]]).difference(keys)
         lost = {field: row[field] for field in sorted(misfits) if row[field] is not None}
@@ -196,9 +196,9 @@ class LogColumns:
     def _misfitting(self, table: SqlTable | None, fields: Collection[str], values_of: _ValuesOf) -> set[str]:
         """Return the fields that the table cannot store.
 
-        There are three causes: the field's name is invalid, its column is a generated column, or its values do not fit
-        the column. The last cause applies only to fields like `level`, which the log parser has copied to a standard
-        field.
+        There are three causes: the field's name is invalid, the database generates its column's values, or its values
+        do not fit the column. The last cause applies only to fields like `level`, which the log parser has copied to a
+        standard field.
         """
         misfits = set(filter(self._tables.column_name_problem, _without_column(table, fields)))
         if table is not None:

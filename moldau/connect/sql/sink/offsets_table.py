@@ -130,10 +130,7 @@ class SinkOffsetsTable:
             self._db.connection.execute(OFFSETS.insert().values(row))
 
     def rounds(self) -> bool:
-        """Return whether the database may round values to fit a column.
-
-        This is true if the sink first ran in an earlier release, which always allowed rounding.
-        """
+        """Return whether the connector first ran in an earlier release that let columns round values."""
         rows = sa.select(OFFSETS.c.topic).where(self._is_own, ~_IS_WRITER)
         with self._db.transaction():
             topics = self._db.connection.scalars(rows).all()

@@ -74,7 +74,10 @@ class OwnColumns:
         return None if own_ms is None or common_ms is None else zone_offset_ms(own_ms, common_ms)
 
     def _find(self, table: SqlTable) -> frozenset[str]:
-        """Return the log fields whose column has a default or a constraint, and holds no log values yet."""
+        """Return the log fields whose column has a default or a constraint, and holds no log values yet.
+
+        For a new sink, the result is empty.
+        """
         columns = {field: column for field in REPEATED_FIELDS if (column := table.column(field)) is not None}
         defaults = self._db.constrained(table, columns.values()) if columns and not table.traits.is_view else {}
         self.has_met_constraint |= bool(defaults)

@@ -72,7 +72,10 @@ class ReplicaMode:
         self._is_on = None if self._has_switched else False
 
     def runs(self, table: SqlTable, records: Sequence[SinkRecord]) -> Iterator[slice]:
-        """Yield consecutive slices of the records, turning foreign keys off or on as each slice needs."""
+        """Yield consecutive slices of the records, turning foreign keys off or on as each slice needs.
+
+        Raise UnusableTable if a key change would cascade, because the user may not turn off foreign keys.
+        """
         traits = table.traits
         if not (self._applies(table) and traits.cascades and self._setting == "auto"):
             self.enter(table)

@@ -256,7 +256,7 @@ class RowWriter:
         return self._has_row(table, fields)
 
     def differs(self, name: TableName, record: SinkRecord) -> bool:
-        """Return whether the table has a row with the captured record's key, but with different values."""
+        """Return whether the row with the captured record's key is known to have different values."""
         table, (fields, key) = self._tables.get(name), change_of(self._options, record)
         if table is None or not fields or None in key.values() or not all(map(table.column, key)):
             return False
@@ -581,9 +581,10 @@ class RowWriter:
     def _fill(
         self, schemas: Sequence[Mapping[str, Schema]], topic: str, table: SqlTable, fields: Sequence[str]
     ) -> None:
-        """Set newly added NOT NULL columns to their defaults in all existing rows.
+        """Fill newly added columns with their defaults in all existing rows, if they are NOT NULL in the source.
 
-        The source database has filled its own rows in the same way, without producing change events.
+        The source database has filled its own rows in the same way, without producing change events. If the source
+        column is nullable, or several sources share the table, only a warning is logged.
         """
         for field in fields:
             schema = _first(schemas, field)

@@ -29,7 +29,7 @@ def runs(changes: Sequence[RowChange]) -> list[list[RowChange]]:
 
 
 def by_key(changes: Sequence[RowChange], keys: Sequence[Hashable] | None) -> list[list[RowChange]]:
-    """Group changes into as few statements as possible, keeping only the order within each key.
+    """Group changes into fewer statements than `runs` does, keeping only the order within each key.
 
     This is valid only for a table whose rows do not affect each other.
     """

@@ -41,8 +41,8 @@ class UnusableTable(ConnectorTaskFailed):
 class NeedsDdl(Exception):
     """Requests that a DDL statement be run outside the batch's transaction.
 
-    Some databases commit the open transaction when they run DDL. The caller therefore rolls back, calls
-    `TargetTables.run`, and tries the batch again.
+    Some databases commit the open transaction when they run DDL, which would commit the offsets before their rows. The
+    caller therefore rolls back, calls `TargetTables.run`, and tries the batch again.
     """
 
     def __init__(self, what: Hashable, ddl: Callable[[], None]) -> None:
@@ -124,7 +124,10 @@ class TargetTables:
         return TableName(schema or None, table)
 
     def identifier(self, name: str) -> str:
-        """Return a name as the database stores it. If quoting is off, apply the rules for unquoted names."""
+        """Return a name as the database stores it. If quoting is off, apply the rules for unquoted names.
+
+        The result must still be quoted in statements.
+        """
         if self._options.quotes:
             return name
         quoted = _QUOTED.fullmatch(name)
@@ -290,7 +293,7 @@ class TargetTables:
         """Alter the table with these statements, and return its new description.
 
         If the table has changed since it was described, the statements are skipped. Raise ValueError if the settings do
-        not allow schema changes.
+        not allow schema changes, and NeedsMigration if the database has no transactional DDL.
         """
         name = table.name
         if (current := self.current(table)) is not table:

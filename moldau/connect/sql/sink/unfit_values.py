@@ -1,7 +1,7 @@
 """Stores a log record even if one of its values does not fit its column.
 
-If the value is a fraction or is too large for an integer column, the column is widened. Any other value that does not
-fit moves into the text column `moldau_unfit`, as JSON.
+A BIGINT column is widened, if possible, for a fraction or a larger number. Any other value that does not fit moves into
+the text column `moldau_unfit`, as JSON.
 
 If the server rejects a whole row for its size, nesting or character set, the row is "packed": all fields except the
 key, `timestamp` and `severity` move into `moldau_unfit`.

@@ -47,7 +47,7 @@ class WrongCopies:
         self._may_exist = True
 
     def add(self, table: TableName, cause: str, record: SinkRecord, count: int) -> None:
-        """Mark a table as wrong, because it has missed `count` changes. `record` is the last missed change."""
+        """Count the changes that a table has missed, and mark it as wrong. `record` is the last missed change."""
         self._counts[cause] += count
         self._may_exist, mark = True, find_mark(record.headers)
         key = {"connector": self._connector, "topic": f"{_PREFIX} {cause} {table}", "partition": record.partition}

@@ -137,7 +137,7 @@ class SqlSource(SqlSourceSettings, SourceConnector):
                 return batch
 
     def _rounds(self) -> Iterator[SourceBatch | None]:
-        """Yield a batch from each table in turn, without end.
+        """Yield a batch from each table in turn, without end. In bulk mode, read each table to its end first.
 
         Yield None to request a pause: after a pass over all tables that found no rows, and after every pass in bulk
         mode.

@@ -346,7 +346,10 @@ class IncrementingPoller(TablePoller):
             self._settling = WriterBarrier(max(seen), writers, time.monotonic())
 
     def _is_settled(self) -> bool:
-        """Return whether the transactions from `_begin_to_settle` have ended, so that all their rows are visible."""
+        """Return whether the transactions from `_begin_to_settle` have ended and the minimum wait is over.
+
+        The next snapshot then has all their rows.
+        """
         if self._settling is None:
             return False
         writers = self._from.writers(self._name)

@@ -1,7 +1,7 @@
 """Buffers rows for a source that polls a table by an unindexed column.
 
-Such a query scans and sorts the whole table, however few rows it requests. Each query therefore requests several times
-as many rows as the last one, up to a memory limit.
+Such a query scans and sorts the whole table, however few rows it requests. After a query that reaches its limit, the
+next query therefore requests several times as many rows, up to a memory limit.
 """
 
 from __future__ import annotations

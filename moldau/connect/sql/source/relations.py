@@ -32,7 +32,11 @@ Columns = list[tuple[str, TypeEngine[Any]]]
 
 
 class QueryResult(SqlTable):
-    """The columns of a query's result. `sources` lists the tables that the query reads."""
+    """The columns of a query's result.
+
+    `sources` lists the tables whose writers can add rows to the result. They are known only in PostgreSQL. In other
+    databases, `sources` holds the query itself.
+    """
 
     sources: tuple[TableName, ...] = ()
 

@@ -79,8 +79,8 @@ class TableSelection(NamedTuple):
     def tables(self, database: Database, is_readable: Callable[[TableName], bool] = lambda _: True) -> list[TableName]:
         """Return the tables that the settings select. Call this in a transaction.
 
-        A table partition is left out if its parent table is selected and passes `is_readable`, because the parent
-        returns the same rows. Raise ValueError if a table in the whitelist does not exist.
+        Without a whitelist, a table partition is left out if its parent table is selected and passes `is_readable`,
+        because the parent returns the same rows. Raise ValueError if a table in the whitelist does not exist.
         """
         if not _is_like(self.catalog_pattern, database.catalog):
             raise ValueError(f"catalog.pattern does not match {database.catalog}, the database of connection.url")

@@ -220,7 +220,10 @@ class SqlSourceSettings(JdbcSettings):
         return TableSelection(*lists, self.schema_pattern, self.catalog_pattern, self.types, self.quoting == "never")
 
     def poller_settings(self, database: Database, name: TableName) -> PollerSettings:
-        """Return the polling settings for a table. Raise ValueError if its column mapping is not unique."""
+        """Return the polling settings for a table.
+
+        Raise ValueError if a column mapping has no entry for the table, or several.
+        """
         counting, timestamps = self.counting, self.timestamps
         if self.counting_by_table and "incrementing" in self.mode:
             [counting] = mapped_columns(column_mapping(self.counting_by_table), database, name)

@@ -205,7 +205,10 @@ class EventRouter(Transform):
         return value, self._schemas.shared(struct_like(Schema("struct", name=name, version=version), fields))
 
     def _timestamp(self, row: _Row, processed_ms: int | None) -> int | None:
-        """Return the event's time in milliseconds from the configured column, or else `processed_ms`."""
+        """Return the event's time in milliseconds from the configured column, or else `processed_ms`.
+
+        Raise TransformFailed if the value is not a datetime, and no schema gives its unit.
+        """
         value, schema = (None, None) if self.time_column is None else row.get(self.time_column)
         if value is None:
             return processed_ms

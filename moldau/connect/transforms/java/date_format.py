@@ -170,7 +170,10 @@ def _day_number(year: int, month: int, day: int) -> int:
 
 
 def _date_of(day: int) -> tuple[int, int, int]:
-    """Return the year, month and day for a number of days since 1970, using the Julian calendar before 1582."""
+    """Return the year, month and day for a number of days since 1970.
+
+    Dates before 15 October 1582 are Julian.
+    """
     centuries, days = 0, day + _JULIAN_DAY_1970 + 32_082
     if day >= _GREGORIAN_FROM:
         days -= 38

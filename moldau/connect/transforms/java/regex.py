@@ -27,7 +27,10 @@ class Rewriter:
     """Rewrites the names that a pattern matches completely. The replacement refers to groups as `$1` and `${name}`."""
 
     def __init__(self, pattern: tuple[str, str], replacement: tuple[str, str], timeout_ms: int) -> None:
-        """Compile the pattern and replacement, each given as (setting name, value). May raise BadSettings."""
+        """Compile the pattern and replacement, each given as (setting name, value).
+
+        Raise BadSettings if either is invalid.
+        """
         self._pattern = compile_pattern(*pattern, timeout_ms)
         with checking(replacement[0]):
             self._template = "".join(map(self._translated, _REFERENCE.finditer(replacement[1])))

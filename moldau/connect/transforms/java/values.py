@@ -56,7 +56,10 @@ def exact_float32(number: float) -> float:
 
 
 def float32(number: float) -> float:
-    """Round a number to the nearest 32-bit float, in the shortest decimal form that identifies it."""
+    """Round a number to the nearest 32-bit float, in the shortest decimal form that identifies it.
+
+    Records hold 32-bit floats in this form.
+    """
     return shortest_float(exact_float32(number))
 
 

@@ -115,7 +115,7 @@ class InsertField(ReadsStructs):
     def _reshape(self, fields: dict[str, Any], topic: str) -> dict[str, Any]:
         """Add the configured fields to all records of a JSON batch at once.
 
-        `fields` maps each field name to a column of the batch, not to one record's value.
+        `fields` maps each field name to a column of the batch or to a constant, not to one record's value.
         """
         self._insert(fields, Record(topic, None), False)
         return fields
@@ -225,8 +225,8 @@ class _RemovesFields(MasksCopies, ReadsStructs, DataTransform):
 class MaskField(_RemovesFields):
     """Replaces fields by the empty value of their type, or by a fixed replacement.
 
-    It fails on a tombstone. In a log record, it also removes the field's subfields, and masks its value in other
-    fields. `copies=keep` gives Java's result.
+    It fails on a tombstone. In a log record, it also masks the field's subfields, and masks its value in other fields.
+    `copies=keep` gives Java's result.
     """
 
     fields = Setting("fields", list[str], doc="The fields to mask.")
@@ -280,7 +280,7 @@ class MaskField(_RemovesFields):
     def _reshape(self, fields: dict[str, Any], topic: str) -> dict[str, Any]:
         """Mask fields in a whole JSON batch. Raise ValueError if each record needs separate handling.
 
-        `fields` maps each field name to a column of the batch, not to one record's value.
+        `fields` maps each field name to a column of the batch or to a constant, not to one record's value.
         """
         del topic
         if self._removal.applies_to(fields):
@@ -317,8 +317,8 @@ class ReplaceField(_RemovesFields):
     """Removes and renames fields.
 
     Without a schema, if two fields get the same name, one of them is lost. This causes a warning, but is not counted.
-    In a log record, the renamed field stays. As with `MaskField`, removing a field of a log record also removes its
-    subfields, and masks its value in other fields.
+    In a log record, the renamed field stays. Removing a field of a log record also removes its subfields, and masks its
+    value in other fields.
     """
 
     exclude = Setting("exclude", list[str], None, doc="The fields to remove.")
@@ -424,7 +424,10 @@ class ReplaceField(_RemovesFields):
         return [name for name in fields if name not in included or name in excluded]
 
     def _reshape(self, fields: dict[str, Any], topic: str) -> dict[str, Any]:
-        """Remove and rename fields in a whole JSON batch. Each value in `fields` stands for one column of the batch."""
+        """Remove and rename fields in a whole JSON batch. Raise ValueError if each record needs separate handling.
+
+        Each value in `fields` is a column of the batch, or a constant.
+        """
         del topic
         if self._removal.applies_to(fields):
             names = self._removed_names(fields)

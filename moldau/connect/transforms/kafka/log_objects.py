@@ -1,4 +1,7 @@
-"""Lets Kafka's transforms treat the flattened fields of a log record, such as `user.id`, as one object."""
+"""Lets Kafka's transforms treat the flattened fields of a log record, such as `user.id`, as one object.
+
+Other records get the same result as in Java.
+"""
 
 from __future__ import annotations
 

@@ -86,7 +86,7 @@ class TimestampConverter(ReadsStructs, DataTransform):
         """Convert a numeric timestamp to a datetime if its schema names another unit than `unix.precision`.
 
         The schema is trusted over the setting. A database column's unit changes when its precision is altered, and only
-        the schema shows that.
+        the schema shows that. With `target.type=unix`, the value is returned unchanged.
         """
         per_second = UNITS_PER_SECOND.get(schema.name, self._per_second)
         if per_second == self._per_second or self.target == "unix" or type(value) is not int:
@@ -96,7 +96,10 @@ class TimestampConverter(ReadsStructs, DataTransform):
         return datetime_of(truncated_division(value * 1000, per_second))
 
     def _converted(self, value: Any) -> Any:
-        """Convert a time to the configured target type, and report if digits below a millisecond are lost."""
+        """Convert a time to the configured target type.
+
+        Report the loss of digits below a millisecond if the target type could have held them.
+        """
         if value is None:
             return None
         millis = self._millis(value)

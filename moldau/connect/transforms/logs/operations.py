@@ -81,7 +81,7 @@ def as_text(value: Any) -> str | None:
 def is_true(value: Any) -> bool:
     """Return whether a value is true by Python's rules, except that the text "false" is false.
 
-    The exception is needed because logfmt and CSV have no booleans.
+    The exception is needed because logfmt, CSV and headers have no booleans. The text may be in any letter case.
     """
     return bool(value) and not (type(value) is str and len(value) == 5 and value.lower() == "false")
 

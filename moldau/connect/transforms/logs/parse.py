@@ -86,7 +86,7 @@ class Parse(ParserSettings, Transform):
 def _merged(value: dict[str, Any], line: ParsedLine, text: str, field: str) -> dict[str, Any]:
     """Merge the result of parsing `text` into a copy of `value`.
 
-    The parsed time and severity replace the existing ones. `message` is replaced only if it is the field that was
+    A time or severity in the text replaces the existing one. `message` is replaced only if it is the field that was
     parsed. If `value` already has the name of another parsed field, an underscore is added to that field's name.
     """
     merged, fields = dict(value), line.fields

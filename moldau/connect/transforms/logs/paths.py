@@ -92,7 +92,10 @@ def moves_object(old: str, new: str, later_fields: Collection[str]) -> bool:
 
 
 def parts_of(fields: dict[str, Any], name: str) -> dict[str, Any]:
-    """Return the flattened subfields of `name`, which may be nested. For `http`, `http.status` becomes `status`."""
+    """Return the flattened subfields of `name`, without their prefix. For `http`, `http.status` becomes `status`.
+
+    The subfields may be inside a struct, such as the target field of Parse.
+    """
     first, dot, rest = name.partition(".")
     nested = parts_of(fields[first], rest) if dot and type(fields.get(first)) is dict else None
     return nested or {part[len(name) + 1 :]: fields[part] for part in part_names(fields, name)}

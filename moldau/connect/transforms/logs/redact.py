@@ -66,7 +66,10 @@ class _KeyedHash:
         self._key = key.encode()
 
     def text(self, name: str, match: str) -> str:
-        """Return the hash that replaces a match. Different spellings of the same value get the same hash."""
+        """Return the hash that replaces a match.
+
+        Different spellings of the same card number, IBAN, phone number or email address get the same hash.
+        """
         if name in ("card", "iban", "phone"):
             match = _SEPARATORS.sub("", match)
         elif name == "email":
@@ -339,7 +342,10 @@ class Redact(MasksCopies, LogTransform):
         return self._redactor.fields(fields, redact, names=inside_chosen)
 
     def _key(self, key: Any, counts: Counter[str], records: int) -> Any:
-        """Return the key, redacted if that is enabled. Otherwise count and warn about any match in it."""
+        """Return the key, redacted if that is enabled.
+
+        A match that stays in the key is counted and causes a warning, unless `keys` is set to false.
+        """
         if key is None or not (self._redacts_keys or self._checks_keys):
             return key
         before = counts.copy()

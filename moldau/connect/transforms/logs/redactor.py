@@ -41,9 +41,11 @@ _MOST_HINTS = 32
 class Replacer(Protocol):
     """Provides the replacement for a match of the detector `name`."""
 
-    def text(self, name: str, match: str, /) -> str: ...
+    def text(self, name: str, match: str, /) -> str:
+        """Return the text that replaces a match of the detector `name`."""
 
-    def number(self, match: str, /) -> int: ...
+    def number(self, match: str, /) -> int:
+        """Return the integer that replaces a number. `match` is that number as text."""
 
 
 class Redactor:
@@ -115,7 +117,10 @@ class Redactor:
         return content
 
     def value(self, value: Any, is_secret: bool = False) -> Any:
-        """Return a value of any type with its matches replaced. With `is_secret`, all of its content is replaced."""
+        """Return a value of any type with its matches replaced.
+
+        With `is_secret`, each number and non-empty text in the value is replaced entirely.
+        """
         if isinstance(value, str):
             return self._secret(value) if is_secret else self.text(value)
         if isinstance(value, dict):
@@ -192,7 +197,10 @@ class Redactor:
         return {(start, -negated_end): name for start, negated_end, name, _ in self._find(text)}
 
     def _find(self, text: str) -> list[tuple[int, int, str, str]]:
-        """Return (start, -end, detector name, decoded text) for each match. Sorting puts longer matches first."""
+        """Return (start, -end, detector name, decoded text) for each match.
+
+        The end is negated so that, among matches with the same start, the longest sorts first.
+        """
         forms = decoded_forms(text)
         detectors = [detector for detector in self._detectors if len(text) >= detector.shortest]
         if not forms:  # a fast path for text without escapes

@@ -207,7 +207,11 @@ class _Windowed(LogTransform):
         """Return the hash by which records are grouped, or None if the record always passes."""
 
     @abstractmethod
-    def _admits(self, identity: bytes, time_ms: float | None, record: Record) -> bool: ...
+    def _admits(self, identity: bytes, time_ms: float | None, record: Record) -> bool:
+        """Update the state with a record, and return whether the record passes.
+
+        `time_ms` is None if the record has no time.
+        """
 
     def apply(self, record: Record) -> Record | None:
         facts = self._facts(record.value, record)
@@ -310,7 +314,10 @@ class Throttle(_Windowed):
         return b"" if key is None else _digest(key)
 
     def _admits(self, identity: bytes, time_ms: float | None, record: Record) -> bool:
-        """Count the record in its key's time window, and return whether it is within the limit."""
+        """Count the record in its key's time window, and return whether it is within the limit.
+
+        A record without a time always passes.
+        """
         if time_ms is None:  # let it pass, because using the current time would throttle a backlog
             self.counts["without_time"] += 1
             if not self._warnings.logged:

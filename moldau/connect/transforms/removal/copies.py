@@ -86,7 +86,10 @@ def neighbours_of(fields: Mapping[Any, Any]) -> dict[Any, list[str]]:
 
 
 def unused_name(name: Any, used: Counter[Any]) -> Any:
-    """Return `name`, with a number appended if it is already in `used`, and mark the result as used."""
+    """Return `name`, with a number appended if it is already in `used`, and mark the result as used.
+
+    Masking can give two fields the same name. The number keeps one from replacing the other.
+    """
     unique = name
     while used[unique]:
         used[name] += 1
@@ -103,8 +106,8 @@ class Copies:
     `kept` are the remaining fields. The fields in `parsed_fields` are searched in the same way as the field `message`.
 
     If a field's whole value equals a removed value, the user may want to keep it. Such a field is masked if
-    `masks_equal` is set, and otherwise only listed in `equal_fields`. A number shorter than `shortest_number` is always
-    listed instead of masked, because it may be equal by chance.
+    `masks_equal` is set, and otherwise only listed in `equal_fields`. A number shorter than `shortest_number` is never
+    masked in this way, because it may be equal by chance.
     """
 
     values: Sequence[RemovedValue]

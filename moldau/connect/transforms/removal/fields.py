@@ -62,7 +62,8 @@ _KUBERNETES_LABEL = re.compile(r"(?:kubernetes|k8s)\.(?:\w+\.)?\w*labels(?:\.|$)
 # The source sets these fields itself. If a line has its own `host`, the parser stores it as `host_`. Normally a name
 # such as `user_` is a second occurrence of `user`, but `host_` is unrelated to the source's `host`.
 _SOURCE_FIELDS = COMMON.union(ORIGIN_FIELDS)
-# A number with fewer digits is not masked: it is too often equal by chance, and its mask 0 would look like real data.
+# A numeric field that equals a removed value is masked only if it has at least this many characters. A shorter number
+# is too often equal by chance, and its mask 0 would look like real data.
 _SHORTEST_NUMBER = 9
 
 
@@ -103,7 +104,10 @@ class MasksCopies(Transform):
         return UNPARSED if UNPARSED in fields else "message"
 
     def searched(self, texts: Collection[str]) -> Collection[str]:
-        """Return the texts to search for, limited to the longest ones because each costs a pass over the record."""
+        """Return the texts to search for: at most `copies.max.values`, preferring the longest.
+
+        Each text costs a pass over the record. The omitted texts are counted.
+        """
         if len(texts) <= self.most_values:
             return texts
         self.counts["values_not_searched"] += len(texts) - self.most_values

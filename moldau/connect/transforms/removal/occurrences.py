@@ -36,7 +36,10 @@ class SearchedText:
         return next(self.find(value), None) is not None
 
     def find(self, value: str, *, is_number: bool = False, within_words: bool = False) -> Iterator[Span]:
-        """Yield the spans of `value`. With `is_number`, leading zeros and trailing decimal zeros are included."""
+        """Yield the spans of `value`. A match within a longer word counts only with `within_words`.
+
+        With `is_number`, leading zeros and trailing decimal zeros are included.
+        """
         for form in (*self._forms, self._query) if " " in value and "+" in self._url.text else self._forms:
             text, end = form.text, 0
             while (start := text.find(value, end)) >= 0:

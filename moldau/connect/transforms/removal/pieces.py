@@ -31,7 +31,10 @@ class SplitLines:
     """Remembers how each long text ended, because the next record of the same file or sender may continue it."""
 
     def __init__(self, *, follows_keys: bool = False) -> None:
-        """Start with no remembered text. `follows_keys` also tracks PEM private keys that span several records."""
+        """Start with no remembered text.
+
+        `follows_keys` also tracks a PEM private key that is logged line by line, in short records.
+        """
         self.endings: dict[Hashable, str] = {}
         self._follows_keys = follows_keys
 

@@ -79,7 +79,7 @@ class Alterations:
         return [f"{self._alter(table)} ALTER COLUMN {self._db.quote(column)} DROP NOT NULL"]
 
     def add_members(self, table: SqlTable, column: str, values: Iterable[str], allowed: Sequence[str]) -> list[str]:
-        """Return the statements that add missing values to an ENUM or SET column, in the order of `allowed`."""
+        """Return the statements that add missing values to an ENUM or SET column. Only MySQL returns any."""
         del table, column, values, allowed
         return []
 

@@ -40,7 +40,7 @@ class Moment(msgspec.Struct, frozen=True, array_like=True):
         return cls(record.timestamp, changed_ms if isinstance(changed_ms, int) else -1)
 
     def is_after(self, other: Moment) -> bool:
-        """Return whether both the Kafka timestamp and the database's change time are later than in `other`.
+        """Return whether the Kafka timestamp and, if known, the database's change time are later than in `other`.
 
         The Kafka timestamp alone is not enough, because a source writes old changes again after a crash.
         """

@@ -116,10 +116,10 @@ class PrimaryKeys:
         return kind is advice.Violation.NOT_NULL and advice.named_column(error, self.of(table)) is not None
 
     def is_stale(self, table: SqlTable, change: RowChange) -> bool:
-        """Return whether the sink may replace the table's primary key.
+        """Return whether the sink may replace a primary key that it could also keep working with.
 
-        Two conditions must hold. Schema evolution must be enabled. And the key must appear to be copied from the source
-        table, rather than chosen by the user.
+        Schema evolution must be enabled, and no earlier attempt to change the key may have failed. The key must also
+        appear to be copied from the source table, rather than chosen by the user.
         """
         if not self._options.evolves or table.name in self._unalterable:
             return False
@@ -136,7 +136,10 @@ class PrimaryKeys:
         return [record for record in records if record.timestamp > latest_ms or not _precedes(record, snapshot)]
 
     def is_replaced(self, name: TableName, snapshot: int) -> bool:
-        """Return whether a snapshot later than `snapshot` has given the table another primary key."""
+        """Return whether a snapshot later than `snapshot` has given the table another primary key.
+
+        The records of `snapshot` are then skipped.
+        """
         later = self._stored.get(name).key_snapshot
         return later is not None and later.id > snapshot
 

@@ -380,7 +380,10 @@ class RenamedColumns:
         return self._db.has_rows(table.name, self._db.column(column).is_not(None))
 
     def _is_swapped_already(self, table: SqlTable, plan: Plan, fields: Fields) -> bool:
-        """Return whether the columns' types suggest that the planned swap of names has already been made."""
+        """Return whether the columns' types suggest that the planned swap of names has already been made.
+
+        The names cannot show that, because the table has the same names before and after a swap.
+        """
         if set(plan.columns) != set(table.columns):
             return False
         swapped = SqlTable(table.name, dict(zip(plan.columns, table.columns.values(), strict=True)))
@@ -397,7 +400,8 @@ class RenamedColumns:
     def _clear(self, table: SqlTable | None, migrations: Migrations, batch: _Batch) -> None:
         """Prepare the column of one field that the source has dropped and then added again.
 
-        The column is dropped, or its old values are set to NULL. If neither is safe, the column is left unchanged.
+        The column is dropped, converted to the field's new type, or set to NULL. It is left unchanged if that would be
+        unsafe, or if the source sends all of its values again.
         """
         field = next((field for field in migrations.dropped if field in batch.fields), None)
         if field is None:

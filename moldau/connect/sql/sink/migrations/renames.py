@@ -40,8 +40,9 @@ def steps_in(record: SinkRecord, header: bytes) -> list[Step]:
 def shown_steps(record: SinkRecord, steps: Sequence[Step], *, is_envelope: bool) -> Sequence[Step]:
     """Return those column renames and drops in `steps` that apply to a record.
 
-    A drop always applies. A rename applies only if the record has a field with the column's final name. That field can
-    be missing if a transform has removed it or restored its old name.
+    A drop always applies, and so does the rename of a column that is dropped later. Any other rename applies only if
+    the record has a field with the column's final name. That field can be missing if a transform has removed it or
+    restored its old name.
     """
     row = record.value
     if is_envelope and isinstance(row, dict):

@@ -66,7 +66,7 @@ class RetypedColumns:
             return True
         if _group(wanted) == _BITS and kind in (ColumnKind.INTEGER, ColumnKind.BOOLEAN):
             return False
-        # Text is safe on either side. A text column stores any value, and other columns parse text or reject it.
+        # Apart from bytes, a text column stores any value. Other columns parse text or reject it.
         return kind not in _TEXTUAL and kind_of(wanted) is not ColumnKind.TEXT
 
     def as_text(self, table: SqlTable, column: str, schema: Schema) -> list[str]:

@@ -29,7 +29,7 @@ class TargetDefaults:
         self._checked: set[tuple[TableName, str]] = set()
 
     def check(self, table: SqlTable, samples: Sequence[SinkRecord]) -> None:
-        """Warn about each column that has a default and is missing from the records.
+        """Warn about each nullable column that has a default and is missing from the records.
 
         `samples` has one record for each schema.
         """

@@ -169,7 +169,7 @@ class GoneRows:
             self._warn_of_shared_tables(sources)
 
     def _require_own_rows(self, copy: Copy, records: Sequence[SinkRecord]) -> None:
-        """Raise UnusableTable if a new source table would overwrite a row from another source table.
+        """Raise UnusableTable if a new source table would overwrite another source's row with other values.
 
         Stored rows do not record their source. The check therefore works only for a source table's first batch. At that
         time, every existing row must have come from another source.

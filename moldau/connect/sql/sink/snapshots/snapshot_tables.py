@@ -50,7 +50,10 @@ class CannotCreate(Exception):
 
 
 class SnapshotTables:
-    """Stores one connector's snapshot progress and keys. Most methods run in the sink's transaction."""
+    """Stores one connector's snapshot progress and keys.
+
+    Methods run in the sink's transaction unless they say otherwise.
+    """
 
     def __init__(self, database: Database, tables: TargetTables, connector: str) -> None:
         self._db = database

@@ -71,7 +71,10 @@ def is_copy(database: Database, table: TableName) -> bool:
 
 
 def is_whole_copy(database: Database, table: TableName, *, may_have_older_rows: bool) -> bool:
-    """Return whether all rows of the table come from one topic, and a sink tracks that topic's snapshots."""
+    """Return whether the table is filled from one topic, and a sink tracks that topic's snapshots.
+
+    With `may_have_older_rows`, the table may also have rows from before the sink first wrote to it.
+    """
     select = sa.select(OFFSETS.c.topic, OFFSETS.c.next_offset).where(OFFSETS.c.partition == _number(database, table))
     rows = database.connection.execute(select).all()
     if not may_have_older_rows and any(text.startswith(OLDER_ROWS) for text, _ in rows):
