@@ -195,6 +195,7 @@ def test_apache_kafkas_controllers_join(tmp_path: Path) -> None:
         moldau.start()
         wait_until(lambda: ports_of_voters(ports.values()) == ports, "the leader knows the new address")
         quorum.make_topics("theirs")
+        wait_until(lambda: "theirs" in quorum.topics(), "our broker has replayed what Kafka's controller committed")
         assert {*names, *own_topics, "theirs"} <= quorum.topics()
         # A record that one of them cannot replay ends its process.
         assert all(kafka.running for kafka in quorum.kafkas)
