@@ -78,7 +78,7 @@ def pack(collectors: Iterator[BundlePart], redactor: Redactor, stream: Any) -> d
             text, outcome = _collect(make)
             content = redactor(text).encode(errors="replace")
             if len(content) > min(PART_MAX, left):
-                content = content[-min(PART_MAX, left) :]
+                content = content[len(content) - min(PART_MAX, left) :]
                 outcome = "too long: only the end is included"
             left -= len(content)
             outcomes[name] = outcome

@@ -29,11 +29,13 @@ def test_a_part_that_fails_leaves_the_others(monkeypatch: pytest.MonkeyPatch) ->
 
     stream = io.BytesIO()
     parts = [("a", lambda: "pencil"), ("b", broken), ("c", lambda: "x" * 100 + "end"), ("d", lambda: "y" * 100)]
+    parts.append(("e", lambda: "z" * 100))  # the bundle is full by now
     said = pack(iter(parts), Redactor(["pencil"]), stream)
     found = contents(stream)
     assert (said["a"], said["b"]) == ("ok", "unavailable: OSError: no such thing")
     assert found["a"] == "[hidden]"
     assert found["c"] == "x" * 37 + "end"
+    assert found["e"] == ""
     assert sum(len(text) for name, text in found.items() if name != "parts.json") <= 100
     assert json.loads(found["parts.json"])["c"].startswith("too long: only the end is included")
 
