@@ -160,7 +160,7 @@ def _split_schema_id(data: bytes) -> SchemaFrame | None:
 
 
 def from_text(schema_id: int, schema: ParsedSchema, text: bytes) -> bytes:
-    """Serialize JSON that a user typed, or raise InvalidData. A plain string needs no quotes."""
+    """Serialize JSON that a user typed, or raise InvalidData. With a string schema, the text needs no quotes."""
     try:
         return prefix(schema_id) + schema.encode(exact_json.loads(text))
     except (ValueError, msgspec.DecodeError, RecursionError) as error:

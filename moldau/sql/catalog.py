@@ -34,6 +34,7 @@ class Catalog:
         self.functions: dict[str, OpenTable] = {}
 
     def topics(self, *, with_internal: bool = True) -> list[str]:
+        """Ask the brokers for the names of the topics, and return them sorted."""
         with BrokerPool(self._connection) as brokers:
             topics = topic_metadata(brokers, None).topics
         return sorted(topic.name for topic in topics if topic.name and (with_internal or not topic.is_internal))

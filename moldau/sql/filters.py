@@ -51,7 +51,7 @@ class Comparison:
         return np.asarray(_TESTS[self.operator](numbers, self.values) & (numbers != NULL))
 
     def bounds(self, column: str, partition: int) -> Bounds:
-        """Return the inclusive range of a column's values that can match in this partition."""
+        """Return an inclusive range of a column's values outside which no record of this partition matches."""
         if self.column == PARTITION:
             return _ALL if self.matches({PARTITION: np.array([partition])})[0] else _NONE
         if self.column != column or self.operator == "!=":

@@ -46,7 +46,7 @@ class ScanReport:
 
     @contextmanager
     def stopped_by_interrupt(self) -> Iterator[None]:
-        """Stop the scans on other threads if Ctrl-C interrupts the block."""
+        """Stop the scans on other threads if Ctrl-C interrupts the block, so that they do not wait for a broker."""
         try:
             yield
         except KeyboardInterrupt:

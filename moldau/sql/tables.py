@@ -36,7 +36,7 @@ class Inference(Protocol):
         """Read rows until a column that the query may use is added or widened. Return whether that happened."""
 
     def complete(self) -> None:
-        """Learn all columns, for DESCRIBE."""
+        """Infer the columns for DESCRIBE, from as many rows as the limits allow."""
 
     def settle(self) -> None:
         """Infer the columns from all rows, so that the statement will not have to restart."""

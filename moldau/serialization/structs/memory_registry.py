@@ -22,7 +22,7 @@ _SCHEMA_NOT_FOUND = 40403
 
 
 class MemoryRegistryClient(RegistryClient):
-    """An in-memory replacement for RegistryClient that supports registering and fetching schemas."""
+    """An in-memory replacement for RegistryClient that registers and fetches schemas. It opens no connection."""
 
     def __init__(self) -> None:
         super().__init__(_URL)

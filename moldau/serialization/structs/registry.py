@@ -194,7 +194,7 @@ class StructRegistry:
         return schema
 
     def writer(self, topic: str, schema_type: str, kind: Any, *, is_key: bool = False) -> Callable[[Any], bytes]:
-        """Return a function that encodes the type `kind` for a topic. Register or look up its schema first."""
+        """Register or look up the schema of a topic's values or keys, and return a function that encodes `kind`."""
         settings = self.cache.settings
         is_derived = not settings.use_latest and settings.schema_id < 0
         name = shapes.type_name(kind.__name__)

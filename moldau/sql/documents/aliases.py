@@ -1,4 +1,4 @@
-"""Guesses from a query's text which aliases a field has. The guess may include names that are not aliases."""
+"""Guesses from a query's text which aliases a field has. In doubt, it reports too many names."""
 
 from __future__ import annotations
 

@@ -37,9 +37,10 @@ class DocumentBatch(Protocol):
         """Return a column that does not come from the value, such as the offset."""
 
     def json(self) -> ValueSpans | None:
-        """Return the raw values if they can be parsed directly as JSON, or else None."""
+        """Return the raw values, or None if they need decoding before they can be parsed as JSON."""
 
-    def decoded(self) -> Decoded: ...
+    def decoded(self) -> Decoded:
+        """Return the decoded value of each row, and the types that their schemas declare."""
 
     def texts(self) -> list[str | None]:
         """Return each whole value as text."""

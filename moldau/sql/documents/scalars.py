@@ -58,7 +58,7 @@ class Scalar:
 
 
 def text_of(value: Any) -> str:
-    """Format a value as text. Binary data gets DuckDB's BLOB notation, and structures become JSON."""
+    """Format a value as text. Bytes that are not text get DuckDB's BLOB notation, and structures become JSON."""
     if isinstance(value, str | Decimal):
         return str(value)
     if not isinstance(value, bytes):
@@ -240,7 +240,8 @@ def _candidates(scalar: Scalar, values: Sequence[Any]) -> Iterator[Scalar]:
 def _text_type(texts: pa.Array) -> Scalar:
     """Return the column type for strings.
 
-    If most strings look like timestamps, intervals or numbers, the type carries a warning that they need a cast.
+    If at least half of the strings look like timestamps, intervals or numbers, the type carries a warning that they
+    need a cast.
     """
 
     def are_most(pattern: str) -> bool:

@@ -58,7 +58,7 @@ Shape = Scalar | StructShape | ListShape | MapShape
 
 
 def take_name(field: str, fields: Container[str], taken: set[str]) -> str:
-    """Reserve and return a SQL name for a field. Append a number if the name is taken, ignoring case."""
+    """Return a field's SQL name, and add it to `taken`. Append a number if the name is taken, ignoring case."""
     stem = field.replace("\0", "")
     numbered = (name for number in count(1) if (name := f"{stem}_{number}") not in fields)
     chosen = next(name for name in chain([stem], numbered) if name.lower() not in taken)

@@ -111,7 +111,10 @@ class DocumentTable:
                 yield from (f"{self._name}: {warning}" for warning in self._usage.type_warnings(column, shape))
 
     def _learn_sample(self) -> None:
-        """Infer the first columns from a sample. Raise QueryError if none of its values is readable."""
+        """Infer the first columns from a sample.
+
+        Raise QueryError if no value is readable and no schema gives columns.
+        """
         values: list[Any] = []
         sample: list[DocumentBatch] = []
         for batch in self._read(Scan(self._fixed.names, is_sample=True)):

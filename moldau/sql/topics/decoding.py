@@ -76,7 +76,7 @@ class TopicDecoder:
         self._new_shapes: dict[int, Sequence[Shape]] = {}
 
     def take_shapes(self) -> list[Shape]:
-        """Return the column types that were declared by the schemas used since the last call."""
+        """Return and forget the column types of the schemas that were used since the last call."""
         shapes, self._new_shapes = self._new_shapes, {}
         return list(chain.from_iterable(shapes.values()))
 

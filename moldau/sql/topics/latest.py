@@ -88,7 +88,10 @@ class _NewestRecords:
         self.count = sum(map(len, self._offsets.values()))
 
     def batches(self, scan: Scan) -> Iterator[TopicBatch]:
-        """Yield the current rows. Raise QueryError if compaction or retention has removed some meanwhile."""
+        """Yield the current rows.
+
+        A scan without a filter raises QueryError if compaction or retention has removed some of them meanwhile.
+        """
         count = 0
         for batch in self._reader.batches(Scan((), scan.filter)):
             wanted, offsets = self._offsets[batch.partition], batch.records.offsets
@@ -119,7 +122,10 @@ class _NewestRecords:
         return self._newest_positions(4 * passes)
 
     def _keys(self, scan: Scan) -> Iterator[pa.Table]:
-        """Yield the keys and positions of all records. Also remember truncate events, snapshots and retractions."""
+        """Yield the keys and positions of the records that have a key and are not retractions.
+
+        Also remember truncate events, snapshots, column renames and retractions.
+        """
         keyless = 0
         for batch in self._reader.batches(scan):
             has_key = batch.records.keys.is_not_null().to_numpy()

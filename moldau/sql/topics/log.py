@@ -114,7 +114,7 @@ class TopicLog:
             yield from _chunks(parts, sampled, columns if needs_kernels else columns_without_kernels)
 
     def _add_offline_partitions(self, condition: RecordFilter | None) -> None:
-        """Look up the offsets of the partitions that were offline at the start, if the scan needs them."""
+        """Look up the offsets of the needed partitions that were offline at the start. This waits for their leaders."""
         for partition in range(self._snapshot.partition_count):
             if partition in self.ranges or (condition is not None and _excludes(condition, partition)):
                 continue

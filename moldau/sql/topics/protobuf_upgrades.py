@@ -73,7 +73,7 @@ class MessageUpgrade:
 def _kind(field: Any) -> tuple[object, ...]:
     """Return a summary of a field's type, to tell a renamed field from a reused field number.
 
-    All integer types count as the same.
+    All integer types count as the same, because a field may change its integer size.
     """
     item = item_field(field)
     is_integer = item.cpp_type <= item.CPPTYPE_UINT64

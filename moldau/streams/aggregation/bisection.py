@@ -18,6 +18,7 @@ def bisected(items: T, compute: Callable[[T], R], failed: Callable[[T, Exception
     """Apply `compute` to `items`, and retry each half separately if it raises.
 
     Yield the successful slices with their results, in order. Call `failed` for each single item that still raises.
+    Errors of spill files are raised, because no record causes them.
     """
     try:
         result = compute(items)

@@ -54,9 +54,11 @@ class Summary(Protocol):
     def partial(self, rows: GroupedRows) -> dict[int, bytes]:
         """Return the state of each group that has values."""
 
-    def merge(self, states: Sequence[bytes]) -> bytes: ...
+    def merge(self, states: Sequence[bytes]) -> bytes:
+        """Combine several states of one group into one state."""
 
-    def result(self, state: bytes | None) -> Any: ...
+    def result(self, state: bytes | None) -> Any:
+        """Return the aggregate's value for a state. None is the state of a group without values."""
 
 
 @contextmanager
@@ -133,7 +135,10 @@ class BestElements:
 
 
 class AllValues:
-    """Computes exact distinct counts and quantiles. Its state holds every value with its count."""
+    """Computes exact distinct counts and quantiles where a group's state must be one value, as in sessions.
+
+    The state holds every value with its count.
+    """
 
     def __init__(self, aggregate: Aggregate, value: ValueType) -> None:
         self._aggregate = aggregate

@@ -219,7 +219,10 @@ class SumTally(Tally):
 
 
 class DistinctTally(Tally):
-    """Counts distinct values. With `is_counted`, it also counts each value's occurrences to support retractions."""
+    """Counts distinct values. With `is_counted`, it also counts each value's occurrences to support retractions.
+
+    Without `is_counted`, a known value causes no write to the store.
+    """
 
     has_entries = True
 

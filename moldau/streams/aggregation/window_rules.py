@@ -60,10 +60,11 @@ class WindowStore(Protocol):
         """Return the sorted start times of the windows that have had records, except those marked for deletion."""
 
     def emit_closed(self, starts: Sequence[int], after: bytes, most_rows: int) -> list[ClosedRows]:
-        """Emit about `most_rows` final results, taking the windows in the order of `starts`.
+        """Emit about `most_rows` results of closing windows, in the order of `starts`.
 
-        The last of the handled windows may be emitted only in part. To resume such a window, pass it first in `starts`,
-        and pass its last emitted group as `after`. An empty `after` starts at the first group.
+        Return one item for each window that was handled, and at least one. Only the last of them may be incomplete. To
+        resume such a window, pass it first in `starts`, and pass its `last_group` as `after`. An empty `after` starts
+        at the first group.
         """
 
     def emit_early(self, starts: Sequence[int], *, every_group: bool) -> None:
@@ -76,10 +77,11 @@ class WindowStore(Protocol):
         """Hide a range of windows at once. Their state is deleted later, by `delete_retired`."""
 
     @property
-    def has_retired(self) -> bool: ...
+    def has_retired(self) -> bool:
+        """Whether `delete_retired` has anything left to delete."""
 
     def delete_retired(self, most_rows: int) -> int:
-        """Delete about `most_rows` entries of the windows that `retire` has hidden, and return the number deleted."""
+        """Delete about `most_rows` entries of retired windows. Return the work done in rows, or 0 if none is left."""
 
 
 class WindowRules:
@@ -140,7 +142,7 @@ class WindowRules:
     def admit(self, first_window: int, now_ms: int) -> None:
         """Prepare for new records in `first_window` and later windows.
 
-        If one of these windows has emitted only some of its final results, emit the rest first.
+        If one of these windows is closing and has emitted only some of its results, emit the rest first.
         """
         self._open_since = min(self._open_since, first_window)
         # A window must not change while it closes. The input is normally paused during that time, so this loop runs
@@ -236,7 +238,7 @@ class WindowRules:
     def _size(self, rows: int) -> int:
         """Return the estimated bytes that `rows` rows count towards the `revise_bytes` limit.
 
-        For hopping windows, the estimate is divided by the number of windows that overlap.
+        Hopping windows share their records, so the estimate is divided by the number of windows that overlap.
         """
         return rows * max(1, _ROW_BYTES // (self._window.overlap if isinstance(self._window, Hopping) else 1))
 

@@ -143,7 +143,10 @@ def _rarely(_typing: Any, _condition: Any) -> Any:
 
 
 def _stack_numbers(_typing: Any, count: Any) -> Any:
-    """Define the intrinsic that allocates `count` uninitialized integers on the kernel's stack."""
+    """Define the intrinsic that allocates `count` uninitialized integers on the kernel's stack.
+
+    `count` must be a constant. The pointer is valid until the kernel returns.
+    """
 
     def generate(_context: Any, builder: Any, _signature: Any, _arguments: Any) -> Any:
         return cgutils.alloca_once(builder, ir.IntType(64), count.literal_value)  # type: ignore[no-untyped-call]

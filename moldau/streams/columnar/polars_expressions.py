@@ -77,7 +77,7 @@ _NUMBERS = ("int", "float", "decimal")
 
 
 def to_polars(expr: Expr, schema: FieldTypes) -> pl.Expr:
-    """Type-check an expression against `schema`, and compile it to a polars expression."""
+    """Compile an expression to polars. Raise ValueError for an unknown field, and TypeError for a wrong type."""
     compiled, kind = _compiled(expr, schema, None), type_of(expr, schema)
     if isinstance(expr, LiteralExpr) or not _has_times(kind):
         return compiled

@@ -20,7 +20,7 @@ KERNEL_RECORDS = 64  # Smaller batches are decoded record by record, which is fa
 class RecordDecoder:
     """Decodes record values one by one with the function `read`.
 
-    The function `columns` is a faster alternative for large batches, but cannot decode all of them.
+    `columns` is a faster decoder for large Avro batches, but it cannot decode every batch.
     """
 
     def __init__(self, read: Callable[[bytes], Any], columns: AvroProjection | None = None) -> None:

@@ -1,7 +1,8 @@
 """Defines the aggregate functions of the DSL, such as `count`, `sum` and `top`, and checks their types.
 
 Each function returns an `Aggregate`, which only describes the computation; the engine carries it out. All aggregates
-ignore nulls, and no result may depend on how the records are batched.
+ignore nulls, and no result may depend on how the records are batched. The exception is the rounding of float sums in
+sessions and sliding windows.
 """
 
 from __future__ import annotations

@@ -64,7 +64,8 @@ def _is_table_for(left: Step, right: Step) -> bool:
 def _by_key(step: Step, register: Register) -> Step:
     """Return a step with one row per key, or per key and window.
 
-    If rows of `step` may share a key, add a step that stores them by key. Otherwise return `step`.
+    If rows of `step` may share a key, add a step that stores them by key. Otherwise return `step`. Raise ValueError if
+    a `flat_map` has split a table's rows and they have no new keys.
     """
     if step.is_table or not (step.is_rekeyed or _origin(step)[1]):
         return step

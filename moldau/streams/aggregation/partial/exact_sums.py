@@ -36,7 +36,7 @@ class ExactSums(NamedTuple):
 
 
 def adds_exactly(values: pl.Series) -> bool:
-    """Return whether the values are whole numbers small enough to add as floats without rounding."""
+    """Return whether the values are whole numbers small enough to add exactly as floats, in any order."""
     if values.dtype.is_decimal():
         return False
     numbers = (values.drop_nulls() if values.null_count() else values).to_numpy()

@@ -56,7 +56,7 @@ class TableRows:
     def emit(self, old: pl.DataFrame | None, changed: pl.DataFrame, headers: bytes | None = None) -> None:
         """Emit the results of the changed rows.
 
-        With `emits_old_values`, the previous result from `old` is emitted first, as an UPDATE_BEFORE.
+        With `emits_old_values`, each result directly follows the UPDATE_BEFORE of its row in `old`, if it has one.
         """
         aggregator = self.aggregator
         results = aggregator.finish(changed, self._fail_group)

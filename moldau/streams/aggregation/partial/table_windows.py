@@ -127,7 +127,7 @@ class TableWindows:
         return self._view.starts(since, before)
 
     def emit_closed(self, starts: Sequence[int], after: bytes, most_rows: int) -> list[ClosedRows]:
-        """Emit final results, either for several small windows or for the next page of one large window."""
+        """Emit closing results, either for several small windows or for the next page of one large window."""
         if not after and (whole := self._small_windows(starts, most_rows)):
             counts: dict[int, int] = {}
             for rows in self._view.rows(whole):
@@ -151,7 +151,7 @@ class TableWindows:
         return starts
 
     def _emit_results(self, rows: pl.DataFrame) -> pl.DataFrame:
-        """Merge the rows of time slices into one row per group and window. Emit them as final, and return them."""
+        """Merge the rows of time slices into one row per group and window. Emit them as closed, and return them."""
         rows = self._combined(rows)
         self._rows.emit(rows if self._group.early_ms == 0 else None, rows)
         return rows

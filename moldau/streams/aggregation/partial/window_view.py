@@ -51,7 +51,7 @@ class WindowView:
         return self._store.window(start)
 
     def slices(self, start: int) -> Iterator[pl.DataFrame]:
-        """Yield the rows of a window in several frames, so that rows on disk are not all loaded at once."""
+        """Yield the rows of a window in at least one frame, without loading all rows from disk at once."""
         return self._store.slices(start)
 
     def find(self, start: int, group: Sequence[Any]) -> pl.DataFrame:
@@ -151,6 +151,10 @@ class HoppingView(WindowView):
         return self.combine(self._as(start, [self._store.window(pane) for pane in self.panes(start)]))
 
     def slices(self, start: int) -> Iterator[pl.DataFrame]:
+        """Yield the rows of a window.
+
+        A spilled window is read in ranges of groups, to keep a group's panes together.
+        """
         return map(self.combine, self._each([start]))
 
     def find(self, start: int, group: Sequence[Any]) -> pl.DataFrame:

@@ -77,7 +77,10 @@ class SessionCombiner:
         return [batch]
 
     def _combined(self, batch: ColumnBatch) -> Sequence[ColumnBatch]:
-        """Return a batch of pre-aggregated rows, followed by a batch of any records that will be dropped."""
+        """Return a batch of pre-aggregated rows, followed by a batch of any records that will be dropped.
+
+        Return the batch unchanged if all its records will be dropped, or if a sum may overflow.
+        """
         frame, rest = batch.with_fields(self._what.columns), []
         keys, now = pl.DataFrame(self._keys(frame) or [frame[KEY]]), frame[STREAM_TIME].to_numpy()
         is_dropped = late_records(self._window, self._what.group.grace_ms, frame[TIME].to_numpy(), now) | (

@@ -139,7 +139,7 @@ class Timelines:
     def trim(self, key: bytes, line: Timeline, until: int) -> None:
         """Delete a key's entries up to the time `until`.
 
-        Older entries are stored in pages. A page is deleted only if none of its entries is later than `until`.
+        Older entries are stored in pages. A page is kept whole if any of its entries is later than `until`.
         """
         while line.pages and line.pages[0] <= until:
             self._store.delete(_page_key(key, line.pages.pop(0)))

@@ -166,8 +166,9 @@ class StoredGroups:
     def finalize(self, watermark: int, expires_ms: int | None, most: int | None = None) -> int:
         """Discard stored values that ranking aggregates such as `max` no longer need.
 
-        For example, `max` keeps smaller values in case the largest value is retracted. Once the watermark shows that it
-        can no longer be retracted, the smaller values are not needed. Return the number of values handled.
+        For example, `max` keeps smaller values in case the largest value is retracted. Once the watermark shows that
+        values can no longer be retracted, only the best of them is kept. No result changes. Return the number of values
+        handled.
         """
         due: dict[tuple[bytes, bytes], dict[bytes, int]] = {}
         entries = list(islice(self._store.range(_FINAL, _FINAL + time_key(watermark)), most))

@@ -120,7 +120,7 @@ class StoredWindows:
         return pieces
 
     def _emit_window(self, window: int, after: bytes, most_rows: int) -> ClosedRows:
-        """Emit up to `most_rows` final results of a window, starting after the group `after`."""
+        """Emit up to `most_rows` results of a closing window, starting after the group `after`."""
         time, early_ms, rows = self.rules.result_time(window), self._group.early_ms, 0
         start = key_of_group(after) + b"\0" if after else b""
         for group, result in self._groups.results(window, start, failed=self._failed):

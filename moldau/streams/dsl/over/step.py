@@ -187,7 +187,7 @@ def looks_ahead(function: WindowFunction) -> bool:
 
 
 def allows_limit(function: WindowFunction) -> bool:
-    """Return whether the function can be used in a top-N query, which requires that it reads no later row."""
+    """Return whether the function can be used in a top-N query: its frame counts rows, and has no later row."""
     return function.frame.unit == "rows" and not looks_ahead(function)
 
 
