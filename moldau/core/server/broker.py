@@ -83,7 +83,10 @@ class BrokerServer:
     # -- startup: as a single node, as a broker in a cluster, or as a controller only
 
     async def start(self) -> None:
-        """Recover the logs, join the cluster and open the listeners. Clean up if any step fails."""
+        """Recover the logs, join the cluster and open the listeners.
+
+        If a step fails, clean up and raise its error, such as ConfigError or StorageError.
+        """
         try:
             await self._start()
         except BaseException:
@@ -250,9 +253,7 @@ class BrokerServer:
             raise ConfigError(problem)
 
     def _check_partitions(self) -> None:
-        """Rename the directories of partitions that are not assigned here.
-
-        Warn about missing data and ignored settings.
+        """Rename the directories of unassigned partitions, and warn about missing data and ignored settings.
 
         The metadata must be current when this is called.
         """

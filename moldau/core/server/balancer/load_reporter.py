@@ -56,7 +56,7 @@ class LoadReporter:
         self._unsent: BrokerLoadReport | None = None
 
     def take(self) -> list[BrokerLoadReport]:
-        """Return the unsent report in a list, which is empty if there is no new report."""
+        """Hand over the newest report, once. Return it in a list, which is empty if there is no new report."""
         report, self._unsent = self._unsent, None
         return [] if report is None else [report]
 

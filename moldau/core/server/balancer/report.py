@@ -106,7 +106,8 @@ def _can_elect_preferred(state: PartitionImage) -> bool:
 def _state(balancer: Balancer, planned: int, total: int, displaced: int) -> tuple[BalancerState, str]:
     """Return the balancer's state and a short explanation for operators.
 
-    `total` is the number of bytes left to copy. `displaced` counts partitions not led by their preferred replica.
+    `total` is the number of bytes left to copy. `displaced` counts the partitions whose preferred replica could lead
+    them, but does not.
     """
     findings, running = balancer.findings, len(balancer.moves.running)
     if findings is None:
@@ -150,7 +151,7 @@ def goal_name(goal: int) -> str:
 
 
 def _started(place: Place, move: LastMove, replica_size: int, left: int) -> MoveStatus:
-    """Describe a running or finished move for the status report."""
+    """Describe a running, finished or cancelled move for the status report."""
     size = max(left, replica_size * len(set(move.after) - set(move.before)))
     state = _MOVE_STATES[move.state]
     return MoveStatus(

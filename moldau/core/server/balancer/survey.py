@@ -1,4 +1,4 @@
-"""Turns the metadata into the planner's input, and decides whether the balancer must pause."""
+"""Turns the metadata into the planner's input, and decides whether to pause. It does no I/O."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ class Survey:
     lost: Counter[int] = field(default_factory=Counter)
     # For each broker that is gone: the partitions that an operator is moving to it.
     blocked: dict[int, list[str]] = field(default_factory=dict)
-    held_back: int = 0  # partitions that an operator has recently moved
+    held_back: int = 0  # partitions in the cooldown after an operator's reassignment or a cancelled move
     short_tenants: set[str] = field(default_factory=set)  # tenants whose internal topics have too few replicas
     _chunks: list[bytes] = field(default_factory=list)
 

@@ -98,7 +98,10 @@ class BrokerLifecycleManager:
     # -- called by the broker
 
     def confirmed_ms(self) -> int:
-        """Return the send time of the last heartbeat that confirmed this broker as unfenced."""
+        """Return the send time of the last accepted heartbeat, or LONG_AGO_MS if it left this broker fenced.
+
+        A single node sends no heartbeats, so it gets the current time.
+        """
         return self._now_ms() if self._is_alone() else self._confirmed_ms
 
     def register(self, registration: BrokerRegistrationRequest) -> None:
@@ -163,13 +166,13 @@ class BrokerLifecycleManager:
         self._later(wait_ms, lambda: self._send_next() if turn == self._turn else None)
 
     def _is_alone(self) -> bool:
-        """Return whether this has always been the only node. Once False, the result stays False."""
+        """Return whether this is the only node. Once False, the result stays False."""
         if self._alone is not _never and not self._alone():
             self._alone = _never
         return self._alone()
 
     def _send_next(self) -> None:
-        """Send the registration if one is needed, and otherwise a heartbeat."""
+        """Send the registration if one is needed, and otherwise a heartbeat. A single node skips heartbeats."""
         introduced = self.epoch >= 0 or self._registration is not None
         if self._in_flight or self.state is BrokerLifecycleState.SHUTTING_DOWN or not introduced:
             return

@@ -3,8 +3,8 @@
 As a leader, such a broker would reject records. As a follower, it would delay acknowledgements. While fenced, it still
 applies topic and record deletions, which free space.
 
-The broker is not fenced if the cluster would be worse off without it. The disks of all replicas tend to fill together,
-and some broker must still serve reads and deletions.
+The broker stays unfenced, or is unfenced again, if the cluster would be worse off without it. The disks of all replicas
+tend to fill together, and some broker must still serve reads and deletions.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Derives the settings of a node that joins an existing cluster, and checks that it can join."""
+"""Derives the settings of a node that joins a cluster, and checks that it can join. It does no I/O."""
 
 from __future__ import annotations
 

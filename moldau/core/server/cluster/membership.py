@@ -146,7 +146,8 @@ class ClusterMembership:
     def _may_vote(self) -> bool:
         """Return whether this node may become a voter.
 
-        It must support the cluster's features, and its broker, if it has one, must be registered.
+        It must support the cluster's features, and its broker, if it has one, must be registered. A node may not become
+        a voter while its id is unconfirmed, or after it was asked to leave.
         """
         if self._is_id_proposed or self.departure.is_requested:
             return False
@@ -341,8 +342,8 @@ class ClusterMembership:
         """Ask to be unfenced, and wait until this broker's own metadata shows it as unfenced.
 
         The controller's response can arrive before the metadata record does. Until the record arrives, Metadata
-        responses do not list this broker. The wait ends after one heartbeat interval, because the broker may have been
-        fenced again.
+        responses do not list this broker. The wait for the record ends after one heartbeat interval, because the broker
+        may have been fenced again.
         """
         self.lifecycle.ready()
         await wait_for_pending(self.lifecycle.unfenced)

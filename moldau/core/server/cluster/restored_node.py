@@ -14,7 +14,10 @@ from moldau.core.metadata.image.metadata_image import MetadataImage
 
 
 def incomplete_replicas(backup: MetadataImage, current: MetadataImage, node_id: int) -> set[tuple[bytes, int]]:
-    """Return the replicas that the cluster counts as complete, but that the node's backup holds only partly."""
+    """Return the replicas that the cluster counts as complete, but that are incomplete in the backup.
+
+    Each replica is a pair of topic id and partition.
+    """
     return {
         (topic.id, index)
         for topic in current.topics_by_id.values()

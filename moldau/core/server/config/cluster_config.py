@@ -186,8 +186,9 @@ def controller_listener(config: BrokerConfig) -> str:
 def advertised_controllers(config: BrokerConfig) -> list[ListenerAddress]:
     """Return the addresses that this node advertises for its controller listeners.
 
-    `advertised.listeners` takes precedence over a listener's own address. A wildcard address is replaced by this node's
-    entry in `controller.quorum.voters`, as in Kafka, or else by the default host.
+    `advertised.listeners` takes precedence over a listener's own address. If the first listener has a wildcard address,
+    this node's entry in `controller.quorum.voters` replaces it, as in Kafka. Any remaining wildcard becomes the default
+    host.
     """
     advertised = {address.name: address for address in config.advertised_endpoints()}
     voters = {voter.id: voter for voter in parse_voters(config.quorum_voters)}

@@ -1,4 +1,4 @@
-"""Translates an Apache Kafka `server.properties` to a Moldau config, with a verdict for each setting."""
+"""Translates a Kafka `server.properties` to a Moldau config, with a verdict per setting and no I/O."""
 
 from __future__ import annotations
 

@@ -149,7 +149,10 @@ def _unshared_settings(config: BrokerConfig, common: Mapping[str, str], node_id:
 
 
 def cluster_id_of(config: BrokerConfig) -> str:
-    """Return the cluster id from the settings or the first broker's directory, or generate a new id."""
+    """Return the cluster id from the settings or the first broker's directory, or generate a new id.
+
+    Raise ConfigError if the directory's meta.properties cannot be read.
+    """
     if config.cluster_id:
         return config.cluster_id
     for path in config.log_dirs:
@@ -170,9 +173,9 @@ class OmittedBroker(NamedTuple):
 def find_omitted_broker(config: BrokerConfig, count: int) -> OmittedBroker | None:
     """Find a broker that has partitions but would not run if only `count` brokers were started.
 
-    Return the broker with the highest id, or None if there is none. The answer comes from the metadata, because
-    directories are unreliable: an empty partition has no directory yet, and a moved partition may have left its
-    directory behind.
+    Return the broker with the highest id, or None if there is none. Raise ConfigError if a meta.properties file cannot
+    be read. The answer comes from the metadata, because directories are unreliable: an empty partition has no directory
+    yet, and a moved partition may have left its directory behind.
     """
     places = {
         id: path

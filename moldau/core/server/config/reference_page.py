@@ -126,7 +126,7 @@ def _keys_without_effect() -> dict[str, list[str]]:
 
 
 def _listed(keys: list[str]) -> str:
-    """Format keys as a Markdown list.
+    """Format keys as Markdown code, separated by commas.
 
     Many keys with a common prefix are shortened to `prefix.*`, unless a supported setting has that prefix too.
     """

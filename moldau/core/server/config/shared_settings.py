@@ -1,7 +1,7 @@
 """Defines and compares the static settings that all nodes of a cluster should have in common.
 
-A joining node copies these settings, and `moldau doctor` compares them. Every setting counts as shared unless it
-matches a pattern in `OF_ONE_MACHINE`, so a newly added setting is shared by default.
+A joining node copies these settings, and `moldau doctor` compares them. A newly added setting is shared by default. The
+exceptions are secrets, per-broker settings, and the patterns in `OF_ONE_MACHINE`. This module does no I/O.
 """
 
 from __future__ import annotations

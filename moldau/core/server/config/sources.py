@@ -9,7 +9,7 @@ Unknown keys and invalid values are errors, and are all reported together. A Kaf
 only a warning.
 
 A properties file may also hold the settings of Kafka plugins. An unknown key in such a file is therefore an error only
-if it looks like a misspelled setting.
+if it looks like a misspelled setting or begins with `moldau.`.
 """
 
 from __future__ import annotations

@@ -182,7 +182,10 @@ def dynamic_tls_options(listeners: Iterable[str]) -> dict[str, Option]:
 
 
 def client_tls_settings(given: Mapping[str, str], listener: str) -> TlsSettings:
-    """Return the TLS settings for connecting to this listener on another node. A client key is optional."""
+    """Return the TLS settings for connecting to this listener on another node.
+
+    A client key is optional. Raise ConfigError if the settings are invalid.
+    """
     return _settings(given, listener, sasl=True)
 
 

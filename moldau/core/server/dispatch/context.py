@@ -139,7 +139,10 @@ class RequestContext(ClientIdentity):
         return account.add_group(group_id) if account is not None and self.groups.would_create(group_id) else None
 
     def leader_of(self, topic: str, topic_id: bytes, index: int) -> tuple[int, int]:
-        """Return a partition's leader and leader epoch, or (-1, -1). The topic is given by name or id."""
+        """Return a partition's committed leader and leader epoch, or (-1, -1) if the partition is unknown.
+
+        The topic is looked up by name, and then by id.
+        """
         image = self.services.controller.image
         topic_image = image.topics_by_name.get(topic) or image.topics_by_id.get(topic_id)
         if topic_image is None or not 0 <= index < len(topic_image.partitions):

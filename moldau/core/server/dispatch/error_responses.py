@@ -1,8 +1,8 @@
 """Builds a response that rejects a whole request, for any API and version.
 
 The response is derived from the message declarations, so new APIs need no code here. The error goes into the outermost
-`error_code` field that this API version has. If that field is inside a list, such as topics or groups, the list gets an
-entry for each requested item.
+`error_code` field that this API version has, except in Fetch and Metadata (see `_PER_KEY`). If that field is inside a
+list, such as topics or groups, the list gets an entry for each requested item.
 
 Forwarding, the audit log and fault injection use this to reject a request before its handler runs.
 """

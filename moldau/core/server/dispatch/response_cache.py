@@ -34,7 +34,10 @@ class ResponseCache:
         return len(self._answers)
 
     def get(self, image: MetadataImage, authorizer: object, question: Hashable) -> bytes | None:
-        """Return the cached response or None. A change in the metadata or the authorizer clears the cache."""
+        """Return the cached response, or None if there is none.
+
+        The cache is cleared if the topics, brokers, tenants or `authorizer` have changed since the last call.
+        """
         if (
             image.topics_by_id is not self._topics
             or image.brokers is not self._brokers

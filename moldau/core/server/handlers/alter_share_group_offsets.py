@@ -1,7 +1,7 @@
 """AlterShareGroupOffsets v0: sets the start offsets of an empty share group, creating it if needed.
 
-Deviations: the request bumps the group epoch. If a topic is new to the group, all its partitions are initialized.
-Partitions that are not in the request get no start offset.
+Deviations: the request bumps the group epoch. If a topic is new to the group, all its partitions are initialized, but
+only the requested partitions get a start offset.
 """
 
 from __future__ import annotations

@@ -59,7 +59,10 @@ def _partition(quorum: QuorumDriver, clock: Clock, version: int) -> PartitionDat
     now_ms, wall_ms = clock.monotonic_ms(), clock.wall_ms()
 
     def state(replica: QuorumReplicaState, *, named: bool) -> ReplicaState:
-        """Describe one replica's progress. Its directory id is included only if `named` is true."""
+        """Describe one replica's progress. The leader itself is always caught up.
+
+        The directory id is included only if `named` is true.
+        """
         directory = replica.key.directory_id if version >= DIRECTORIES_SINCE and named else ZERO_UUID
         if replica is progress.me:
             return ReplicaState(replica.key.id, directory, quorum.end_offset, wall_ms, wall_ms)

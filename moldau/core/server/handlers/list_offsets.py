@@ -86,7 +86,7 @@ class DelayedListOffsets(DelayedResponse):
 
 
 class ReplicationWait:
-    """Waits for a replicated partition's records to be committed. It times out earlier than the request."""
+    """Waits for a replicated partition's records to be committed, for at most `REPLICAS_WAIT_MS`."""
 
     __slots__ = ("_partition", "_pending", "deadline_ms")
 
@@ -96,7 +96,10 @@ class ReplicationWait:
         self.deadline_ms = min(pending.deadline_ms, pending.asked_ms + REPLICAS_WAIT_MS)
 
     def settled(self, part: Any, code: ErrorCode) -> None:
-        """End the wait. After a timeout, respond with the committed offsets if the high watermark is known."""
+        """End the wait. After a timeout, respond with the committed offsets.
+
+        A new leader that is still learning the high watermark from its followers responds with an error instead.
+        """
         partition = self._partition
         if code is ErrorCode.REQUEST_TIMED_OUT and partition.in_sync is not None:
             # A new leader may not know the high watermark yet; it learns it once enough replicas are in sync.
@@ -260,7 +263,10 @@ def _epoch(epoch: int, version: int) -> int:
 
 
 def _search(partition: Partition, asked: tuple[int, int, int], answer: ListOffsetsPartitionResponse) -> bool:
-    """Search a log by timestamp, and return whether `answer` was filled in with a match or an error."""
+    """Search a log by timestamp, and return whether `answer` was filled in with a match or an error.
+
+    Without a match, `answer` keeps the offset -1 and has no error.
+    """
     timestamp, version, isolation_level = asked
     upto = partition.last_stable_offset if isolation_level == READ_COMMITTED else partition.high_watermark
     try:

@@ -130,7 +130,7 @@ class FetchCounters(ResponseCounters):
         super().__init__()
         self.failed_unknown = 0  # failed partition fetches from unknown topics
         self.topics: dict[bytes | str, TopicFetchCounters] = {}
-        self.gone = TopicFetchCounters()  # the counts of deleted topics, kept so that totals never decrease
+        self.gone = TopicFetchCounters()  # the counts that `forget` has removed, kept so that totals never decrease
 
     def counting_chunks(self, encode: Callable[[Any], list[Any]], *, by_id: bool) -> Callable[[Any], list[Any]]:
         """Wrap the Fetch encoder to count responses."""
@@ -181,7 +181,7 @@ class FetchCounters(ResponseCounters):
         return total
 
     def forget(self, key: bytes | str) -> None:
-        """Merge a deleted topic's counters into the total for deleted topics."""
+        """Move a topic's counters to `gone`, where they still count in the totals."""
         counts = self.topics.pop(key, None)
         if counts is not None:
             self.gone.add(counts)

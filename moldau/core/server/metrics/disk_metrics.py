@@ -46,7 +46,7 @@ class DiskMetrics:
 
 
 def disk_space(paths: list[str]) -> Iterator[str]:
-    """Yield metrics for the total and free space of each directory, skipping unreadable directories."""
+    """Yield the total and free space of each directory's file system, skipping unreadable directories."""
     sizes: dict[str, tuple[int, int]] = {}
     for path in paths:
         try:

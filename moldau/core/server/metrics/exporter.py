@@ -58,7 +58,7 @@ NameFilter = Callable[[AclResourceType, str], bool]  # whether a resource's name
 
 @dataclass(slots=True)
 class DeletedTopicCounts:
-    """The counts of deleted topics, so that totals never decrease."""
+    """The counts of partitions that this broker no longer leads, so that totals never decrease."""
 
     messages: int = 0
     bytes_in: int = 0

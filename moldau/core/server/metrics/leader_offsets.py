@@ -62,8 +62,8 @@ class MetricsPartition(NamedTuple):
 class LeaderOffsets:
     """Looks up offsets and timestamps of partitions that other brokers lead.
 
-    If a leader does not respond, its last known offset is used. With `which=EARLIEST`, `ends` returns log start offsets
-    instead of high watermarks.
+    Keep this object between scrapes: if a leader does not respond, its last known offset is used. With
+    `which=EARLIEST`, `ends` returns log start offsets instead of high watermarks.
     """
 
     def __init__(

@@ -36,7 +36,10 @@ BodyPiece = str | Pending[Any]
 
 
 class MonitoringResponse(NamedTuple):
-    """An HTTP response. `body` is text, or an iterator that generates the text in small, quick steps."""
+    """An HTTP response. `body` is text, or an iterator that generates the text in pieces.
+
+    Generating one piece must take well under a millisecond.
+    """
 
     status: int
     body: str | Iterator[BodyPiece]

@@ -25,7 +25,10 @@ def levels() -> dict[str, str]:
 
 
 def alter(changes: Sequence[ConfigChange], *, validate_only: bool = False) -> Refusal | None:
-    """Set or reset log levels. If any change is invalid, apply none and return the error."""
+    """Set log levels, or reset them to the parent logger's level.
+
+    If any change is invalid, apply none and return the error.
+    """
     known = levels()
     for change in changes:
         refusal = _refusal(change, known)

@@ -160,7 +160,10 @@ class ConnectionManager:
     # -- connections
 
     def admit(self, session: ManagedSession, descriptor: int = 0) -> bool:
-        """Register a new connection. Return False if a limit or a lack of file descriptors rejects it."""
+        """Register a new connection, and return whether it was accepted.
+
+        It is rejected during a shutdown, if a limit is reached, or if file descriptors run low.
+        """
         if self.quiescing:
             return False  # a shutdown has begun, and would not close a connection that is added now
         config = self.services.config

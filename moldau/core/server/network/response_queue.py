@@ -118,7 +118,7 @@ class ResponseQueue:
         self.queue.rotate()
 
     def close(self) -> None:
-        """Discard all queued responses, whether they are complete or not."""
+        """Discard all queued responses: release the files of complete responses, and abandon the others."""
         self.closed = True
         queue, self.queue = self.queue, deque()
         for answer, correlation, endpoint in queue:

@@ -59,7 +59,7 @@ class NoResponse:
 
 
 class CloseConnection(MoldauError):
-    """Raised to close the connection, which is how Kafka rejects a request without an error field."""
+    """Raised to close the connection, which is how Kafka rejects a request if no response can carry the error."""
 
 
 NO_RESPONSE = NoResponse()
@@ -385,7 +385,7 @@ class ClientSession(asyncio.BufferedProtocol):
                 self._mute(account.pacer.charge(spent_ns))
 
     def _error_response(self, endpoint: ApiEndpoint, code: ErrorCode, message: str | None) -> Any:
-        """Return a response with only an error code. If the API has no such field, close the connection."""
+        """Return a response with only an error. If the API has no top-level error code, close the connection."""
         if not endpoint.has_error_code:
             self._finish()
             return NO_RESPONSE

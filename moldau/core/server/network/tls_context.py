@@ -135,7 +135,10 @@ def openssl_name(name: str) -> str:
 
 @contextmanager
 def _as_file(text: bytes) -> Iterator[str]:
-    """Provide `text` as a temporary file, in memory if possible, because OpenSSL reads keys only from files."""
+    """Provide `text` as a file, because OpenSSL reads keys only from files.
+
+    The file is in memory if possible. Otherwise it is a temporary file that only this user can read.
+    """
     if hasattr(os, "memfd_create") and os.path.isdir("/proc/self/fd"):
         descriptor = os.memfd_create("pem")
         try:

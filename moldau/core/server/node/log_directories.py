@@ -48,7 +48,10 @@ def create_formatter(
 def open_directories(
     config: BrokerConfig, formatter: StorageFormatter, make: Callable[[str], LogDirectory]
 ) -> tuple[LogManager, StorageIdentity]:
-    """Format the log directories if necessary, and open them. If that fails, close them again and raise."""
+    """Format the log directories if necessary, and open them. A faulty data directory starts offline.
+
+    Raise ConfigError or StorageError if the node cannot start. The directories are then closed again.
+    """
     paths, metadata_path = log_dir_paths(config)
     formatter = formatter._replace(automatic=True, forbidden=_why_not_format(config, formatter.files))
     identity = prepare_directories(formatter, paths, config.node_id, config.cluster_id, metadata_path)
@@ -118,7 +121,7 @@ def warn_about_missing_log_dirs(image: MetadataImage, node_id: int) -> None:
 def _open(directory: LogDirectory, problem: str, *, needed: bool) -> None:
     """Open a log directory, or mark it offline if it has a problem.
 
-    If the directory is `needed`, or another process is using it, raise the error instead.
+    If opening fails and the directory is `needed`, or another process is using it, raise the error instead.
     """
     if not problem:
         try:

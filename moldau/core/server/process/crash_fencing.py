@@ -34,7 +34,7 @@ def crash_note(epoch: int, controller: NodeAddress | None) -> str:
 def fence_crashed_broker(settings: Mapping[str, str], note: str) -> None:
     """Ask the controller to fence a crashed broker. `note` is the result of `crash_note`.
 
-    A failed request is not retried, because the broker also asks to be fenced after its restart.
+    A failed request is not retried, because the restarted broker also asks to fence its crashed process.
     """
     asyncio.run(_send_fence_request(settings, note))
 

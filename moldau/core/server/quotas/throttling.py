@@ -29,6 +29,8 @@ def apply_quotas(
 ) -> Any:
     """Charge a handled request to the client's quotas, and return its response with the throttle time.
 
+    A pending response gets its throttle time when it completes.
+
     `begun` is the result of `ClientMeters.begin` for this request. `mute(ms)` stops reading from the client.
     """
     clock = ctx.services.clock

@@ -82,8 +82,9 @@ class Ownership:
 
     @property
     def writer(self) -> Writer:
-        """This cluster's identity and restore state, which are checked against the remote store's owner
-        before a write.
+        """This cluster's identity and restore state.
+
+        They are checked against the remote store's owner before a write.
         """
         image = self._controller.image
         takeover = _takeover(image)
@@ -174,7 +175,7 @@ def _stamps(image: MetadataImage) -> tuple[int, int]:
 
 
 def _has_seen_claim(image: MetadataImage) -> bool:
-    """Return whether the cluster has seen the remote store's ownership file since the last change of owner."""
+    """Return whether the cluster has seen the store's ownership file since the takeover setting last changed."""
     return image.config(*CLAIMED).get(TAKEOVER) == _takeover(image)
 
 

@@ -378,7 +378,10 @@ class PartitionTask:
         return (is_takeover or self._context.writer().is_restored) and self._is_noted_unused()
 
     def _use(self, manifest: Manifest) -> None:
-        """Serve reads from a manifest that is known to be current, and delete the expired local segments."""
+        """Serve reads from a manifest that the store has just confirmed.
+
+        Also delete the expired local segments, but only if the manifest lists their records.
+        """
         log, remote = self._log, self.remote
         continues_remote = log.earliest_offset < log.start_offset <= manifest.end_offset
         if continues_remote and not planning.epochs_agree(log, manifest, log.start_offset):

@@ -166,9 +166,7 @@ class BucketStore:
             keys = self._request("list", path, partial(page_after, keys[-1])) if len(keys) == DELETE_KEYS_MAX else []
 
     def _confirm_empty_listing(self) -> None:
-        """Check that the store's listings work, by listing the existing object `CLAIM`.
-
-        Raise RemoteError if they do not.
+        """Raise RemoteError if the object `CLAIM` exists, but the store does not list it.
 
         The check is needed because obstore mistakes any web page, such as a proxy's, for an empty listing.
         """

@@ -134,7 +134,7 @@ class DelayedFollowerFetch(DelayedIncrementalFetch):
         """React to new records in the partition.
 
         The base class may wait briefly, to send more records in one response. If the recent waits have brought no
-        further records, skip the wait and respond at once.
+        further records, respond at once instead, except for one trial wait in every `ALONE_TRIES` responses.
         """
         session = self._session
         if session.alone >= ALONE_MAX and session.alone % ALONE_TRIES and not self._gathering:

@@ -281,11 +281,11 @@ class DelayedIncrementalFetch(Pending[FetchResponse | SinglePartitionFetchRespon
             self._look = self._loop.call_later(LOOK_INTERVAL_S, self._recheck)
 
     def _gather(self, log: PartitionLog, first_end: int, turns: int) -> None:
-        """Respond to a follower once no more records are waiting to be written.
+        """Respond to a follower once no more records wait to be written, or after `turns` loop iterations.
 
         Each response has a high fixed cost on the leader and its followers. When producers write concurrently, a short
         wait lets one response carry more records. With a single producer, the wait only adds latency. So the session
-        stops waiting after `ALONE_MAX` waits that brought no records.
+        stops waiting after `ALONE_MAX` waits in a row that brought no records.
         """
         if turns and log.end_offset > log.written_offset:
             self._loop.call_soon(self._gather, log, first_end, turns - 1)

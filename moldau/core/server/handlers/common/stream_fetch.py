@@ -6,7 +6,8 @@ All queries of a request are looked up together, in the whole log including unco
 until the high watermark has passed the records found. As a result, the response has every acknowledged record, even
 while a new leader's high watermark lags. It never has a record that could still be lost.
 
-If an open transaction has written to a stream, the request waits for the transaction and repeats all lookups.
+If an open transaction has written to a stream, and `max_wait_ms` is above 0, the request waits for the transaction and
+repeats all lookups.
 
 If the wait times out, only the affected queries get an error. Once the request reaches its size limits, the remaining
 queries get no result.
