@@ -153,7 +153,10 @@ class Broker:
             )
 
     async def stop(self) -> bool:
-        """Shut down cleanly, and return False if acknowledged data may not be on disk. Calling it twice is safe."""
+        """Shut down cleanly. Return True if all acknowledged data is on disk, or the broker is ephemeral.
+
+        Calling it twice is safe.
+        """
         server, self._server = self._server, None
         if server is None:
             return True
@@ -174,7 +177,7 @@ class Broker:
     def _settings(self) -> dict[str, str]:
         """Validate the caller's config and merge it with the defaults, ignoring environment variables.
 
-        The temporary directory of an ephemeral broker is added later.
+        Raise ConfigError for an invalid setting. The temporary directory of an ephemeral broker is added later.
         """
         explicit = {key: RawSetting(text, "config") for key, text in self._config.items()}
         if self._data_dir is not None:

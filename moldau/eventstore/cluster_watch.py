@@ -33,8 +33,8 @@ OutageListener = Callable[[PipelineError | None], None]
 def watching_cluster(parts: StoreParts, reader: str, report: OutageListener | None) -> Iterator[None]:
     """Log cluster outages while the block runs.
 
-    `report` is called with an error while the cluster is down or events are unreadable. Otherwise it is called with
-    None.
+    `report` is called with an error while the cluster is down or events are unreadable, and otherwise with None. An
+    in-memory log is not watched.
     """
     if not isinstance(parts.log, TopicLog):
         yield

@@ -31,7 +31,7 @@ class EventFeed:
         return Position(await end_offsets(self._parts.log), self._parts.log.identity)
 
     async def anchored_end(self) -> Position:
-        """Return the end position of the log, with an anchor for each partition.
+        """Return the end position of the log, with anchors for the partitions that have records.
 
         An anchor identifies the partition's last record. It is left out if an open transaction keeps that record from
         being read, or if the client lacks read permission.
@@ -80,8 +80,8 @@ class EventFeed:
         `needed` lists the event types that the caller needs. If it is given, an event of any other type is skipped if
         it cannot be decoded.
 
-        Raise EventsDeleted if records were deleted before they could be read. With `skip_deleted`, log a warning
-        instead.
+        Raise EventsDeleted if records were deleted before they could be read. With `skip_deleted`, or in a partition
+        that is read from offset 0, log a warning instead.
         """
         position = self._parts.begin(after)
         log = self._parts.log.fork()

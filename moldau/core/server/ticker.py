@@ -44,7 +44,7 @@ class Ticker:
             self.handle = None
 
     def run_now(self) -> None:
-        """Run a tick now, and schedule the next tick one interval later."""
+        """Run a tick now instead of the scheduled one, and schedule the next. Do nothing if the ticker is stopped."""
         if self.handle is not None:
             self.handle.cancel()
             self._tick()

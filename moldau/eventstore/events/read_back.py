@@ -146,7 +146,7 @@ def _values_getter(kind: Any) -> Callable[[Any], tuple[Any, ...]] | None:
 
 
 def _item_pairs(given: Iterable[Any], read: Iterable[Any]) -> Iterable[tuple[Any, Any]]:
-    """Pair the original items with the decoded ones. Return no pairs if all items are scalars."""
+    """Pair the original items with the decoded ones. Return no pairs if all original items are scalars."""
     return () if ATOMS.issuperset(map(type, given)) else zip(given, read, strict=True)
 
 

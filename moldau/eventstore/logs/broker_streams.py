@@ -256,7 +256,7 @@ def _fail(calls: Sequence[_Call], error: Exception) -> None:
 
 
 def _distribute(partition: int, calls: Sequence[_Call], fetched: FetchedStreams | None) -> list[_Call]:
-    """Split the response to a combined request among the waiting calls. Return the calls that got no result."""
+    """Split the response to a combined request among the waiting calls. Return the calls that it had no room for."""
     events = {} if fetched is None else _events_of(partition, fetched, [q for call in calls for q in call.queries])
     left, start = [], 0
     for call in calls:

@@ -1,4 +1,7 @@
-"""Builds the batches of a commit for brokers with conditional append, and interprets their rejections."""
+"""Builds the batches of a commit for brokers with conditional append, and interprets their rejections.
+
+This module does no I/O.
+"""
 
 from __future__ import annotations
 

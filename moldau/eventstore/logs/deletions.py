@@ -81,7 +81,10 @@ async def read_list(log: EventLog, partition: int, offset: int) -> Deletions:
 
 
 class ListScanner:
-    """Scans a partition for its deleted streams, on brokers that do not support stream queries."""
+    """Scans a partition for its deleted streams, on brokers that do not support stream queries.
+
+    An uncompressed batch is parsed only if it contains the name of the list of deleted streams.
+    """
 
     def __init__(self, topic: AsyncTopic, partition: int) -> None:
         self._topic = topic
@@ -93,7 +96,8 @@ class ListScanner:
     async def read(self, offset: int) -> Deletions:
         """Return the streams that were deleted at `offset` or later.
 
-        The result is cached, so a reader that calls this for every page scans the log only once.
+        The result is cached, so a reader that calls this for every page scans the log only once. Errors of
+        `AsyncTopic.fetch` are passed on.
         """
         topic, partition, key = self._topic, self._partition, list_name(self._partition).encode()
         end, start = await topic.end(partition), await topic.start(partition)

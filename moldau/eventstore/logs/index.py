@@ -146,7 +146,7 @@ class StreamIndex:
             run("INSERT OR REPLACE INTO positions VALUES (?, ?, ?)", values)
 
     def _continuing(self, events: list[StoredEvent], partition_of: Callable[[str], int] | None) -> list[StoredEvent]:
-        """Return the events that have their stream's next version. Any other version marks the stream as corrupt.
+        """Return the events that continue their streams. A wrong version or partition marks the stream as corrupt.
 
         Exact duplicates are skipped, because mirrors deliver at least once.
         """

@@ -178,7 +178,7 @@ class EventLog(Protocol):
         """
 
     async def fetch(self, partition: int, offset: int, wait_s: float = 0) -> EventPage:
-        """Return a page of events and stored command results from `offset`, with at least one record if any exists.
+        """Return a page of events and receipts from `offset`, with at least one record if any exists.
 
         Pass `wait_s` only to a log that `fork` has returned, because a long poll would block other callers.
         """

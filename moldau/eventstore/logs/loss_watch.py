@@ -54,7 +54,8 @@ class LossWatch:
     async def verify(self, partitions: Iterable[int]) -> None:
         """Check the partitions for lost records, if a connection broke or a leader changed since the last check.
 
-        Call this before each request whose batches are passed to `read` or `wrote`.
+        Call this before each request whose batches are passed to `read` or `wrote`. The lookup can raise Unreachable or
+        KafkaError.
         """
         for partition in partitions:
             while not self.is_verified(partition):

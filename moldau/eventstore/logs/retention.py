@@ -23,7 +23,7 @@ logger = logging.getLogger("moldau.eventstore")
 
 
 async def keep_events(topic: AsyncTopic, settings: DescribeConfigsResponse, *, may_alter: bool) -> None:
-    """Remove the retention limits that the topic inherits from the brokers, and warn about any that remain."""
+    """Warn about the topic's retention limits. With `may_alter`, first remove the limits that it only inherits."""
     limits = [config for config in settings.results[0].configs if config.name in _LIMITS and _is_limited(config.value)]
     inherited = [config.name for config in limits if config.config_source in _BROKER_SOURCES]
     if inherited and may_alter and await _set_unlimited(topic, inherited):

@@ -123,7 +123,7 @@ def seal(data: bytes, keys: Mapping[str, Key]) -> bytes:
 
 
 def key_ids_of(sealed: bytes) -> dict[str, str]:
-    """Return the key ids in the header of sealed data, by subject."""
+    """Return the key ids in the header of sealed data, by subject. Invalid data raises an error in `DAMAGED`."""
     return msgspec.json.decode(sealed[: sealed.index(b"\n")], type=dict[str, str])
 
 

@@ -100,7 +100,7 @@ class FieldEncryption:
                 ) from None
 
     async def reveal(self, events: Sequence[StoredEvent], subjects: set[str] | None = None) -> Sequence[StoredEvent]:
-        """Return the events with their personal values decrypted. Erased values are replaced by placeholders.
+        """Return the events with their personal values decrypted. Erased values are replaced by their masks.
 
         The ids of the people whose values were revealed are added to `subjects`. Raise StoreError if encrypted data is
         damaged.
@@ -132,7 +132,7 @@ class FieldEncryption:
         return False
 
     async def _mask_unencrypted(self, events: list[StoredEvent]) -> set[str]:
-        """Replace unencrypted personal values with placeholders, if their subject (the person) was forgotten.
+        """Replace unencrypted personal values with their masks, if their subject (the person) was forgotten.
 
         A value is unencrypted if it was written before its field was marked as personal.
 
@@ -205,7 +205,7 @@ class FieldEncryption:
         return envelope.seal(data, keys)
 
     async def unseal(self, sealed: bytes) -> tuple[bytes, frozenset[str]] | None:
-        """Decrypt the result of `seal`. Return the data and the people that it belongs to, or None if it was erased.
+        """Decrypt the result of `seal`. Return the data and its subjects, or None if one of them was forgotten.
 
         Raise StoreError if the data is damaged.
         """

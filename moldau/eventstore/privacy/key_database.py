@@ -217,7 +217,10 @@ class KeyDatabase:
                 connection.exec_driver_sql("RESET lock_timeout")
 
     def disconnect(self, *, inherited: bool = False) -> None:
-        """Close all connections. After a fork, pass `inherited` to leave the parent's connections open."""
+        """Close all connections, except for an in-memory database, which would lose its keys.
+
+        After a fork, pass `inherited` to leave the parent's connections open.
+        """
         if not self.in_memory:
             self._engine.dispose(close=not inherited)
 

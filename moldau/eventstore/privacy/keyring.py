@@ -114,7 +114,7 @@ class Keyring:
             await self._ledger.log.close()
 
     async def refresh(self, *, force: bool = False) -> None:
-        """Check the database for destroyed keys, and drop the cache if there are any.
+        """Drop the cache if keys were destroyed since the last check of the database.
 
         Call this before using cached decrypted values. Without `force`, a recent check is reused, so the call is cheap.
         """

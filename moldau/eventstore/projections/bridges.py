@@ -31,7 +31,10 @@ class Bridge(Protocol):
     """Passes calls between an event loop and synchronous database code."""
 
     async def call(self, function: Callable[[], T]) -> T:
-        """Run database code. If cancelled, it returns only after that code has committed or rolled back."""
+        """Run database code and return its result.
+
+        A cancellation waits until that code has committed or rolled back.
+        """
 
     def wait(self, start: Callable[[], Awaitable[T]]) -> T:
         """Run a coroutine on the event loop, and return its result. Call this from database code."""

@@ -54,7 +54,10 @@ class Input:
         return self.store.batches(after=after, needed=self._needed(), skip_deleted=self._skip_deleted)
 
     async def chunks(self, position: Position, least: Position) -> list[Chunk]:
-        """Read the events from `position` at least up to the position `least`. Stop earlier at the topic's end."""
+        """Read the records from `position` to `least` or further.
+
+        If the topic ends before `least`, it has lost records, and the read stops at its end.
+        """
         chunks: list[Chunk] = []
         if position.has_reached(least):
             return chunks

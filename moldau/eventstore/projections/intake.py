@@ -130,7 +130,10 @@ class Intake:
             )
 
     def _park(self, chunk: Chunk, connection: Connection, lineage: Lineage, error: str) -> list[Record]:
-        """Park (set aside) the failed record, and any record whose stream has a parked event. Return the rest."""
+        """Park (set aside) the failed record, and any record whose stream has a parked event. Return the rest.
+
+        `Deleted` and `Forgotten` events are never parked. Raise StoreError if `max_parked` would be exceeded.
+        """
         topic_id = chunk.position.topic_id
         source, streams = lineage.sources[topic_id], self.parked.streams(connection, topic_id)
         passed, parked = [], []

@@ -116,7 +116,7 @@ class Source(msgspec.Struct, omit_defaults=True):
         self.settled[partition] = max(next_offset, self.settled.get(partition, 0))
 
     def rewind(self, partition: int, position: Position) -> None:
-        """Move back to `position`, and forget the events that were skipped after it in `partition`."""
+        """Move back to `position`, and forget the events that were skipped from there on in `partition`."""
         self.place = str(position)
         self.recent.pop(partition, None)
         for offsets in [self.undelivered, *(offsets for types in self.skipped.values() for offsets in types.values())]:

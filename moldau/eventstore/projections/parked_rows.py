@@ -83,7 +83,10 @@ class ParkedRows:
         connection.execute(PARKED.delete().where(self._mine))
 
     def request(self, connection: Connection, request: Request, stream: str | None, topic: str | None) -> int:
-        """Mark failed events for replay or discard, and return their number. `stream` and `topic` are filters."""
+        """Mark failed events for replay or discard, and return their number. `stream` and `topic` are filters.
+
+        Events that only wait behind a failed event are neither marked nor counted.
+        """
         if not inspect(connection).has_table(PARKED.name):
             return 0
         chosen = [

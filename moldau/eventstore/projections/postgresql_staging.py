@@ -136,7 +136,10 @@ class PostgreSQLStaging:
         return False
 
     def _require_row_security(self, live: Sequence[str]) -> None:
-        """Raise StoreError if a live table has row-level security and its staged version does not."""
+        """Raise StoreError if a live table has row-level security and its staged version does not.
+
+        The switch would otherwise show readers the rows that a policy hides from them.
+        """
         kept = [table.name for table in self._tables if table.name in live]
         before = {name for (name,) in self._query(_ROW_SECURITY, schema=self._live_schema, names=kept)}
         after = {name for (name,) in self._query(_ROW_SECURITY, schema=self._schema, names=kept)}

@@ -66,7 +66,7 @@ class ProjectionStatus:
     def committed(self, position: Sequence[int], events: int = 0, parked: int = 0) -> None:
         """Record the current checkpoint and the number of newly applied events.
 
-        `parked` is the total number of events that were set aside because they failed.
+        `parked` is the total number of events that are set aside: failed events, and the events that wait behind them.
         """
         self._position, self._retried, self._parked = position, None, parked
         self._events += events
@@ -79,7 +79,10 @@ class ProjectionStatus:
         self._outages = {**self._outages, topic_id: error}
 
     async def follow_end(self, *stores: Store) -> None:
-        """Update the lag and the event rate once a second, until cancelled."""
+        """Update the lag and the event rate once a second, until cancelled.
+
+        This needs its own task, because the projection itself learns the topic's end only as fast as it reads.
+        """
         rates = RateTracker()
         while True:
             await self.measure_lag(*stores)

@@ -75,7 +75,7 @@ class Resumer:
     async def _rewind_to_missed(self, source: Source) -> None:
         """Rewind the view to the first skipped events whose type now has a handler.
 
-        Raise ViewOutdated if later events were already applied, because handlers may rely on the order.
+        Raise ViewOutdated if later events may already be applied or parked, because handlers may rely on the order.
         """
         skipped = [
             (offset, name, decoded, partition)
@@ -137,7 +137,7 @@ class Resumer:
         return None
 
     async def _missed_deletions(self, source: Source, gaps: Mapping[int, int]) -> list[Recorded]:
-        """Return the `Deleted` events that the view has passed without handling them.
+        """Return the `Deleted` events that the view has passed without handling them, if it now has a handler.
 
         It is safe to apply them late, because a `Deleted` event is always the last event of its stream.
         """

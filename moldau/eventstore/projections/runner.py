@@ -200,7 +200,8 @@ class ProjectionRunner:
     async def _rebuilds_edits(self) -> bool:
         """Return whether an outdated view may be rebuilt automatically.
 
-        This requires watch mode, and topics that still have all their events.
+        This requires watch mode without `keep_state`. The topics must also still have all their events, or the rebuild
+        would lose the results of the deleted ones.
         """
         is_wanted = self.watched and not self.keep_state
         return is_wanted and not any([await input.is_trimmed() for input in self._inputs.values()])

@@ -133,7 +133,7 @@ class ViewDatabase:
     def advance(self, change: Change) -> None:
         """Run `change`, apply the events that it returns, and move the checkpoint, all in one transaction.
 
-        Raise CheckpointConflict if another process has moved the checkpoint.
+        Raise CheckpointConflict if another process has changed the view. A handler's exception is passed on.
         """
         events, changed, revision = list[Recorded](), None, self._lineage_row.revision
 
@@ -155,9 +155,11 @@ class ViewDatabase:
     def switch(self, catch_up: Callable[[Mapping[str, Position]], Change]) -> None:
         """Make the newly built version of the view the live version, in one transaction.
 
-        First the live version is locked, so that it cannot advance further. Then `catch_up` is called with the live
-        version's positions by topic id, and supplies the events that the new version still lacks. Readers therefore
-        never see the data go back in time.
+        First the live version is locked, so that it cannot keep running ahead and delay the switch. Then `catch_up` is
+        called with the live version's positions by topic id, and supplies the events that the new version still lacks.
+        Readers therefore never see the data go back in time.
+
+        Raise StoreError if the live version cannot be replaced. The errors of `advance` can occur too.
         """
         with self.database.transaction() as connection:
             live = self._locked_live(connection, is_mine=False)
@@ -175,7 +177,10 @@ class ViewDatabase:
         self.lineage, self._checkpoint, self.building = lineage, checkpoint, False
 
     def require_columns(self) -> None:
-        """Raise ViewOutdated if the database lacks a declared table or column."""
+        """Raise ViewOutdated if the database lacks a declared table or column.
+
+        Raise CheckpointConflict if another process has moved the checkpoint.
+        """
         with self.database.transaction() as connection:
             self._move_checkpoint(connection, self._checkpoint, self._checkpoint)
             with self._version.redirected(connection) if self.building else nullcontext():

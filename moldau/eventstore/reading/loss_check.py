@@ -39,8 +39,8 @@ class Pages(Protocol):
 async def has_history(log: Pages, partition: int, offset: int, anchor: Anchor | None) -> bool:
     """Return whether the log still has the records that a reader has read before `offset`.
 
-    `anchor` identifies the reader's last record by its offset and checksum. That record must still be the last one
-    before `offset`, and the log must not end before `offset`.
+    `anchor` identifies the newest record that the reader depends on, by its offset and checksum. That record must be
+    unchanged, and no other record may lie between it and `offset`. The log must not end before `offset`.
     """
     # A new leader's high watermark may be too low at first, which would look like a loss. This request fails until the
     # high watermark is up to date.

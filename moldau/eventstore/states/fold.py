@@ -45,7 +45,10 @@ def require_next(parts: StoreParts, stream: str, version: int, events: Sequence[
 
 
 class Fold:
-    """A state that is being built from events, with the details that a snapshot of it needs."""
+    """A state that is being built from events, with the details that a snapshot of it needs.
+
+    `last` is None until an event has been applied.
+    """
 
     def __init__(self, state: Any, start: Restored | None) -> None:
         self.state = state

@@ -123,6 +123,9 @@ class StateLoader:
         The command `id` and the queries in `others` are looked up in the same request. If they show that the command
         was already handled, the returned state is None.
 
+        Raise StreamDeleted for a deleted stream, UnknownEvent for an undecodable event, and StoreError if events are
+        missing.
+
         `rebuilds` is the maximum number of times that the caller will call `LoadedState.rebuild`. If it is given, only
         a limited amount of events is kept in memory. Otherwise all events that a rebuild needs are kept.
         """

@@ -72,7 +72,7 @@ def mark(event: StoredEvent) -> str:
 
 
 class SnapshotLog:
-    """Reads and writes the snapshot topic, which is opened on first use."""
+    """Reads and writes the snapshot topic, which is opened on first use. The log's errors are passed on."""
 
     def __init__(self, parts: StoreParts) -> None:
         self._parts = parts

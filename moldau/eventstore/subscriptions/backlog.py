@@ -148,7 +148,7 @@ class Backlog:
             await self._add(msgspec.structs.replace(skipped, stream="" if self._run.process_id else stored.stream))
 
     def select(self, delivery: Delivery) -> Delivery | None:
-        """Return the delivery if it is new or was skipped earlier, and None if it was already handled."""
+        """Return the delivery, or None if it is before the committed offset and was not skipped earlier."""
         stored = delivery.stored
         if not self._due:
             return delivery
@@ -211,7 +211,10 @@ class Backlog:
         return entry if hold is None else msgspec.structs.replace(entry, process=hold.process)
 
     async def hold(self, entry: Parked, delivery: Delivery | None = None) -> None:
-        """Record that a parked event blocks the later events of its stream or workflow instance."""
+        """Record that a parked event blocks the later events of its stream or workflow instance.
+
+        Do nothing unless the entry has `holds_stream`.
+        """
         if entry.holds_stream:
             entry = self.with_process(entry)
             if entry.process:

@@ -123,7 +123,7 @@ class Deliveries:
     async def in_stream(self, entry: Parked, end: int) -> AsyncIterator[Delivery]:
         """Yield the deliveries of a parked (set-aside) record, and of the records that wait behind it.
 
-        Those records are from the same stream, and precede the offset `end`.
+        The waiting records are from the same stream, and precede the offset `end`.
         """
         after, upto = entry.version - 1, None if entry.holds_stream else entry.version
         while after != upto:

@@ -193,7 +193,8 @@ async def read_parked(log: EventLog, name: str) -> list[Parked]:
 async def request(log: EventLog, name: str, action: Request, stream: str | None, version: int | None) -> int:
     """Mark parked events for replay or discard, and return their number.
 
-    `stream` and `version` are optional filters. Raise NotFound if the subscription has never run.
+    `stream` and `version` are optional filters. Raise ValueError for a `version` without a `stream`, and NotFound if
+    the subscription has never run.
     """
     if version is not None and stream is None:
         raise ValueError("a version needs its stream")

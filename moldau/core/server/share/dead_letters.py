@@ -126,7 +126,10 @@ class DeadLetterQueue:
             self._written(records, covered, 0, None)
 
     def _read(self, failed: list[FailedRecords], max_bytes: int) -> _Originals | None:
-        """Read the first failed records from the log. Return None if they cannot be read yet."""
+        """Read the first failed records.
+
+        Return None while they are being loaded, or are not below the high watermark.
+        """
         first, earliest_offset = failed[0].first, self._partition.log.earliest_offset
         if self._partition.would_skip_damage(first):
             raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)

@@ -49,9 +49,10 @@ class LeaderNotices:
         when_complete(gather_pending(responses), lambda _: then())
 
     def receive(self, request: summary.ReadShareGroupStateSummaryRequest) -> None:
-        """Handle another broker's notice about a share group's stored state.
+        """Handle a notice about a share group's stored state, from this broker or another.
 
-        If the notice says that the state has changed, drop the cached copy. For any other notice, load the state.
+        If the state has changed, drop the cached copy. After a change of leader, load the state. If the state is new,
+        load it only if the group starts at `latest`.
         """
         for topic in request.topics:
             hosted = self.replicas.by_id.get(topic.topic_id, [])

@@ -245,7 +245,7 @@ class SharePartition:
             self._warn(f"the locks of {count} records expired after {lock_ms} ms. {EXPIRED_LOCKS_HINT}")
 
     def advanced(self, partition: Partition) -> None:
-        """React to a change of the partition: wake waiting fetches, or close if the leadership was lost."""
+        """Wake waiting fetches when the partition changes. Close if its log is offline or its leadership was lost."""
         # If the leader epoch rose by more than one, another broker may have led the partition in between. It may have
         # stored acknowledgements that this broker does not know.
         has_missed_an_epoch = partition.leader_epoch > self._leader_epoch + 1

@@ -47,7 +47,7 @@ class ChildPipes(asyncio.Protocol):
             raise
 
     async def connect(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Attach the child's socket to the event loop. If that fails, kill the child and raise."""
+        """Attach the child's socket to the event loop. If that fails, kill the child and raise OSError."""
         try:
             self._transport, _ = await loop.create_unix_connection(lambda: self, sock=self._socket)
         except BaseException:

@@ -385,7 +385,10 @@ class TenantAccount:
         return None
 
     def add_producer_id(self, transactional_id: str | None) -> str | None:
-        """Count a producer id that is about to be issued, or return an error message if the limit is reached."""
+        """Count an id that is about to be issued to an idempotent producer or for a new transactional id.
+
+        Return an error message instead if the limit is reached.
+        """
         if transactional_id in self._new_transactional_ids:
             return None
         limit, others = self.tenant.limits.producer_ids, self._others

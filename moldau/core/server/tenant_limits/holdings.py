@@ -61,7 +61,10 @@ class _PartitionSize:
 
 
 def _remote_size(partition: Partition) -> int:
-    """Return a partition's bytes in remote storage, without segments whose records are all deleted."""
+    """Return a partition's bytes in remote storage.
+
+    Segments whose records are all deleted do not count, although the manifest lists them until its next update.
+    """
     log, remote = partition.log, partition.log.remote
     if partition.closed or remote is None or remote.manifest is None:
         return 0
@@ -82,7 +85,7 @@ class HoldingsMeter:
         self._indexed: tuple[object, object] = (None, None)
 
     def measure(self, image: MetadataImage) -> dict[str, Holdings]:
-        """Return the partitions, bytes, groups and transactional ids that each tenant holds on this broker."""
+        """Return what each tenant holds on this broker, by name. Tenants that hold nothing here are left out."""
         holdings: dict[str, Holdings] = defaultdict(Holdings)
         sizes: dict[Partition, _PartitionSize] = {}
         for tenant in self._topics_by_tenant(image):

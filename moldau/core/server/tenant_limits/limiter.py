@@ -56,7 +56,7 @@ class TenantLimiter:
         return account
 
     def local_usage(self) -> dict[str, TenantUsage]:
-        """Return each tenant's usage on this node, by tenant name."""
+        """Return the usage of each tenant that has used this node, by tenant name."""
         return {name: account.current_usage() for name, account in self._accounts.items()}
 
     def cluster_usage(self, name: str) -> TenantUsage:

@@ -71,7 +71,7 @@ def apply_tenant_limits(
     wait_ms: int,
     mute: Callable[[int], None],
 ) -> Any:
-    """Charge a response to the tenant's limits, and return it with its throttle time.
+    """Charge a response to the tenant's limits and set its throttle time, now or when it completes.
 
     `wait_ms` is the throttle time that `account.begin` returned for the request.
     """

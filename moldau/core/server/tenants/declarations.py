@@ -136,7 +136,10 @@ def declared() -> Mapping[int, ApiMapping]:
 
 
 def rejection(api: ApiSpec, request: Any, version: int, code: ErrorCode, message: str | None = None) -> Any:
-    """Return a response that rejects a whole request. Raise CloseConnection if the API has no such response."""
+    """Return a response that rejects a whole request.
+
+    Raise CloseConnection if the response has no place for an error, or if none is sent because of acks=0.
+    """
     answer = error_response(api, request, version, code, message)
     if answer is None or getattr(request, "acks", None) == 0:
         raise CloseConnection(f"a tenant's {api.name} request was rejected: {message or code.name}")
@@ -144,7 +147,7 @@ def rejection(api: ApiSpec, request: Any, version: int, code: ErrorCode, message
 
 
 class MappedResponse(Pending[Any]):
-    """A pending response that applies `change(scope, response)` to another pending response."""
+    """Applies `change(scope, response)` to another pending response, and has the same weight."""
 
     __slots__ = ("_change", "_scope")
 

@@ -70,7 +70,10 @@ class GuardedTopic(AsyncTopic):
         self._kinds: WeakKeyDictionary[AsyncBrokerConnection, bool] = WeakKeyDictionary()
 
     async def admit(self, link: AsyncBrokerConnection) -> None:
-        """Raise OtherBrokerKind if a connection leads to the wrong kind of broker. Call this before each Produce."""
+        """Raise OtherBrokerKind if a connection leads to the wrong kind of broker. Call this before each Produce.
+
+        The first call for a connection asks the broker, which can raise Unreachable or KafkaError.
+        """
         if link not in self._kinds:
             self._learn(link, await link.ask(settings_request(self.name), DescribeConfigsResponse))
         if self._kinds[link] != self.checked:

@@ -1,4 +1,4 @@
-"""Decides from the local index which waiting writes go into the next Kafka transaction."""
+"""Decides which waiting writes go into the next Kafka transaction. It only reads the local index."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ class Plan:
 def plan_group(requests: Iterable[WriteRequest], index: StreamIndex, partition_of: Callable[[str], int]) -> Plan:
     """Check requests against the index, and plan a transaction with the ones that can be written together.
 
-    The index must have been updated since the requests were made or last sent.
+    The index must have been updated after the requests were made, and after they were last sent.
     """
     plan = Plan()
     written: set[str] = set()

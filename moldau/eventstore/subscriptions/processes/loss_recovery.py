@@ -99,7 +99,7 @@ class StepHistory:
     async def event(self, trigger: Trigger) -> StoredEvent | None:
         """Return the stored event that `trigger` refers to, or None if its stream was deleted.
 
-        Raise EventsDeleted if the event is missing.
+        Raise EventsDeleted if the event is missing, or if another event has taken its place.
         """
         log = self.parts.log
         if trigger.version == DELETED_VERSION:

@@ -1,4 +1,7 @@
-"""Declares how tenants may use the login and cluster APIs. The APIs that manage the cluster are rejected."""
+"""Declares how tenants may use the login and cluster APIs.
+
+APIs that manage the cluster are rejected. Log directories and reassignments show only the tenant's topics.
+"""
 
 from __future__ import annotations
 
