@@ -175,7 +175,7 @@ class BrokerAuthenticator:
 
 
 class _BrokerCaller:
-    """Looks up an authenticated caller's permissions at the broker. A failed lookup raises RestError."""
+    """Looks up a caller's permissions at the broker, for one request. A failed lookup raises RestError."""
 
     def __init__(self, connection: Connection, rights: _AuthorizedOperations) -> None:
         self._rights = rights

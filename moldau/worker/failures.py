@@ -29,7 +29,10 @@ _without_passwords = Redactor(())
 
 
 def caused_by(error: E, record: RecordPosition | None, origin: str = "") -> E:
-    """Attach the position of the failing record to an exception, and return the same exception."""
+    """Attach the position of the failing record to an exception, and return the same exception.
+
+    The exception is not wrapped, because an error from a user's function must keep its type.
+    """
     vars(error)[_CAUSE] = record, origin
     return error
 
@@ -66,7 +69,7 @@ def _message(error: BaseException) -> str:
 def readable_errors(
     errors: list[PipelineError], inputs: list[str], caller: Permissions, joined: Sequence[str] = ()
 ) -> list[PipelineError]:
-    """Return the errors, hiding each message that `caller` is not allowed to read.
+    """Return the errors with passwords redacted, hiding each message that `caller` is not allowed to read.
 
     A message may quote a record, so the caller needs READ on that record's topic. If the record is unknown, the caller
     needs READ on all topics in `inputs`. READ is also needed on the `joined` topics, because a join adds their fields

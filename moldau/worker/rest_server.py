@@ -61,7 +61,10 @@ _uvicorn_logger.parent = logger
 
 
 def listen(host: str, port: int) -> socket.socket:
-    """Return a listening socket, to which clients can connect even before the server runs."""
+    """Return a listening socket, to which clients can connect even before the server runs.
+
+    Raise OSError if the address cannot be bound.
+    """
     listening = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET)
     try:
         listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

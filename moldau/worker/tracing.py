@@ -60,7 +60,7 @@ class Tracer:
     def start(self, name: str, parents: Iterable[str | bytes | None], **attributes: str | int) -> Span:
         """Start a span for a batch whose records have the `traceparent` headers `parents`.
 
-        If all these headers are equal, their span becomes the parent. Otherwise the new span links to their spans.
+        If all valid headers name the same span, it becomes the parent. Otherwise the new span links to their spans.
         """
         from opentelemetry import trace
 

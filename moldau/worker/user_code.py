@@ -49,8 +49,8 @@ def user_failure(error: BaseException | None) -> UserFailure | None:
 def _user_frames(error: BaseException) -> list[tuple[str, int, str]]:
     """Return the frames of a traceback that belong to the user's code.
 
-    The first frame outside Moldau shows which package is the user's. The file's location would not show that, because
-    the user's package may be installed like a library.
+    The first frame outside Moldau, its libraries and the standard library shows which package is the user's. The file's
+    location would not show that, because the user's package may be installed like a library.
     """
     frames: list[tuple[str, int, str]] = []
     own_package = None

@@ -93,12 +93,12 @@ class RejectedRecords:
                 self.suspects.popitem(last=False)
 
     def take_error(self) -> KafkaError | None:
-        """Return the last rejection since the previous call, if any."""
+        """Return and clear the last rejection, if there is one."""
         error, self._last = self._last, None
         return error
 
     def reason(self, record: int, timestamp: int | None) -> str | None:
-        """Return why the broker has rejected the record with this fingerprint, or None if it has not."""
+        """Return why the broker has rejected a record, or None if it has not. `record` comes from `with_headers`."""
         return self.rejected.get((record, timestamp)) or self.rejected.get((record, None))
 
     def reject(self, record: int, timestamp: int | None, error: KafkaError) -> None:

@@ -189,7 +189,7 @@ class WorkerSession:
         return max(began_s + interval_s, time.monotonic() + interval_s / 2)
 
     def _has_read_own_writes(self) -> bool:
-        """Return whether each internal topic was read to its end by a fetch made after the last commit.
+        """Return whether a fetch after the last commit reached the end of each internal partition being read.
 
         Waiting for a fixed time is not enough, because a broker may stall.
         """

@@ -66,7 +66,7 @@ class TableBarrier:
         return {place: held[0][0].position for place, held in self._held.items()}
 
     def passed(self, fetched: Iterable[FetchedPartition]) -> list[FetchedPartition]:
-        """Take newly fetched records, and return all records whose tables have caught up."""
+        """Take newly fetched records, and release all records whose tables have caught up, including held ones."""
         passed = []
         for part in fetched:
             place = part[:2]
@@ -107,7 +107,7 @@ class TableBarrier:
             ends.offsets = offsets
 
     def _released(self, place: Partition) -> list[FetchedPartition]:
-        """Return a partition's held records whose tables have caught up, and pause or resume fetching it."""
+        """Remove and return a partition's held records whose tables have caught up. Pause or resume fetching it."""
         held, released = self._held[place], []
         while held and (ends := held[0][1].offsets) is not None and self._tables.have_rows(*place, ends):
             released.append(held.popleft()[0])

@@ -99,7 +99,10 @@ class TransactionalWriter:
         return min([_LINGER_MS, *(int(ms) // 10 for ms in timeouts if ms.isdecimal())])
 
     def adopt_timeout(self) -> None:
-        """Replace the producer if the transaction timeout has changed. Call this between transactions."""
+        """Replace the producer if the transaction timeout has changed, because a producer's timeout is fixed.
+
+        Call this between transactions.
+        """
         if self._producer_timeout_ms != self._timeout.ms:
             self._replace_producer()
 
@@ -119,7 +122,7 @@ class TransactionalWriter:
     ) -> None:
         """Write a record in the open transaction, beginning one if needed.
 
-        Raise Unwritable if the broker will never accept the record, and WriteFailed for other errors.
+        Raise Unwritable if the record is known to be rejected permanently, and WriteFailed for other errors.
 
         An earlier attempt may have sent this record in a batch that the broker rejected. The record is then sent in a
         batch of its own, to find out whether it caused the rejection.
@@ -173,8 +176,8 @@ class TransactionalWriter:
     ) -> int:
         """Write records in bulk, without a Python call for each, and return how many were written.
 
-        Writing stops at the first problem. The caller passes the remaining records to `write`, which waits or reports
-        the error.
+        Writing stops at the first problem, and nothing is written if records need tracing or individual checks. The
+        caller passes the remaining records to `write`, which waits or reports the error.
         """
         if self._tracer is not None or self._refusals.needs_reports or topic in self._refusals.oversized.limits:
             return 0

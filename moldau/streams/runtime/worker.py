@@ -134,7 +134,8 @@ class StreamWorker(WorkerContext):
     def _close_stores(self) -> None:
         """Close the state stores, and remove abandoned spill files.
 
-        The stores stay open between reconnections, so that queries still work while the cluster is unreachable.
+        Do not call this when a session ends. While the cluster is unreachable, queries still read the last commit from
+        these stores.
         """
         if self.engine is not None:
             self.engine.memory.close()
@@ -181,7 +182,10 @@ class StreamWorker(WorkerContext):
         return ""
 
     def _new_session(self, cluster: Admin, identity: ProcessIdentity) -> tuple[WorkerSession, StreamEngine]:
-        """Prepare the topics, and create a new session and engine. Counters carry over from the previous session."""
+        """Prepare the topics, close the old stores, and create a new session and engine.
+
+        Counters carry over from the previous session.
+        """
         partitions = prepare_topics(cluster, self.plan)
         self.snapshots.tombstones_ms = partial(delete_retention_ms, cluster)
         ids = topic_ids(cluster, self.plan)

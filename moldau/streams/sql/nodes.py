@@ -110,7 +110,8 @@ class Lookup(Node):
     """Provides a subquery's rows for a join, with at most one row for each value of the fields `key`.
 
     `names` maps the input's fields to their new names. If the keys are known to be unique, `unproven` is None.
-    Otherwise uniqueness is checked later, and `unproven` holds the parsed subquery for the error message.
+    Otherwise the input's own key must prove this when the steps are built, and `unproven` holds the parsed subquery for
+    the error message.
     """
 
     input: Node

@@ -37,10 +37,10 @@ class Relation:
 
     - `key` lists the fields that identify a current row; NULL counts as equal to NULL. It is empty if there is at most
       one row, and None if rows may repeat.
-    - `times` maps each event-time field to a number of milliseconds: the record's timestamp minus the field.
+    - `times` maps each event-time field to the record's timestamp minus that field, in whole milliseconds.
     - `windows` holds the fields that are bounds of the record's window.
     - `grace` is how far the records may be out of order.
-    - `grows` means that the number of rows has no bound. It is false for a keyed table.
+    - `grows` means that the number of rows has no bound. A declared table with a primary key counts as bounded.
 
     The fields in `times` and `windows` are never null. A relation with UPDATES has no such fields.
     """

@@ -41,7 +41,7 @@ class AggregateView:
         return window in self._windows and window not in self.retired
 
     def windows(self) -> list[int]:
-        """Return the sorted starts of the stored windows. The list is cached, so do not modify it."""
+        """Return the sorted starts of the windows that are not retired. The list is cached, so do not modify it."""
         windows, known = self._windows, self._sorted
         if known is None or known[0] is not windows:
             known = self._sorted = windows, sorted(window for window in windows if window not in self.retired)
@@ -268,7 +268,7 @@ class AggregateStore(AggregateView):
         """Return the state for a snapshot, directly after a commit.
 
         The result is a pair: a function that yields the rows, and the disk store or None. The function may run in
-        another thread. If any rows have been moved to disk, the disk store has all rows, and the function yields
+        another thread. If a disk store exists, the remaining rows are spilled to it first, and the function yields
         nothing.
         """
         self.committed()

@@ -1,9 +1,9 @@
 """Stores the rows of a captured table, and applies database change events to them.
 
 A truncate or the end of a snapshot is called a "cutoff", because it removes all older rows. A cutoff arrives in only
-one source partition, so older rows from other partitions may arrive after it. To recognize them, each row stores its
-origin: the connector, table and position of its change event. A cutoff does not affect rows of other tables and
-connectors in the same topic.
+one source partition, and the other partitions may be ahead or behind. To recognize the older rows, each row stores its
+origin: the connector, table and position of its change event. A cutoff does not affect rows of other connectors in the
+same topic, and a truncate does not affect other tables.
 
 An update may omit large unchanged values (PostgreSQL's TOAST). They are filled in from the stored row.
 """

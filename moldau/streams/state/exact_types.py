@@ -98,7 +98,7 @@ class ExactTypes:
         return [type(read).__name__, self._tagged(original)]
 
     def patched(self, read: Any, patch: Any) -> Any:
-        """Apply a patch to a decoded value. Raise TypeError if it names a class that no longer exists.
+        """Apply a patch to a decoded value, partly in place. Raise TypeError if it names a class that is gone.
 
         If the declared type of a field or item has changed since the patch was made, that field or item is not patched.
         """
@@ -231,7 +231,7 @@ def _places(mapping: dict[Any, Any]) -> list[str | int]:
 def _are_same(original: Any, read: Any) -> bool:
     """Return whether two values are equal and also have the same types and time zones.
 
-    Comparing their reprs is faster than walking through both values.
+    Equality alone does not distinguish 1 from 1.0. Comparing reprs is faster than walking through both values.
     """
     if original != read:
         return False

@@ -90,7 +90,8 @@ class LayeredFrame:
     def change(self, by: pl.DataFrame, merge: Callable[[Sequence[pl.DataFrame]], pl.DataFrame]) -> pl.DataFrame:
         """Merge the rows of `by` into the stored rows with the same keys, and return the merged rows.
 
-        Usually the same few keys change repeatedly. That case has a fast path with fewer polars calls.
+        A polars call costs as much as a thousand rows, and usually the same few keys change repeatedly. That case
+        therefore has a fast path with fewer calls.
         """
         recent = self._recent_rows(by)
         merged = merge([self._with_older(recent, by), by])
@@ -161,7 +162,7 @@ class LayeredFrame:
         return live_rows(self.in_memory()) if self.spilled is None else pl.concat(self.slices())
 
     def slices(self, where: pl.Expr | None = None) -> Iterator[pl.DataFrame]:
-        """Yield all rows in one or more frames, reading the disk gradually. `where` may filter on key columns."""
+        """Yield all rows in one or more frames, reading the disk gradually. `where` may read only key columns."""
         newer: list[pl.DataFrame] = []
         for frame in self._frames():
             rows = frame if where is None else frame.filter(where)

@@ -82,7 +82,7 @@ class MemoryBudget:
             raise self._failure
 
     def enforce(self) -> None:
-        """Spill the largest stores until the rest fit into the budget.
+        """Delete the files of removed stores, and spill the largest stores until the rest fit into the budget.
 
         This may raise SpillFailed, SpillCorrupt or MissingExtra.
         """
@@ -129,7 +129,10 @@ class MemoryBudget:
         self._own = ""
 
     def _failed(self, error: Exception) -> Exception:
-        """Convert a disk error into SpillCorrupt or SpillFailed, and remember it for `check`."""
+        """Convert a disk error into SpillCorrupt or SpillFailed, and remember it for `check`.
+
+        After corruption, the spilled parts of all snapshots are deleted too.
+        """
         if str(error).startswith("Corruption"):
             if self._directory:  # Delete spilled snapshots too, because they may hard-link the corrupt file.
                 state_dir.remove_snapshot_directories(self._directory)

@@ -136,7 +136,7 @@ class ProcessorStates:
         return due
 
     def accept(self, key: bytes) -> None:
-        """Remember a key's current state as the point to roll back to. Raise InvalidState if it cannot be stored."""
+        """Remember a loaded key's state as the point to roll back to. Raise InvalidState if it cannot be stored."""
         self._accepted[key] = self._checked(self.loaded[key])
 
     def accepted_state(self, key: bytes) -> Any:
@@ -215,7 +215,10 @@ class ProcessorStates:
         return Counter(_walk(msgspec.msgpack.decode(self._encode(entry.state)), ()))
 
     def save(self) -> list[tuple[bytes, InvalidState]]:
-        """Store and unload all loaded keys. Return the keys that could not be stored, each with its error."""
+        """Store and unload all loaded keys.
+
+        Return the keys that could not be stored, each with its error. They keep their earlier state.
+        """
         invalid = []
         for key, entry in self.loaded.items():
             try:

@@ -154,7 +154,7 @@ class RowHistory:
             yield value if since <= time else self._get_earlier(key or b"", time)
 
     def prune(self, before: int, kept: int, most: int) -> list[tuple[bytes, int, int]]:
-        """Remove up to `most` old versions.
+        """Remove old versions. `most` is an approximate limit on their number.
 
         A version is removed if it was replaced before the time `before`, or if there are more than `kept` old versions.
 

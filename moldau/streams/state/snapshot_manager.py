@@ -59,7 +59,7 @@ class Stateful(Protocol):
 
     @property
     def offset(self) -> int:
-        """The offset up to which the changelog has been applied to the state, exclusive."""
+        """A changelog offset. The state includes at least the records before it."""
 
     def snapshot(self) -> PendingSnapshot:
         """Return a snapshot of the state as of the last commit."""
@@ -76,8 +76,8 @@ class ChangelogExtent(NamedTuple):
 class StateSnapshotManager:
     """Takes periodic snapshots of state, and finds usable ones at a restart. It is not thread-safe.
 
-    An `interval_ms` of 0 disables snapshots. The function `fingerprints` reads the checksums of changelog records. It
-    is called on the thread that writes the snapshots.
+    With an `interval_ms` of 0, snapshots are neither taken nor used. The function `fingerprints` reads the checksums of
+    changelog records. It is called on the thread that writes the snapshots.
     """
 
     def __init__(
@@ -222,7 +222,7 @@ class _SavedFrames:
     def __iter__(self) -> Iterator[pl.DataFrame]:
         """Yield the snapshot's frames. Raise SpillCorrupt if the file was replaced or cannot be read.
 
-        After that error, the program looks for a snapshot again when it next restores the state.
+        An unreadable file is deleted. The next restore looks for a snapshot again.
         """
         try:
             header, frames = load(self.files, self.path)

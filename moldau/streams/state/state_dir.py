@@ -56,7 +56,10 @@ def remove_snapshot_directories(directory: str, *, of: str = "", keep: str = "")
 
 
 def claim_spill_directory(directory: str) -> tuple[str, int]:
-    """Create and lock a spill directory. Return its path and the file descriptor that holds the lock."""
+    """Create and lock a spill directory. Return its path and the file descriptor that holds the lock.
+
+    Raise OSError if that fails.
+    """
     make(directory)
     path = tempfile.mkdtemp(prefix=_SPILL_PREFIX, dir=directory)
     lock = os.open(path, os.O_RDONLY)
@@ -93,7 +96,10 @@ def clean(directory: str, files: Files, now_ms: int) -> None:
 
 
 def remove(directory: str, files: Files) -> bool:
-    """Remove all snapshots and spilled state of a program. Return whether there were any."""
+    """Remove a program's snapshots and abandoned spills, and return whether there were any.
+
+    Its process identity files are removed too, and then the directory if it is empty.
+    """
     if not files.is_directory(directory):
         return False
     has_spilled = remove_snapshot_directories(directory) | remove_abandoned_spills(directory)

@@ -100,7 +100,8 @@ class _Description:
 
     Functions, classes and objects may refer to each other, so each is described once and referred to by number.
 
-    A method or attribute is included only if its name appears in the code that is being described.
+    Other than fields, special methods and hooks, a member is included only if its name appears in the described code.
+    If that code uses `getattr` or the like, all members are included.
     """
 
     def __init__(self, running: set[ast.AST], *, is_type: bool) -> None:
@@ -145,7 +146,7 @@ class _Description:
     def add_argument_type(self, annotation: Any) -> None:
         """Register the members of an argument's type and its nested types.
 
-        A member becomes part of the fingerprint only if the code uses its name.
+        A member becomes part of the fingerprint only if the code may use it.
         """
         annotation = resolved(annotation)
         parts = list(typing.get_args(annotation))
@@ -334,7 +335,7 @@ class _Description:
         return sorted(self.value(value) for value in sorted(values, key=_sort_key))
 
     def _class(self, used: UsedValue, label: str) -> str:
-        """Describe a class's fields and options. Other members are included only if the code uses their names."""
+        """Describe a class's fields and options. `_queue_used_members` decides which other members are included."""
         cls = used.value
         members = self._class_members(used)
         self._defer(label, [(_SUBCLASSES, UsedValue(_subclasses(cls)))])
@@ -354,7 +355,7 @@ class _Description:
     def _object(self, used: UsedValue, label: str) -> str:
         """Describe an instance of a user's class by its fields.
 
-        Other members are included only if the code uses their names.
+        `_queue_used_members` decides which other members are included.
         """
         value = used.value
         attributes = dict(self._instance_members(used))
@@ -418,12 +419,16 @@ class _Description:
         return label
 
     def _defer(self, label: str, members: list[tuple[str, UsedValue]]) -> str:
-        """Register members that are described only if code uses their names. Return an empty text."""
+        """Register members for `_queue_used_members`, which decides whether they are described. Return ""."""
         self._members += [(label, name, member) for name, member in members]
         return ""
 
     def _queue_used_members(self) -> None:
-        """Add the class members whose names occur in the fingerprinted code to the queue of things to describe."""
+        """Queue the registered members that the described code may use.
+
+        These are the members that it names, special methods and hooks. With `getattr` or the like, it may use any
+        member.
+        """
         members, self._members = self._members, []
         for label, name, member in members:
             is_implied = self._uses_getattr or _is_special(name) or is_hook(name)

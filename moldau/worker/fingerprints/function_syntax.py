@@ -39,9 +39,11 @@ class Describer(Protocol):
     keywords: set[str | None]  # the keyword names in its calls; None stands for `**`
     functions: set[ast.AST]  # the definitions that were described
 
-    def used(self, used: UsedValue) -> str: ...
+    def used(self, used: UsedValue) -> str:
+        """Return the fingerprint text of a value."""
 
-    def member(self, owner: UsedValue, name: str, *, is_key: bool) -> UsedValue | None: ...
+    def member(self, owner: UsedValue, name: str, *, is_key: bool) -> UsedValue | None:
+        """Return an attribute or dict entry of `owner`, or None if the whole `owner` must be described."""
 
 
 def function_text(function: FunctionType, describer: Describer) -> str:

@@ -62,7 +62,7 @@ def table_origins(graph: ProgramGraph, table: Step) -> dict[str, ColumnOrigin]:
 def column_origin(graph: ProgramGraph, table: Step, field: str) -> ColumnOrigin:
     """Trace one field of a table, or its RECORD_KEY, back to the fields of the input topics.
 
-    A `map` function could compute a field from anything, so tracing normally ends there. The exception is a function
+    A `map` function could compute a field from anything, so the origin is then unknown. The exception is a function
     that is marked with `keeps_fields`. Such a function never copies one field's value into another existing field.
     """
     origin, pending, seen = ColumnOrigin(), [(table, field)], set[tuple[Step, str]]()

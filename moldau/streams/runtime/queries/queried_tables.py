@@ -144,7 +144,7 @@ class QueriedTable(NamedTuple):
         return windows if self.keep_ms is None else [start for start in windows if start >= windows[-1] - self.keep_ms]
 
     def returned(self, query: RowQuery, rows: list[Row]) -> list[Row]:
-        """Return the rows as the user sees them, without the key column if the table hides it."""
+        """Return the rows as the user sees them. A hidden key column is kept only if the query has a `start`."""
         if not self.hides_key or query.start:
             return rows
         return [{name: value for name, value in row.items() if name != KEY_COLUMN} for row in rows]

@@ -28,7 +28,7 @@ _TEXTUAL = (str, datetime, date, Decimal)
 def parse_query(given: Mapping[str, str], table: QueriedTable) -> RowQuery:
     """Parse URL parameters into a query.
 
-    The caller must first resolve `window=latest` or `window=closed` to a specific window.
+    `window` must be a time, or absent. The caller must first remove `window=latest` and resolve `window=closed`.
     """
     first, order = given.get("first", "100"), given.get("order", "desc")
     if not first.isdecimal() or len(first) > 9 or int(first) > MAX_ROWS:
@@ -74,7 +74,7 @@ def _key_text(values: Sequence[Any], table: QueriedTable) -> str:
 
 
 def _key(text: str, table: QueriedTable) -> tuple[Any, ...]:
-    """Parse a key that is written as in a record. A string key is taken as it is, and any other key is JSON."""
+    """Parse a key as it is written in a record: a single string, date or decimal as text, and other keys as JSON."""
     kinds = table.keys
     if table.has_nulls and len(kinds) == 1:
         if (plain := plain_key(text.encode())) is None:

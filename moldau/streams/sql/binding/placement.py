@@ -70,7 +70,10 @@ def joined(join: Join, conditions: Sequence[exp.Expr]) -> Join:
 
 
 def computed(node: Node, values: Mapping[str, exp.Expr]) -> Node:
-    """Add computed fields to `node`. Fields that need no window bounds are computed before the windows."""
+    """Add computed fields to `node`.
+
+    If `node` is a `TimeWindows`, the fields that need no window bounds are computed before it.
+    """
     if isinstance(node, TimeWindows) and (early := {n: v for n, v in values.items() if _provides(node.input, v)}):
         node = replace(node, input=Computation(node.input, early))
         values = {name: value for name, value in values.items() if name not in early}

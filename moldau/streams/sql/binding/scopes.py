@@ -89,11 +89,14 @@ class QueryBinder(Protocol):
         If a materialized view reads a table with a primary key, this binder replaces the view with the view's query.
         """
 
-    def query(self, query: exp.Expr, outer: Scope | None = None) -> BoundQuery: ...
+    def query(self, query: exp.Expr, outer: Scope | None = None) -> BoundQuery:
+        """Translate a query. For a subquery, `outer` is the enclosing query's scope."""
 
-    def derived_table(self, query: exp.Expr) -> Rows: ...
+    def derived_table(self, query: exp.Expr) -> Rows:
+        """Return the rows of a query that is used as a table."""
 
-    def table(self, name: str, at: exp.Expr) -> Rows: ...
+    def table(self, name: str, at: exp.Expr) -> Rows:
+        """Return the rows of the table, view or WITH query with this name. `at` is the position for errors."""
 
 
 def named(names: Iterable[str], fields: Iterable[str]) -> dict[str, str]:

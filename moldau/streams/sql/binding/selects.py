@@ -33,7 +33,7 @@ _ZERO_IF_EMPTY = ("count", "approx_count_distinct", "regr_count", "entropy")
 
 
 class SelectBinder:
-    """Translates one SELECT. The constructor resolves FROM and the select list, and `bound()` the other clauses."""
+    """Translates one SELECT. The constructor applies FROM, and `bound()` applies the other clauses."""
 
     def __init__(self, binder: QueryBinder, select: exp.Select, outer: Scope | None) -> None:
         reject_other_clauses(select, (*_CLAUSES, "order", "limit", "offset"))
@@ -218,7 +218,10 @@ class SelectBinder:
             self._rows.node = Aggregation(self._rows.node, groups, {}, self._select)
 
     def _limit(self) -> None:
-        """Apply ORDER BY, LIMIT and OFFSET. Reject an order without a limit, and a limit without an order."""
+        """Apply ORDER BY, LIMIT and OFFSET.
+
+        Raise SqlError for an order that has no effect, and for a limit whose rows would be arbitrary.
+        """
         limit, offset = self._select.args.get("limit"), self._select.args.get("offset")
         if not limit:
             if offset or (self._order and not self._distinct_on):

@@ -33,7 +33,7 @@ _BUILDERS: dict[type[nodes.Node], Callable[[Any, set[str], Translation], Relatio
 def build(node: nodes.Node, needed: set[str], translation: Translation) -> Relation:
     """Add the DSL steps that compute the `needed` fields of a node, and return their relation.
 
-    An error of the DSL is raised as a `SqlError` with the node's source position.
+    A TypeError or ValueError of the DSL is raised as a `SqlError` with the node's source position.
     """
     try:
         return _BUILDERS[type(node)](node, needed, translation)

@@ -44,7 +44,8 @@ class DeclaredRows(Protocol):
     has_plain_names: bool
     is_plain: bool
 
-    def row(self, payload: Payload) -> Any: ...
+    def row(self, payload: Payload) -> Any:
+        """Build a row from a decoded value. Raise ValueError if it is not a valid row."""
 
 
 def is_plain(kind: DuckDBPyType) -> bool:

@@ -137,8 +137,7 @@ class SqlRows:
     def _unformatted_key(self, payload: Payload) -> Payload:
         """Decode a record key for a table that has no `key_format`.
 
-        Two forms are accepted: the form that stream programs write, such as `7`, and Kafka Connect's, such as `{"id":
-        7}`.
+        A key may be written as stream programs do (`7`), or as Kafka Connect does (`{"id": 7}`).
         """
         data, types = plain_key(bytes(payload[0])), payload[1]
         is_binary = data is not None and data.startswith(b"\0") and len(data) >= _BINARY_KEY_BYTES

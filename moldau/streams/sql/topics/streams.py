@@ -32,7 +32,10 @@ _CARRIED = (FieldType.DATETIME, FieldType.DATE, FieldType.UUID)
 
 
 class StreamSource:
-    """Presents a Python stream to SQL as a table, whose columns are the fields of the stream's values."""
+    """Presents a Python stream to SQL as a table, whose columns are the fields of the stream's values.
+
+    The constructor raises SqlError if the values have no declared fields.
+    """
 
     def __init__(self, stream: Stream, grace: timedelta) -> None:
         step = stream._step

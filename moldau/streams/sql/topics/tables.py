@@ -133,7 +133,10 @@ class DeclaredTable:
     def _relation(
         self, stream: Stream, columns: Mapping[str, str], needed: set[str], translation: Translation
     ) -> Relation:
-        """Select the needed columns and the primary key from the topic's stream, and return the relation."""
+        """Select the needed columns and the primary key from the topic's stream, and return the relation.
+
+        For a keyed table, the selected columns are also added to `rows.significant`.
+        """
         fields = {column: name for name, column in columns.items()}
         key = tuple(fields[column] for column in self.primary_key)
         values = {name: self._value(column) for name, column in columns.items() if name in needed or name in key}

@@ -66,7 +66,7 @@ class ValueWriter:
 
 
 def row_type(name: str, annotations: Mapping[str, Any], *, has_defaults: bool = False) -> ValueType:
-    """Return a Struct with an optional field for each column, in their order."""
+    """Return a Struct with a nullable field for each column, in their order."""
     attributes = _attributes(annotations)
     fields = [
         ValueField(attribute, attribute if _ESCAPED.search(column) else column, annotation | None, None)

@@ -73,7 +73,7 @@ def _assembled(value: str, kind: DuckDBPyType) -> str:
 
 
 def _with_members(value: str, kind: DuckDBPyType, convert: Conversion) -> str:
-    """Return SQL that converts each member of a nested value. A map is handled as a list of its entries."""
+    """Return SQL that converts each member of a nested value. A map is given and returned as a list of entries."""
     inner = members(kind)
     if kind.id in LISTS:
         return f"list_transform({value}, lambda _item: {convert('_item', inner['child'])})"

@@ -58,11 +58,14 @@ class Constants(Protocol):
 
     time_zone: str
 
-    def type_of(self, value: exp.Expr, types: Mapping[str, DuckDBPyType]) -> DuckDBPyType: ...
+    def type_of(self, value: exp.Expr, types: Mapping[str, DuckDBPyType]) -> DuckDBPyType:
+        """Return the type that DuckDB gives an expression."""
 
-    def literal(self, value: exp.Expr, kind: DuckDBPyType) -> LiteralExpr: ...
+    def literal(self, value: exp.Expr, kind: DuckDBPyType) -> LiteralExpr:
+        """Evaluate an expression without fields, and cast it to `kind`."""
 
-    def constant(self, value: exp.Expr) -> Any: ...
+    def constant(self, value: exp.Expr) -> Any:
+        """Evaluate a constant expression to its value in the DSL. An INTERVAL becomes a timedelta."""
 
 
 def native(value: exp.Expr, types: Mapping[str, DuckDBPyType], scalars: Constants) -> Expr | None:
@@ -249,7 +252,7 @@ class _Translator:
 
 
 def _is_short_number(kind: DuckDBPyType) -> bool:
-    """Return whether `kind` is a signed integer or a decimal that fits into DECIMAL(38, 18).
+    """Return whether `kind` is a signed integer up to BIGINT, or a decimal that fits into DECIMAL(38, 18).
 
     Any two such types can be compared without rounding.
     """

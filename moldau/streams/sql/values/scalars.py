@@ -98,7 +98,10 @@ class Scalars:
         return False
 
     def compiled(self, value: exp.Expr, types: Types) -> Expr:
-        """Compile a SQL expression to a DSL expression. It uses DSL operators if possible, and otherwise DuckDB."""
+        """Compile a SQL expression to a DSL expression. It uses DSL operators if possible, and otherwise DuckDB.
+
+        The result's type is the `field_type` of the expression's SQL type.
+        """
         value = value.unnest()
         if isinstance(value, exp.Column) and value.name in types:
             return col(value.name)

@@ -1,4 +1,4 @@
-"""Adds the window bounds of `tumble` and `hop` to each row. Windowed aggregations compute their own bounds."""
+"""Adds the window bounds of `tumble` and `hop` to each row, unless an aggregation uses the windows directly."""
 
 from __future__ import annotations
 

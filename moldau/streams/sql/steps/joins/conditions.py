@@ -30,7 +30,7 @@ _MIRRORED = str.maketrans("<>", "><")
 
 
 class Comparison(NamedTuple):
-    """A join condition that compares a left value with a right value, both cast to a common type."""
+    """A join condition that compares a left value with a right value. They are cast if the DSL needs that."""
 
     left: exp.Expr
     operator: str

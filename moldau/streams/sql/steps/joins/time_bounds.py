@@ -41,7 +41,7 @@ class _Sum(NamedTuple):
 
 
 def window_size(equality: Comparison, left: Relation, right: Relation) -> int | None:
-    """Return the window size in ms if the equality means "in the same tumbling window", or else None."""
+    """Return the window size in ms if the equality means exactly "in the same tumbling window", or else None."""
     if not (isinstance(equality.left, exp.Column) and isinstance(equality.right, exp.Column)):
         return None
     bound = left.windows.get(equality.left.name)

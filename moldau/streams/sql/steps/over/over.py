@@ -34,8 +34,8 @@ def build_over(node: Over, needed: set[str], translation: Translation) -> Relati
 def _with_functions(node: Over, columns: WindowColumns, needed: set[str], translation: Translation) -> Relation:
     """Build the input of an OVER clause, and add the `over` step that computes `columns`.
 
-    Rows wait for the watermark if they are partitioned by a window or ordered by event time. Otherwise the result is an
-    updating table.
+    Rows wait for the watermark if they are partitioned by a window, or if `_follows_time` accepts their order.
+    Otherwise the result is an updating table.
     """
     partition, functions = _partition(node, columns), columns.functions.values()
     order = [
@@ -82,8 +82,8 @@ def _partition(node: Over, columns: WindowColumns) -> list[str]:
 def _window(partition: Sequence[str], source: Relation) -> Tumbling | None:
     """Return a tumbling window that contains all rows of each SQL partition, or None if there is none.
 
-    If the rows come from a windowed aggregation and PARTITION BY names one of its time fields, all rows of a partition
-    have the same timestamp. The returned window is then one millisecond long.
+    If PARTITION BY names no window bound, but a time field of rows with CORRECTIONS (such as window results), all rows
+    of a partition have the same timestamp. The returned window is then one millisecond long.
     """
     sizes_ms = [source.windows[name].size_ms for name in partition if name in source.windows]
     sizes_ms = sizes_ms or [1 for name in partition if name in source.times and source.changes is Changes.CORRECTIONS]
@@ -116,9 +116,9 @@ def _growth(node: Over, functions: Collection[WindowFunction], *, keeps_few: boo
 def _key(node: Over, partition: Sequence[str], needed: set[str], relation: Relation) -> tuple[str, ...] | None:
     """Return the fields that identify a row after an OVER step, or None if rows may repeat.
 
-    For a top-1 by `row_number`, these are the PARTITION BY fields. For a top-N, they are the PARTITION BY fields and
-    the row number, provided that the query uses that number or the input has no key. In all other cases, the input's
-    key is kept.
+    For a top-1 by `row_number`, these are the PARTITION BY fields. For a top-N by `row_number`, they are the PARTITION
+    BY fields and the row number, provided that the query uses that number or the input has no key. In all other cases,
+    the input's key is kept.
     """
     if node.limit is None or node.calls[node.limit[0]].name != "row_number":
         return relation.key
