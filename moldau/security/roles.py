@@ -137,7 +137,8 @@ def acls_of(parts: Iterable[RolePart]) -> list[AclBinding]:
 def parts_to_grant(principal: str, entry: Mapping[str, Any], tenant: str = "") -> list[RolePart]:
     """Split a role grant into single permissions, such as one for each topic. Raise ValueError if the grant is invalid.
 
-    If the role needs a name and `entry` has none, the user's name is used.
+    `principal` goes into the ACLs unchanged, even with a `tenant`. If the role needs a name and `entry` has none, the
+    user's name is used.
     """
     role, name, values = _checked(principal, entry)
     named = "name" in _RIGHTS[role]

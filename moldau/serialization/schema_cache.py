@@ -101,7 +101,7 @@ class SchemaCache:
         return self._lookups.problem
 
     def schema(self, schema_id: int | str, topic: str = "") -> CachedSchema:
-        """Return the schema with this id or GUID. Raise InvalidData if the registry does not have it.
+        """Return the schema with this id or GUID. Raise InvalidData if the registry still lacks it after a delay.
 
         Pass the record's `topic`, because schema ids are unique only within a tenant. A dead letter has the schema id
         of its original topic. For a possible dead letter, pass the result of `wire_format.schema_topics(topic, headers,
@@ -145,7 +145,8 @@ class SchemaCache:
     def latest_if_any(self, subject: str, topic: str = "", *, fresh: bool = False) -> CachedSchema | None:
         """Return a subject's latest schema, or None if it has none.
 
-        The result is cached and does not expire, even if it is None. `fresh` bypasses the cache.
+        This does not wait for the subject to appear. The result is cached and does not expire, even if it is None.
+        `fresh` bypasses the cache.
         """
 
         def request(client: RegistryClient) -> int | None:

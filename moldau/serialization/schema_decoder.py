@@ -134,7 +134,10 @@ class SchemaDecoder:
 
 
 def fetch_references(client: RegistryClient, schema: RegisteredSchema) -> list[ReferencedText]:
-    """Fetch all schemas that `schema` references, directly or indirectly, with dependencies first."""
+    """Fetch all schemas that `schema` references, directly or indirectly, with dependencies first.
+
+    Raise SchemaError if there are too many. The client's errors are passed on.
+    """
     texts: dict[str, ReferencedText] = {}
     asked: set[SchemaReference] = set()
 

@@ -155,9 +155,9 @@ class SerializerSettings:
     ) -> Self:
         """Parse and validate serializer settings. Raise ConfigError if they are invalid or name no registry.
 
-        `client_settings` are the Kafka client's settings, with librdkafka's names. The client's CAs are always used for
-        the registry too. The client's login is used only if the registry's address comes from MOLDAU_REGISTRY, or if
-        the credentials source is SASL_INHERIT or SASL_OAUTHBEARER_INHERIT.
+        `client_settings` are the Kafka client's settings, with librdkafka's names. The client's CAs are used for the
+        registry too, unless `schema.registry.ssl.ca.location` is set. The client's login is used only if the registry's
+        address comes from MOLDAU_REGISTRY, or if the credentials source is SASL_INHERIT or SASL_OAUTHBEARER_INHERIT.
         """
         texts = dict(_renamed(key, _text(value)) for key, value in given.items() if value is not None)
         for key in _STORE_TYPES:
@@ -221,7 +221,10 @@ class SerializerSettings:
         return record_name if strategy == RECORD else f"{topic}-{record_name}"
 
     def clients(self) -> list[RegistryClient]:
-        """Create a registry client for each URL. Raise ConfigError if a certificate cannot be loaded."""
+        """Create a registry client for each URL. The clients connect on first use.
+
+        Raise ConfigError if a certificate cannot be loaded.
+        """
         return [
             RegistryClient(
                 url,

@@ -1,7 +1,7 @@
 """Traces each call of a subscription's or process manager's event handler with an OpenTelemetry span.
 
-The span's parent is the append that wrote the event. If the store encrypts personal data, a failed span records only
-the error's type, because the message may quote that data.
+The span's parent is the append that wrote the event, except in a replay. If the store encrypts personal data, a failed
+span records only the error's type, because the message may quote that data.
 """
 
 from __future__ import annotations

@@ -35,7 +35,11 @@ class Start(NamedTuple):
 
 
 async def find_start(run: RunContext, partition: int, owner: Owner | None, checkpoints: CheckpointLog) -> Start:
-    """Return where to resume a partition. Raise EventsLost if its progress depends on lost records."""
+    """Return where to resume a partition.
+
+    Raise EventsLost if its progress depends on lost records, unless `skip_deleted` is set or an operator has reset the
+    offset. Raise OffsetUnknown if no checkpoint shows where to continue.
+    """
     await run.basis.verify()
     committed = (await run.group.committed()).get(partition)
     is_reset = partition in run.group.reset

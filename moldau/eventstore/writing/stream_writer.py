@@ -124,8 +124,8 @@ class StreamWriter:
     ) -> Appended:
         """Return the result of a command that produced no events.
 
-        If the command has an id, store that id in a separate record (a receipt). Otherwise a repeat would run against a
-        later state, and might produce events.
+        If the command has an id and `writes_receipts` is set, store that id in a separate record (a receipt). Without a
+        receipt, a repeat would run against a later state, and might produce events.
         """
         parts, end = self.parts, loaded.page.end_offset
         if receipt and self.writes_receipts:

@@ -61,7 +61,10 @@ class TransactionCache:
                 del self._guesses[next(iter(self._guesses))]
 
     def saw(self, stream: str, version: int) -> None:
-        """Compare a stream's cached state with its actual version, and adjust how much the cache is trusted."""
+        """Compare a stream's cached state with its actual version, and adjust how much the cache is trusted.
+
+        This also counts cached states that were not used. A stale state is removed.
+        """
         guess = self._guesses.get(stream)
         if guess is not None and guess.version == version:
             self._credit = min(self._credit + 1, _CREDIT_MAX)

@@ -1,8 +1,8 @@
 """Handles requests that change the config or mode of a subject, a context or the whole registry.
 
-A `scope` is a subject, a context such as `:.name:`, or None for the whole registry. A subject inherits each setting
-except `alias` from its context, and then from the global config. Each handler returns a `RegistryDecision`: the records
-to append and the response to send.
+A `scope` is a subject, a context such as `:.name:`, or None for the global setting. `RegistryState.effective_setting`
+defines what a subject inherits. Each handler returns a `RegistryDecision`: the records to append and the response to
+send.
 """
 
 from __future__ import annotations
@@ -98,7 +98,8 @@ def config_of(fields: dict[str, Any]) -> dict[str, Any]:
 def set_mode(state: RegistryState, scope: str | None, mode: Any, *, force: bool) -> RegistryDecision:
     """Return the records and response that set a scope's mode, or remove it if `mode` is None.
 
-    IMPORT requires a scope without schemas, unless `force` is set.
+    Unless `force` is set, switching to IMPORT requires that all versions in the scope are deleted. It then removes the
+    soft-deleted versions permanently.
     """
     if scope is not None and not (subjects.is_valid(scope) or _is_context(scope)):
         raise errors.invalid_subject(scope)

@@ -63,7 +63,7 @@ def canonical(
     """Parse a submitted schema and return it in the form in which it would be stored.
 
     Raise RegistryError if the schema is invalid. `is_new` enables stricter checks, for example that default values have
-    the right type.
+    the right type. They do not apply in IMPORT mode.
     """
     # Imports are not strict, because they must accept whatever the original registry accepted.
     strict = is_new and state.mode(subject) != "IMPORT"
@@ -155,7 +155,7 @@ def _is_same(parser: SchemaParser, version: SchemaVersion, kind: str, wanted: Ca
 def register(state: RegistryState, parser: SchemaParser, subject: str, given: SubmittedSchema) -> RegistryDecision:
     """Validate a schema and return the records that register it, with its SchemaVersion as the response.
 
-    There are no records if the subject already has this schema.
+    There are no records if the subject already has this schema with the same metadata and rules.
     """
     if not subjects.is_valid(subject):
         raise errors.invalid_subject(subject)

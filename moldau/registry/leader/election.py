@@ -102,7 +102,7 @@ class LeaderElection:
             return self._retry_write(decide)
 
     def _retry_write(self, decide: Callable[[RegistryView], RegistryDecision]) -> Any:
-        """Retry a failed write with a new producer.
+        """Retry a write with a new producer, after an attempt that has stored nothing.
 
         This helps if the transactional id has expired, for example after a week without writes.
         """
@@ -143,7 +143,10 @@ class LeaderElection:
         self._writer = None
 
     def _check_confluent(self) -> None:
-        """Raise RegistryError if Confluent's registry is active on the topic. The check is cached briefly."""
+        """Raise RegistryError if Confluent's registry is active on the topic, or if the check fails.
+
+        The result is cached briefly, and sets `read_only`.
+        """
         now_s = time.monotonic()
         if now_s >= self._confluent_checked_until_s:
             try:

@@ -106,7 +106,10 @@ class RegistryRequest(NamedTuple):
 
     @property
     def subjects(self) -> Iterator[str]:
-        """The subject names to try, in order. A name without a context is also looked up in every other context."""
+        """The subject names to try, in order.
+
+        If neither the path nor the name has a context, the name is also looked up in every other context.
+        """
         subject = self.subject
         yield subject
         if "context" not in self.request.path and subjects.context_of(subject) == DEFAULT_CONTEXT:

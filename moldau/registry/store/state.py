@@ -318,7 +318,11 @@ class RegistryState:
         return self._settings.get(SchemasKey(kind, scope))
 
     def effective_setting(self, kind: KeyType, subject: str | None) -> dict[str, Any]:
-        """Return a subject's config or mode, including the fields inherited from its context or the global setting."""
+        """Return a subject's config or mode, including inherited fields.
+
+        A subject inherits each field from its context, and then from the context `.__GLOBAL`. For the default context,
+        the setting with the scope None takes the place of the context's setting. Other contexts do not inherit it.
+        """
         context = DEFAULT_CONTEXT if subject is None else context_of(subject)
         above = None if context == DEFAULT_CONTEXT else str(QualifiedSubject(context, ""))
         fields: dict[str, Any] = {}

@@ -1,4 +1,4 @@
-"""Translates a tenant's records to and from their stored form in `_schemas`.
+"""Translates a tenant's records to and from their stored form in `_schemas`. It does no I/O.
 
 In the stored form, each name is moved into a schema context that identifies the tenant. For the tenant `red`:
 

@@ -31,7 +31,8 @@ class RegistryView(NamedTuple):
 def ensure_topic(connection: Connection, name: str) -> None:
     """Create the schemas topic if it is missing.
 
-    Raise ConfigError if an existing topic is not compacted or has several partitions.
+    Raise ConfigError if an existing topic is not compacted or has several partitions. Raise KafkaException or
+    Unreachable if a request fails.
     """
     from moldau.client.admin.admin_client import Admin
 
@@ -74,7 +75,10 @@ class SchemasTopic:
             return self._moved.wait_for(lambda: self.position >= position, timeout_s)
 
     def read_to_end(self, timeout_s: float) -> None:
-        """Wait until the topic is replayed up to its current end. Raise Unreachable if that takes too long."""
+        """Wait until the topic is replayed up to its current end.
+
+        Raise Unreachable if that takes too long, and KafkaError if the broker refuses to report the end.
+        """
         key, deadline = (self.name, 0), time.monotonic() + timeout_s
         with BulkReader(self._connection) as reader:
             end = reader.offsets([key], LATEST, with_open=True)[key]

@@ -28,7 +28,10 @@ class WriteOutcomeUnknown(MoldauError):
 
 
 class SchemasWriter:
-    """Writes records in transactions. Creating a writer fences the previous one. It is not thread-safe."""
+    """Writes records in transactions. It is not thread-safe.
+
+    Creating a writer fences the previous one, and raises KafkaException if that fails.
+    """
 
     def __init__(self, connection: Connection, topic: str, transactional_id: str) -> None:
         self._topic = topic

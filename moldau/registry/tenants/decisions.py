@@ -87,7 +87,7 @@ def _check_limits(
             f"Tenant {tenant.name} is limited by the registry's --tenant-max-bytes={limits.bytes_max}: it stores "
             f"{state.stored_bytes} bytes, and this needs {growth} more. Delete unused subjects with permanent=true"
         )
-    # Deleted contexts count towards the limit, because each keeps a record with its largest schema id.
+    # Deleted contexts count towards the limit, because their largest schema ids stay stored.
     known = state.largest_ids().keys()
     used = {subjects.context_of(key.name or "") for key in map(_key, records) if key.kind is KeyType.SCHEMA}
     if used - known and len(used | known) > limits.contexts_max:

@@ -167,9 +167,10 @@ class _Reader:
         return chosen
 
     def _explain_unmarked_copy(self, topic: str) -> None:
-        """Raise a RegistryError with advice if the requested schema id exists only in a shared topic.
+        """Raise a RegistryError with advice if a shared topic has the requested schema id.
 
-        The shared schema is not used, because the tenant may later import a different schema with this id.
+        Call this only if the caller's tenant lacks the id. The shared schema is not used, because the tenant may later
+        import a different schema with this id.
         """
         shared = (version.subject for asked in self._having_wanted() for version in _resolved(asked))
         if (subject := next(shared, None)) is not None:

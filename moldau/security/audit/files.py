@@ -21,7 +21,7 @@ class AuditFiles:
     def end(self) -> AuditFileEnd:
         """Return how the newest audit file ends, so that the log can continue.
 
-        Create the directory if it is missing.
+        Create the directory if it is missing. Raise OSError if a file operation fails.
         """
         self._files.make_directory(self._directory)
         for name in reversed(self._names()):

@@ -11,7 +11,10 @@ from typing import Any
 
 
 def tenants_of(data: Mapping[str, Any]) -> list[str]:
-    """Return the tenants in an audit event's `data`: the acting tenant, and any tenants that were administered."""
+    """Return the tenants in an audit event's `data`.
+
+    These are the tenant that acted or reached a limit, and any tenants that were administered.
+    """
     administered = data.get("tenants")
     named = [data.get("tenant"), *(administered if isinstance(administered, list) else ())]
     return list(dict.fromkeys(name for name in named if isinstance(name, str)))

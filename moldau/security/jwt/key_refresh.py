@@ -1,10 +1,10 @@
 """Decides when to fetch a JSON Web Key Set again.
 
 After a successful fetch, the next is due in `refresh_ms`. After a failure, it is due in `backoff_ms`, which doubles
-with each further failure.
+with each further failure up to `backoff_max_ms`.
 
 A token with an unknown key id triggers an immediate fetch, but at most once in UNKNOWN_KEY_MS. So tokens with made-up
-key ids cannot flood the issuer with requests. Callers pass in monotonic times.
+key ids cannot flood the issuer with requests. This module does no I/O, and callers pass in monotonic times.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class KeyRefreshSchedule:
         self.due_ms = now_ms + self._refresh_ms
 
     def failed(self, now_ms: int) -> None:
-        """Record a failed fetch, and schedule a retry with a growing backoff."""
+        """Record a failed fetch, and schedule a retry with a growing backoff. The old keys stay valid."""
         self.fetching = False
         self.due_ms = now_ms + self._next_backoff_ms
         self._next_backoff_ms = min(2 * self._next_backoff_ms, self._backoff_max_ms)

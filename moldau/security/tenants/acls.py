@@ -57,7 +57,8 @@ def own_resource(tenant: Tenant, resource: int, name: str, pattern: int) -> tupl
 def stored_filter_name(tenant: Tenant, resource: int, name: str) -> str:
     """Add the tenant's prefix to the resource name of an ACL filter.
 
-    The name stays unchanged if the filter's resource type is USER, CLUSTER or ANY.
+    The name stays unchanged if the filter's resource type is CLUSTER, USER or ANY. For USER and ANY, a name has no
+    single stored form.
     """
     return _filter_prefix(tenant, resource) + name
 
@@ -73,7 +74,10 @@ class TenantAclFilter(AclFilter):
 
     @classmethod
     def of(cls, tenant: Tenant, wanted: AclFilter) -> TenantAclFilter:
-        """Restrict a filter to the tenant's ACLs. The principal and name in `wanted` must be in their stored form."""
+        """Restrict a filter to the tenant's ACLs.
+
+        The principal in `wanted` must be in its stored form, and the name must come from `stored_filter_name`.
+        """
         name = wanted.name and wanted.name.removeprefix(_filter_prefix(tenant, wanted.resource))
         restricted = cls(*wanted._replace(name=name))
         restricted.tenant = tenant

@@ -208,10 +208,9 @@ class TenantAuthorizer(Authorizer):
 def _regrouped(
     by_owner: dict[str, dict[bytes, AclBinding]], before: Mapping[bytes, AclBinding], acls: Mapping[bytes, AclBinding]
 ) -> dict[str, dict[bytes, AclBinding]]:
-    """Group `acls` by the tenant of their principal.
+    """Group `acls` by the part of their principal's name before the slash, even if no such tenant exists.
 
-    `before` holds the previous ACLs, and `by_owner` holds the same ACLs by tenant. A tenant's entry is reused if its
-    ACLs are unchanged.
+    `before` holds the previous ACLs, and `by_owner` holds their groups. A group is reused if its ACLs are unchanged.
     """
     if acls is before:
         return by_owner

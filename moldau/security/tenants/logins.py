@@ -61,7 +61,8 @@ def external_login_problem(tenants: Mapping[str, Tenant], principal: str) -> str
 def group_principals(tenant: Tenant | None, groups: Collection[str]) -> frozenset[str]:
     """Return the `Group:` principals for a user's groups.
 
-    The groups of a tenant's user get the tenant's prefix, so that they cannot escape its ACLs.
+    The groups of a tenant's user get the tenant's prefix, so that they cannot escape its ACLs. A group that already has
+    the prefix stays unchanged.
     """
     if tenant is not None:
         groups = [name if tenant.own_user(name) is not None else tenant.stored_user(name) for name in groups]

@@ -45,7 +45,7 @@ def _stamp(path: str | os.PathLike[str]) -> tuple[int, int, int] | None:
 class Reloading(Generic[T]):
     """Caches the result of `load`, and calls it again when the files at `paths` change.
 
-    It is thread-safe. Errors of the first load are raised, and later errors are only logged.
+    It is thread-safe. Errors of the first load are raised. A later MoldauError, OSError or ValueError is only logged.
     """
 
     def __init__(self, paths: Iterable[str], load: Callable[[], T]) -> None:

@@ -13,7 +13,10 @@ import ssl
 def client_context(
     ca_file: str | None = None, ca_directory: str | None = None, ca_text: str | None = None
 ) -> ssl.SSLContext:
-    """Create a client TLS context that trusts the given PEM authorities, or by default the system's."""
+    """Create a client TLS context that trusts the given PEM authorities, or by default the system's.
+
+    Raise OSError if the authorities cannot be loaded.
+    """
     if ca_text is not None:  # Python rejects non-ASCII characters, which occur in comments between certificates
         ca_text = ca_text.encode("ascii", "ignore").decode()
     context = ssl.create_default_context(cafile=ca_file, capath=ca_directory, cadata=ca_text)

@@ -76,7 +76,10 @@ class ParsedSchema(Protocol):
         """Encode a JSON value as the bytes after the schema id in a record."""
 
     def typed_reader(self, options: ReadOptions) -> TypedReader:
-        """Return a function that decodes payloads into Python values, such as datetime and Decimal."""
+        """Return a function that decodes payloads into Python values, such as datetime and Decimal.
+
+        The function takes the data and the position at which the payload starts. The module `values` lists the types.
+        """
 
     def typed_writer(self, message_name: str = "", *, validate: bool = True) -> Callable[[Any], bytes]:
         """Return a function that encodes Python values as payloads.

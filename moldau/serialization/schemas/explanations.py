@@ -160,10 +160,10 @@ _KEYWORD_CHANGED: Final = _both('the "{read}" of {field} changed', _RESTRICTED)
 
 
 def explain(new: ParsedSchema, old: ParsedSchema, level: str, version: int, *, lenient: bool = False) -> list[str]:
-    """Return one sentence for each reason why the schema `new` is incompatible with `old`.
+    """Return sentences that explain why the schema `new` is incompatible with `old`, or [] if it is compatible.
 
-    `level` is the compatibility level, and `version` is the version number of `old`. Raise SchemaError if the schemas
-    are too large to compare.
+    Each reason gets one sentence, but a long list is cut after `SENTENCES_MAX`. `level` is the compatibility level, and
+    `version` is the version number of `old`. Raise SchemaError if the schemas are too large to compare.
     """
     if level == "NONE":
         return []

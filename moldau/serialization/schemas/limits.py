@@ -2,7 +2,8 @@
 
 # The maximum length of a schema's text, in characters. It matches Kafka's default limit for a record.
 MAX_TEXT = 1 << 20
-# The maximum nesting depth of JSON, Protobuf messages and types.
+# The maximum nesting depth of JSON, and of the message indexes in a Protobuf record. The parser of `.proto` text has
+# its own, lower limit.
 MAX_DEPTH = 200
 # The maximum number of schemas that one schema refers to, directly or indirectly.
 MAX_REFERENCES = 1000

@@ -125,7 +125,10 @@ class ProcessSteps:
                         return None
 
     async def discard(self, id: str, trigger: Trigger, schedule: Schedule) -> None:
-        """Record an event or timeout as handled without calling its handler. Abandon its unfinished step, if any."""
+        """Record an event or timeout as handled without calling its handler.
+
+        Abandon its unfinished step, if any, so that the step no longer blocks the workflow.
+        """
         async with self._queues.take(id):
             while not (await self.records.head(id)).is_shrunk:
                 with suppress(Overtaken):
@@ -514,7 +517,7 @@ class ProcessSteps:
 
 
 def _is_only_command(step: Step, process: Process[Any]) -> bool:
-    """Return whether the stored `step` and its rerun in `process` each sent one command, of the same class."""
+    """Return whether the stored `step` had one kind of command, and its rerun sends one command of that class."""
     return len(process.commands) == 1 and [name for _, name in step.command_names] == [
         type(process.commands[0].command).__name__
     ]

@@ -37,8 +37,8 @@ class StateText(NamedTuple):
 def carried(step: Step, version: int) -> Step:
     """Return a copy of the progress record `step`, for use as the next record when the state has not changed.
 
-    The copy leaves out a large state. Its field `base` then points to the original record, which has the given
-    `version`.
+    The copy leaves out a patch or a large state. For a large state, its field `base` points to the original record,
+    which has the given `version`.
     """
     if len(step.state) + len(step.sealed) > _SMALL_CHARS:
         return structs.replace(step, state="", sealed=b"", base=version)
@@ -56,7 +56,8 @@ class StoredStates:
     async def read(self, id: str, step: Step, version: int) -> StateText:
         """Return a process manager's state as of the record `step`, which has the given `version`.
 
-        The state is decrypted, and stored patches are applied to it.
+        `step` may also be a copy of that record from `carried`. The state is decrypted, and stored patches are applied
+        to it.
         """
         if not step.base:
             return await self._open(step.state, step.sealed)

@@ -5,8 +5,8 @@ fast as a call per value. To prevent code injection, text from a schema enters t
 named constant.
 
 Python's compiler needs up to 250 KB of memory for one field. To limit that, each function is compiled separately, and
-only `_INLINE_FIELDS_MAX` fields are inlined. The remaining records call a function for each field. Fields of the same
-type share that function.
+only `_INLINE_FIELDS_MAX` fields are inlined. The remaining records call a function for each field. Fields with the same
+generated code share that function.
 
 Resolution follows the specification. As in Java, type names are compared only to choose a union's branch. If a part of
 the schema cannot be resolved, only the records that contain that part fail. A logical type is converted with the
@@ -334,8 +334,8 @@ def _mismatch(writer: AvroType, reader: AvroType, target: str, where: str) -> Li
 def _is_readable(writer: AvroType, reader: AvroType) -> bool:
     """Return whether `reader` can read values of `writer`, without looking at nested types."""
     families = typed_values.family(writer), typed_values.family(reader)
-    # Both are logical types. Their units and sizes may differ, because a value is always interpreted with the writer's
-    # unit and size.
+    # If both are logical types, their units and sizes may differ, because a value is always interpreted with the
+    # writer's unit and size.
     if all(families):
         return families[0] == families[1] and (writer.kind == "string") == (reader.kind == "string")
     if isinstance(writer, AvroFixed) and isinstance(reader, AvroFixed):

@@ -84,7 +84,10 @@ class TypedAvroWriter(AvroCodec):
 
 
 def _distance(branch: AvroType, value: dict[str, Any]) -> float:
-    """Return how many names differ between a record's fields and a dict, or infinity for other types."""
+    """Return how many names differ between a record's fields and a dict's keys.
+
+    Return infinity for other types, so that a union tries the closest record first, and a map after all records.
+    """
     if not isinstance(branch, AvroRecord):
         return math.inf
     return len({field.name for field in branch.fields}.symmetric_difference(value))

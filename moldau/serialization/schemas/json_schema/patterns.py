@@ -151,7 +151,11 @@ def compiled(source: str) -> SchemaPattern | None:
 
 
 class _PatternCompiler:
-    """Compiles a regular expression to a list of NFA steps in one pass."""
+    """Compiles a regular expression to a list of NFA steps in one pass.
+
+    The steps are appended from left to right. Each part of the pattern continues at the index where the next part
+    begins.
+    """
 
     def __init__(self, source: str) -> None:
         self._source = source

@@ -96,7 +96,10 @@ class MessagePaths:
         return [self._pool.FindMessageTypeByName(name) for name in (names[:1] if self._is_certain else names)]
 
     def choose(self, candidates: Sequence[Any], data: bytes) -> Any:
-        """Return the candidate descriptor that fits the data. If that is unclear, warn once and guess."""
+        """Return the candidate descriptor that fits the data.
+
+        If both or neither fit, return the first, and warn once for each message type.
+        """
         likelier, other = candidates[0], candidates[-1]
         if len(candidates) == 1:
             return likelier
