@@ -78,7 +78,10 @@ class NotCopartitioned(MoldauError):
 
 
 class MissingExtra(MoldauError):
-    """An optional dependency is not installed. Running a program needs the extra `streams`, and SQL needs `sql`."""
+    """An optional dependency is not installed.
+
+    The extra `streams` is needed to run a program, but not to define one. SQL needs the extra `sql`.
+    """
 
 
 def require_streams_extra() -> None:
@@ -90,7 +93,7 @@ def require_streams_extra() -> None:
 
 
 def require_sql_extra() -> None:
-    """Raise MissingExtra unless the packages that SQL programs need are installed."""
+    """Raise MissingExtra unless the packages that SQL programs need are installed. Call it before importing polars."""
     if not all(map(find_spec, ("duckdb", "sqlglot", "polars", "pyarrow", "numpy"))):
         raise MissingExtra(f"SQL needs DuckDB and sqlglot: {install_command('sql')}")
     require_streams_extra()
@@ -107,7 +110,10 @@ class SourceTopicRecreated(MoldauError):
 
 
 class RepartitionedRecordsLost(MoldauError):
-    """Records of a repartition topic were deleted before they were processed, and cannot be recovered."""
+    """Records of a repartition topic were deleted before they were processed.
+
+    The program does not read their source records again.
+    """
 
     def __init__(self, topic: str, partition: int, offset: int, log_start: int) -> None:
         super().__init__(

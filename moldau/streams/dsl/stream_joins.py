@@ -5,7 +5,7 @@ Exactly one of `within`, `window` and `ttl` says how close in time two records m
 
 With `within` or `window`, an outer join emits an unmatched record only once it is too late for a match. With `ttl`, the
 join is eager: it emits the unmatched record at once, and retracts it if a match arrives. With `ttl=None`, a match can
-arrive at any time, so the results have no event time.
+arrive at any time, so the results of an outer join, or with one side's timestamp, have no event time.
 """
 
 from __future__ import annotations

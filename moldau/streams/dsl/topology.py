@@ -149,7 +149,7 @@ class FilterNode:
 class LateNode:
     """Describes a filter that keeps only late records.
 
-    A record is late if its last window is at least `delay_ms` before stream time. Without a window, the record's
+    A record is late if its last window ended at least `delay_ms` before stream time. Without a window, the record's
     timestamp is compared instead.
     """
 
@@ -542,7 +542,10 @@ def _skips_failures(step: Step) -> bool:
 
 
 def is_awaited(step: Step) -> bool:
-    """Return whether a later operator waits for `step` to catch up, so that `step` must report its progress."""
+    """Return whether an operator that reads `step`, directly or through other steps, waits for it to catch up.
+
+    If so, `step` must report its progress.
+    """
     return any(
         child.what.awaits_table if isinstance(child.what, InputNode) else is_awaited(child) for child in step.next
     )

@@ -71,7 +71,10 @@ def split_options(given: Mapping[str, object]) -> tuple[dict[str, Aggregate], di
 
 
 def with_options(source: Step, group: Grouping, ttl: timedelta | None = None, emit: str | None = None) -> Grouping:
-    """Return `group` with `ttl` and `emit` applied. Raise ValueError if they do not fit the aggregation."""
+    """Return `group` with `ttl` and `emit` applied. Both options are only for aggregations without windows.
+
+    Raise ValueError if they do not fit the aggregation.
+    """
     if emit is not None:
         if group.window is not None:
             raise ValueError("a table with windows takes emit= in window()")
@@ -131,7 +134,10 @@ def aggregation_of(step: Step) -> AggregationNode | None:
 
 
 def early_interval_of(step: Step) -> int | None:
-    """Return the milliseconds between a step's results for open windows, or None if it emits none."""
+    """Return the milliseconds between a step's results for open windows.
+
+    Return 0 if the step emits every update, and None if it emits no early results.
+    """
     return what.group.early_ms if (what := aggregation_of(step)) else None
 
 

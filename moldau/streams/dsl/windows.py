@@ -194,8 +194,8 @@ class Session(DynamicWindow):
     """Windows that start at a group's first record and end `gap_ms` after its last. The end is exclusive.
 
     Do not create it directly: use `session`. For times that are more precise than milliseconds, `exact_times` can name
-    two aggregates: the `min` and the `max` of those times. If a gap equals `gap_ms` after rounding, these exact times
-    decide whether the session ends.
+    two aggregates: the `min` and the `max` of those times. If a gap equals `gap_ms` in whole milliseconds, these exact
+    times decide whether the session ends.
     """
 
     gap_ms: int

@@ -1,8 +1,8 @@
 """Decides whether an aggregation can keep its state after an edit of its columns.
 
-An aggregation keeps its other columns when a column is added, removed, moved or renamed. Its `ColumnLayout` is then
-extended, so that the stored rows stay readable. A layout lists the cells of a stored row. One column may need several
-cells, such as the sum and the count of a mean.
+An aggregation can usually keep its other columns when a column is added, removed, moved or renamed. Its `ColumnLayout`
+is then extended, so that the stored rows stay readable. A layout lists the cells of a stored row. One column may need
+several cells, such as the sum and the count of a mean.
 
 The columns are parsed from the step's shape, which is the text that describes its state. The manifests of earlier
 releases have no other information about columns.

@@ -69,7 +69,7 @@ class Decision:
     def rebuild_less(self, error: MoldauError) -> None:
         """After a rebuild has failed, plan a smaller one, with only the steps that the program needs in order to start.
 
-        Raise `error` if no step can be left out.
+        Raise `error` if no step may be left out. If the program needs no rebuilt step, `rebuild` becomes None.
         """
         comparison, lacks_history = self.comparison, isinstance(error, HistoryMissing)
         required = comparison.at_least(Severity.MEANING)

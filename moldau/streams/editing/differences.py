@@ -1,7 +1,8 @@
 """Compares a program, at each start, with its manifest: the stored description of the version that ran before.
 
-Each affected output and stage (a step with internal topics) gets a `Difference`. Its severity is one of three: the edit
-simply applies to future records, it needs `--keep-state`, or it needs a rebuild. The comparison writes nothing.
+Each affected output and stage (a step with internal topics) gets a `Difference`. Its severity says whether the edit
+simply applies to future records, needs either `--keep-state` or a rebuild, or needs a rebuild. Without stored
+fingerprints, the severity is unknown. The comparison writes nothing.
 
 The rules for each kind of edit are in docs/reference/streams/rebuilds.md.
 """
@@ -191,7 +192,7 @@ class Comparison:
 
     @property
     def needs_upgrade(self) -> bool:
-        """Whether the program is unchanged, but cannot start because this Moldau release adds operators to it."""
+        """Whether the start is prevented only by operators that earlier Moldau releases did not add to programs."""
         stopping = [step.what for step, change in self.stages.items() if change.severity >= Severity.MEANING]
         are_versions = all(isinstance(node, RowVersionsNode | VersionsNode) for node in stopping)
         return self.saved is None and bool(stopping) and are_versions
@@ -551,8 +552,8 @@ class Comparison:
 def _of_sql_columns(step: Step, old: set[str], new: set[str]) -> Difference:
     """Return the difference for a SQL step whose stored columns have changed from `old` to `new`.
 
-    The stored rows stay usable only in a table that is read directly from a topic. Other steps may identify a row by
-    its content, so they would no longer find their old rows.
+    The stored rows stay usable only in a table that is read directly from a topic, or in that table's versions. Other
+    steps may identify a row by its content, so they would no longer find their old rows.
     """
     gained = ", ".join(sorted(new - old))
     loss = f"its rows have NULL in {gained} until they change" if gained else "its rows keep their other columns"

@@ -100,7 +100,7 @@ class ProgramEditor:
         return manifest
 
     def distrust(self, storage: ProgramStorage, name: str) -> None:
-        """Record that the stored state of step `name` does not fit its code, so that the next rebuild includes it.
+        """Record that the state of step `name` and of later steps does not fit the code, and needs a rebuild.
 
         State from an earlier Moldau release has no fingerprints (hashes of the code). At startup, such state was
         assumed to fit, and was given the current code's fingerprints. This method removes them again, so that the user

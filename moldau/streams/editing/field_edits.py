@@ -141,7 +141,10 @@ class FieldEdits:
         return MIXED if self._lacking[step] else difference
 
     def _of_stored_state(self, processor: OperatorPlan, other: Difference | None) -> Difference | None:
-        """Return the difference `other`, extended by any stored values that an edited processor would lose."""
+        """Return the difference `other`, extended by any stored values that an edited processor would lose.
+
+        Return None if no further values are lost. Also record the lost fields in `dropped`.
+        """
         name = processor.step.label
         if (old := self._stored.stages.get(name)) is None:
             return None

@@ -138,7 +138,8 @@ class FieldUse:
     def needed_by(self, stage: Step) -> set[str]:
         """Return the paths of the stored fields that a stage (a stateful step) needs.
 
-        A field is needed if it has no default, or if the stage or a later step uses it.
+        A field is needed if it has no default, or if the stage or a later step uses it. A table without later steps
+        needs all its fields, because it exists only for queries.
         """
         names = self.read_by(self._graph.after([stage]))
         is_only_queried = stage.is_table and not stage.next
@@ -196,7 +197,10 @@ class FieldUse:
 
 
 def renamed_fields(select: SelectNode) -> dict[str, str]:
-    """Return {new name: old name} for the fields that a select step renames."""
+    """Return {new name: old name} for the fields that a select step renames.
+
+    Renaming a field counts as using it, but passing it on unchanged does not.
+    """
     return {name: source for name, source in select.passed.items() if name != source}
 
 

@@ -15,7 +15,10 @@ from moldau.streams.engine.repeated_rows import repeated_kinds, without
 
 
 def current_records(chunk: Chunk, store: ReplayStore) -> RecordColumns:
-    """Return a chunk's records, except those whose key already has a newer record in another partition."""
+    """Return a chunk's records, except those whose key already has a newer record in another partition.
+
+    Each key's latest partition and timestamp are recorded in `store`.
+    """
     (topic, partition), records = chunk.place, chunk.records
     prefix, marks, outdated = topic_prefix(MOVED, topic), repeated_kinds(records), []
     for index, (key, time) in enumerate(zip(records.keys.to_list(), records.timestamps.tolist(), strict=True)):

@@ -81,7 +81,7 @@ class ProgramGraph:
         return _reachable(starts, following_steps)
 
     def task_root(self, step: Step) -> Step:
-        """Return the upstream source or stateful step whose task runs this stateless step."""
+        """Return the source or stateful step whose task runs `step`. This may be `step` itself."""
         while self.inputs[step]:
             stage = self.stages.get(step)
             if stage is not None and (stage.repartition or not isinstance(stage, JoinPlan)):

@@ -173,7 +173,7 @@ class Rebuild:
         For a new output, the time is late enough to exclude the results that depend on expired records.
 
         A step may have processed all its input, and still hold back some results. With `with_waiting`, the time is
-        early enough to include these results.
+        early enough to include these results. None means that the output lacks no result.
         """
         comparison, topics, settled = self._comparison, self.scope.stream_outputs, self._is_settled and not with_waiting
         since = {topic: due_since(topic, comparison, self._storage, settled=settled) for topic in topics}

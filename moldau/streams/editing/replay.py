@@ -146,7 +146,8 @@ class Replay:
         `written` has, for each step, the time up to which the old program had emitted results. Before the replay ends,
         each step emits its results up to that time.
 
-        `since` has a start time for each output. Results before that time are discarded.
+        `since` has a start time for each output. Of the results that are emitted now, those before that time are
+        discarded.
         """
         engine, sources = self.engine, self._history.tables | self._history.streams
         # Save no more checkpoints. They would be wrong if the old version of the program ran again.
@@ -264,7 +265,10 @@ class Replay:
         self._positions[place] = end
 
     def _settle(self) -> None:
-        """Process and commit the queued records of internal topics until none is left. Then update the position."""
+        """Commit and feed the queued records of internal topics until nothing more happens. Then update the position.
+
+        Records that wait for a table stay queued. `on_settled` is called at the end.
+        """
         engine, has_fed = self.engine, True
         while has_fed or engine.has_more_work:
             engine.reached(self._positions)

@@ -80,7 +80,7 @@ class ReplayResults:
     ) -> None:
         """Store a record that the replay has written.
 
-        Dead letters are discarded, as are the records of steps that are not being rebuilt.
+        Dead letters and early results are discarded, as are the records of steps that are not being rebuilt.
         """
         store, output = self._store, self._output(topic)
         if topic in self._changelogs:
@@ -151,7 +151,8 @@ class ReplayResults:
     def due_results(self, topic: str) -> Iterator[Write]:
         """Yield the replayed stream results that the output topic does not have yet.
 
-        Results are matched by key and timestamp, because the edit may have changed their values.
+        Results are matched by key and timestamp, because the edit may have changed their values. The matching uses up
+        the counts that `compare` has stored, so iterate only once.
         """
         for _, entry in self._store.entries(_RESULT, topic):
             key, value, time, partition, headers = decode(entry)

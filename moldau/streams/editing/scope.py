@@ -69,7 +69,10 @@ class RebuildScope:
 
     @property
     def sent(self) -> set[str]:
-        """The changelogs that record which results were sent to the steps that run again. They must be replaced."""
+        """The changelogs that record which results were sent to the steps that run again. They must be replaced.
+
+        A stored table's other receivers keep their changelogs.
+        """
         return {topic for topic, sent in self.graph.plan.sent.items() if sent.path[-1] in self.running}
 
     @property

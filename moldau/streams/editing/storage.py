@@ -49,7 +49,8 @@ class Chunk(NamedTuple):
 class ProgramStorage(Protocol):
     """Gives access to a program's topics, offsets and manifest."""
 
-    def manifest(self) -> Manifest | None: ...
+    def manifest(self) -> Manifest | None:
+        """Return the program's stored description, or None if it has none."""
 
     def save(self, manifest: Manifest) -> None: ...
 
@@ -71,7 +72,8 @@ class ProgramStorage(Protocol):
     def has_records(self, topic: str) -> bool:
         """Return whether a topic holds a committed record."""
 
-    def existing(self, topics: Collection[str]) -> set[str]: ...
+    def existing(self, topics: Collection[str]) -> set[str]:
+        """Return the given topics that exist."""
 
     def extent(self, topic: str) -> TopicExtent:
         """Return a topic's id and offset ranges. A topic that does not exist has no partitions."""
@@ -101,12 +103,15 @@ class ProgramStorage(Protocol):
     def fetch_schemas(self, ids: SchemaIds) -> None: ...
 
     def partition_counts(self, replaced: Collection[str]) -> dict[str, int]:
-        """Return the partition counts of the program's topics after the topics in `replaced` are recreated."""
+        """Return the partition counts that the program's topics would have if `replaced` were recreated.
+
+        Nothing is changed.
+        """
 
     def exclusive(self, is_needed: Callable[[], bool]) -> AbstractContextManager[None]:
         """Return a lock that keeps the program's other processes from running.
 
-        Waiting for the lock ends early if `is_needed` returns false.
+        If `is_needed` returns false during the wait, the block is entered without waiting any longer.
         """
 
     def require_rights(self, outputs: Collection[str], replaced: Collection[str]) -> None:

@@ -111,7 +111,10 @@ class StreamEngine:
         return [table for table in self.plan.tables.values() if (table.repartition or table.source) == topic]
 
     def logs(self, topic: str) -> list[str]:
-        """Return the topics from which the tasks of `topic` restore their state in `open`."""
+        """Return the topics from which the tasks of `topic` restore their state in `open`.
+
+        A task must read its partition of each of these topics to the end.
+        """
         if topic in self._sides:
             return [topic]
         sent = [log for log, plan in self.plan.sent.items() if plan.source == topic]

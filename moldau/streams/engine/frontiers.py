@@ -16,8 +16,8 @@ class Frontier(NamedTuple):
     `idle` and `ended` have the same meaning as in `TimeProgress`. `time` advances with the clock while the input is
     idle, and can decrease when records arrive again.
 
-    `written` is the stream time just after the newest emitted result. It never decreases, and never exceeds the highest
-    value that `time` has had. It is unknown for sources, and in state from earlier releases.
+    `written` is the stream time just after the newest emitted result that `time` has reached. It never decreases. It is
+    unknown for sources, and in state from earlier releases.
     """
 
     time: int = UNKNOWN
@@ -31,8 +31,8 @@ class Frontier(NamedTuple):
         if time != UNKNOWN and group is not None and isinstance(group.window, FixedWindow):
             # Go back to the start of the first open window, because a rebuild may split it into smaller windows.
             time = group.window.start(time)
-        # Cap `written` at `time`. An early result or a join match can be later than `time`, but that does not mean that
-        # all older results have been written.
+        # Count a result only once `time` has reached it. An early result or a join match can be later than `time`, but
+        # that does not mean that all older results have been written.
         written = newest + 1 if UNKNOWN < newest <= time else min(newest, time)
         return Frontier(time, progress.idle, progress.ended, max(self.written, written))
 

@@ -76,7 +76,10 @@ class MissingFields:
             self._searches[step] = [search for search in self._searches[step] if not search.finds(values)]
 
     def report(self, *, has_seen_all: bool = False) -> None:
-        """Warn once about each missing field. `has_seen_all` says that the whole input was checked."""
+        """Warn once about each field that enough records have lacked, or that looks like a typo.
+
+        `has_seen_all` says that the whole input was checked, so that one record is enough.
+        """
         for searches in self._searches.values():
             for search in list(searches):
                 if search.correction or search.records >= (1 if has_seen_all else _ENOUGH_RECORDS):
@@ -92,8 +95,8 @@ def _searches_for(step: Step) -> list[_FieldSearch]:
         return []
     schema = node.of.schema
     names = {column: ".".join(schema.split(column)[0]) for column in node.columns if not column.startswith(RECORD_MARK)}
-    # Check only fields that are aggregated directly, as in a sum. A field in a count, a condition or a larger
-    # expression may be rare on purpose.
+    # Require only the fields that are aggregated directly, as in a sum. A field in a count, a condition or a larger
+    # expression may be rare on purpose, so it is reported only if it looks like a typo.
     required = {
         names.get(column)
         for aggregate in node.aggregates.values()

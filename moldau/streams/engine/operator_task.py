@@ -210,7 +210,10 @@ class OperatorTask:
         self.store.close()
 
     def _checked(self, input: int, frame: pl.DataFrame) -> pl.DataFrame:
-        """Return an input's rows. Raise StateMismatch if they lack columns that the operator needs."""
+        """Return an input's rows, adapted to an edit of the aggregation's columns if there was one.
+
+        Raise StateMismatch if they lack columns that the operator needs.
+        """
         fields = self._fields[input]
         if self.plan.layout.is_edited and (aggregation := aggregation_of(self.plan.step)):
             frame = with_added_fields(frame, aggregation)

@@ -120,7 +120,7 @@ class SentResults:
         return frame[[*internal_columns(frame), *self._fields]], values, records
 
     def release(self, changes: pl.DataFrame, ids: Sequence[bytes]) -> ColumnBatch:
-        """Store the records that `hold` has buffered, and return the batch for the receiving step.
+        """Empty the buffer of `hold`, store its records for new rows, and return the batch for the receiving step.
 
         For each new row, the batch has the buffered records. For each retracted row, it has the records that were
         stored when that row was added.
@@ -190,7 +190,7 @@ class SentResults:
     def _old_values(self, records: Sequence[Record]) -> list[Any]:
         """Return the values of stored records.
 
-        If the receiving step is a stateful operator, the values are not decoded, because it may look them up by their
+        If the receiving step is a stateful operator, JSON values are not decoded, because it may look them up by their
         exact bytes.
         """
         if not self._stores_values:

@@ -1,7 +1,7 @@
 """Runs the stateless steps (filters, maps, sinks) on batches, and passes aggregations and joins to their task.
 
-A record that fails is reported, and the other records continue. A user's function runs only once per record. To retract
-the old value of an updated row, the function's stored result is used; see `retractions` and `removed_rows`.
+A record that fails is reported, and the other records continue. A user's function runs once per record. To retract the
+old value of an updated row, the function's stored result is used if there is one; see `retractions` and `removed_rows`.
 """
 
 from __future__ import annotations

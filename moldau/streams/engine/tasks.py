@@ -213,8 +213,8 @@ class Subtopology:
     def _partial(self, aggregator: Aggregator, batch: ColumnBatch) -> PartialAggregates:
         """Compute the partial aggregates of a batch.
 
-        If a reduce function raises, each record becomes its own partial aggregate. The table then merges them in order,
-        so that the error can name the record that fails.
+        Each record becomes its own partial aggregate if a reduce function raises, if a reduce's input tolerates errors,
+        or if a sum is huge. The table then merges them in order, so that an error can name the record that fails.
         """
         if not aggregator.what.reduces:
             parts = aggregator.partial(batch, places=self._places)
@@ -317,7 +317,7 @@ class StreamReader:
         return ColumnBatch(frame, self.flow.root.value, values)
 
     def _decoded(self, records: RecordColumns) -> ColumnBatch | None:
-        """Decode all values at once into a batch. Return None if any record is invalid."""
+        """Decode all values at once into a batch. Return None if any record is invalid or has a null value."""
         rows = self._format.decode_batch(records)
         timestamps = records.timestamps
         try:

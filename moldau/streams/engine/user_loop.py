@@ -44,7 +44,7 @@ class UserLoop:
     def start(self, is_stopping: Callable[[], bool] = lambda: False) -> None:
         """Enter the lifespans (the user's setup and cleanup contexts), and raise any error from them.
 
-        Wait until they have started, or until a stop is requested.
+        Wait until they have started. If a stop is requested first, cancel them.
         """
         if not self._lifespans:
             return

@@ -1,7 +1,8 @@
 """Orders the events of a captured table around truncates and the ends of snapshots. Both are called cutoffs.
 
-The order does not affect the table's current rows. It does affect the row history, which stream-table joins use. For a
-correct history, a cutoff must be applied after all earlier cutoffs and changes, from every source partition.
+The order does not affect the table's current rows. It does affect the row history, so events are ordered only if a
+stream-table join uses that history. For a correct history, a cutoff must be applied after all earlier cutoffs and
+changes, from every source partition.
 
 When a cutoff arrives, the topic's end offsets are therefore recorded. The cutoff and the later events of its partition
 wait until these offsets are reached. They wait in a `RowQueue` whose name is the partition number (u32).
@@ -35,8 +36,8 @@ class CutoffAlignment:
     def holds(self, partition: int, frame: pl.DataFrame) -> bool:
         """Queue the events if they have to wait, and return whether they were queued.
 
-        Events wait if they include a truncate or the end of a snapshot, or if their partition already has waiting
-        events.
+        Events wait if they include a new truncate or end of a snapshot, and a lookup needs the table's history. They
+        also wait if their partition already has waiting events.
         """
         name = partition.to_bytes(4)
         has_cutoff = bool(self._topics) and self._first_cutoff(frame) is not None

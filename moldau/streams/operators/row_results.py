@@ -54,8 +54,8 @@ class RowResults:
     def known(self, changes: Iterable[tuple[bytes, int]]) -> set[int]:
         """Return the indexes of the retractions in `changes` whose row will have a stored result.
 
-        Each change is a row id with 1 for an insert or -1 for a retraction. Earlier changes in the list are taken into
-        account.
+        Each change is a row id with a positive number for an insert, or a negative one for a retraction. Earlier
+        changes in the list are taken into account.
         """
         counts: dict[bytes, int] = {}
         indexes = set()
@@ -73,7 +73,10 @@ class RowResults:
         self._save(row, entry, stream_time)
 
     def pop(self, row: bytes, stream_time: int) -> bytes | None:
-        """Remove and return the result of a retracted row, or None if an older release stored no result for it."""
+        """Remove and return the result of a retracted row.
+
+        Return None if no result is stored, for example because an older release added the row.
+        """
         entry = self._entry(row)
         if (result := next(iter(entry), None)) is not None:
             entry[result] -= 1

@@ -143,7 +143,10 @@ class StreamJoinOperator:
     # Input.
 
     def _accepted(self, side: int) -> pl.DataFrame | None:
-        """Take a side's buffered records, drop the late and expired ones, and add each key's integer sort value."""
+        """Take a side's buffered records, drop the late and expired ones, and add each key's integer sort value.
+
+        Records without a join key are not returned, but queued as unmatched results.
+        """
         if not self._new[side]:
             return None
         frame = concat_rows(self._new[side])
@@ -169,7 +172,7 @@ class StreamJoinOperator:
         return frame.hstack([codes])
 
     def _pass_without_key(self, side: int, frame: pl.DataFrame) -> None:
-        """Queue records without a join key as unmatched results, if the join is an outer join on their side.
+        """Queue records without a join key as unmatched results. Only an outer side receives such records.
 
         Such records can never match, so they need not wait.
         """
@@ -449,7 +452,7 @@ class StreamJoinOperator:
         for at, pair in enumerate(zip(*sides, strict=True)):
             try:
                 values.append(self._node.combine(*pair))
-            except TypeError as error:  # Both values are dicts, and they have a key in common.
+            except TypeError as error:  # Both sides have a field with the same name, but different values.
                 row = reported_row(frame, at)
                 self._context.fail(LEFT, {**row, VALUE: row[_VALUES[LEFT]]}, error)
                 failed.append(at)

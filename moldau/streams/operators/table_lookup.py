@@ -217,6 +217,6 @@ class TableLookupOperator:
             try:
                 values.append(self._node.combine(value, None if is_null else next(rows)))
                 places.append(at)
-            except TypeError as error:  # Both values are dicts, and they have a key in common.
+            except TypeError as error:  # Both sides have a field with the same name, but different values.
                 context.fail(_STREAM, reported_row(frame, at), error)
         context.emit(self._marker.marked(with_keys(frame, frame[GROUP_KEY]), left_values)[places], values)

@@ -142,8 +142,8 @@ class _Join(_KeyedTable):
     def _combined(self, pairs: Sequence[Pair]) -> list[Any]:
         """Decode and combine each pair of values.
 
-        The pair (None, None) gives None. Two dicts that have a key in common cannot be combined. For such a pair, the
-        list holds a TypeError.
+        The pair (None, None) gives None. Two values cannot be combined if they have a field with the same name but
+        different values. For such a pair, the list holds a TypeError.
         """
         results = []
         for left, right in zip(

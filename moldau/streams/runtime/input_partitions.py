@@ -47,7 +47,10 @@ class PartitionWatch:
         self._has_failed = False
 
     def check(self, *, has_records: bool) -> None:
-        """Raise KafkaError if an input topic has gained partitions. The error restarts all tasks."""
+        """Raise KafkaError, which restarts all tasks, if an input topic has gained partitions.
+
+        Do nothing unless a check is due.
+        """
         if not (has_records and self._has_state and not self._has_failed) and time.monotonic() < self._due_s:
             return
         self._due_s = time.monotonic() + _QUIET_S

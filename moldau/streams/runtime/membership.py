@@ -48,13 +48,15 @@ _RENEW_OFFSETS_S = 30.0  # commit at least this often, so that offsets cannot ex
 class TaskRunner(Protocol):
     """What a rebalance needs from the session that runs the tasks."""
 
-    def commit(self) -> bool: ...
+    def commit(self) -> bool:
+        """Commit the pending work, and return whether there was any."""
 
     def pause_backlogged(self) -> None: ...
 
     def work_for_an_interval(self) -> None: ...
 
-    def earliest(self, places: Iterable[Partition]) -> dict[Partition, int]: ...
+    def earliest(self, places: Iterable[Partition]) -> dict[Partition, int]:
+        """Return the log start offset of each partition."""
 
     def start_reading(self, place: Partition, offset: int, log_start: int) -> None: ...
 
@@ -362,7 +364,10 @@ class GroupMembership:
             self.open.add(place)
 
     def _poll_while_restoring(self) -> None:
-        """Keep the membership alive during a restore, and let the open tasks work at intervals."""
+        """Keep the membership alive during a restore, and let the open tasks work at intervals.
+
+        Raise RestoreInterrupted after a rebalance or a stop request.
+        """
         self._consumer.poll(0)
         if self._worker.stopping.is_requested or self._assigned is not None or self._is_revoked or self._is_lost:
             raise RestoreInterrupted

@@ -30,7 +30,10 @@ class OversizedRecords:
         self._confirmed: set[str] = set()  # the topics whose limits were read again in this transaction
 
     def exceeds(self, topic: str, key: bytes | None, value: bytes | None) -> bool:
-        """Return whether the broker would reject a record as too large. The topic must be in `limits`."""
+        """Return whether the broker would certainly reject a record as too large. The topic must be in `limits`.
+
+        If the topic's limit has changed, remove the topic from `limits` and return False.
+        """
         allowed = self.limits[topic] * _MARGIN
         if len(key or b"") + len(value or b"") <= allowed:
             return False

@@ -138,7 +138,7 @@ def _operation(expr: OperationExpr, schema: FieldTypes) -> FieldType:
 
 
 def common_type(expr: Expr, operands: Sequence[Expr], schema: FieldTypes) -> FieldType:
-    """Return the type to which the operands of `expr` are converted. Raise TypeError if there is none."""
+    """Return the type in which `expr` compares or chooses its operands. Raise TypeError if there is none."""
     kinds = [type_of(operand, schema) for operand in operands]
     first, last = kinds[0], kinds[-1]
     families = {kind.family for kind in kinds}

@@ -144,7 +144,7 @@ class _EventDecoder:
     def decode(self, record: _Record) -> tuple[bytes | None, ChangeEvent]:
         """Return a record's key and change event.
 
-        Raise Broken if the record is unreadable, and TaskFailed if a renamed column makes earlier rows wrong.
+        Raise Broken if the record is unreadable, and TaskFailed if a renamed or new column makes earlier rows wrong.
         """
         try:
             headers = _row_headers(record.cell)

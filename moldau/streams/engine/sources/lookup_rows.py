@@ -1,4 +1,4 @@
-"""Converts the records of a joined table, if the join reads the table's topic without repartitioning it."""
+"""Converts the records of a joined table, if the join uses the table's topic instead of an operator's state."""
 
 from __future__ import annotations
 

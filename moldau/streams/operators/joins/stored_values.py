@@ -76,7 +76,7 @@ class Results:
             try:
                 values.append(self._combine(left, right))
                 records.append((*result[2:], int(change)))
-            except TypeError as error:  # Both values are dicts, and they have a key in common.
+            except TypeError as error:  # Both sides have a field with the same name, but different values.
                 if change > 0:
                     self._context.fail(LEFT, {GROUP_KEY: result.key, VALUE: result.left}, error)
         if records:

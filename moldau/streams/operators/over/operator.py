@@ -156,7 +156,10 @@ class OverOperator:
         return changes
 
     def _forget(self, closed: int, now_ms: int, most_groups: int) -> int:
-        """Delete rows whose results are final, or whose time for corrections (`revise_ms`) has passed."""
+        """Delete rows whose results are final, or whose time for corrections (`revise_ms`) has passed.
+
+        Rows that the window frames of later rows need are kept. Return the number of groups that were handled.
+        """
         count = 0
         stop = _APPLIED + time_key(max(closed, self._expired_before))
         for key, data in islice(self._store.range(_APPLIED, stop), most_groups):

@@ -78,7 +78,7 @@ class SortedGroups:
     def trim(self, group: bytes, time: int) -> None:
         """Delete the rows that cannot be in the window frame of any row after `time`.
 
-        The group must be sorted by time.
+        The group must be sorted by time. Nothing is deleted for a top-N, or if a window frame has no lower bound.
         """
         if self._back.is_unbounded or self._node.limit is not None:
             return
@@ -112,7 +112,7 @@ class SortedGroups:
         return int.from_bytes(last[-_NUMBER_BYTES:]) + 1
 
     def _around(self, group: bytes, added: list[Entry], changed: list[Entry]) -> tuple[list[Entry], list[Entry]]:
-        """Recompute the rows whose window frames contain a change. Return their old and new versions."""
+        """Recompute the rows whose results the changes may affect. Return their old and new versions."""
         first, last = changed[0], changed[-1]
         earlier = self._before(group, first, self._ahead)
         later = self._after(group, last, UNBOUNDED if self._evaluator.is_cumulative else self._back)

@@ -88,5 +88,5 @@ class JoinVersions(VersionsOperator):
     def _combined(self, left: Any, right: Any) -> Any:
         try:
             return self._join.combine(left, right)
-        except TypeError:  # Skip two dicts with a key in common. The main join operator reports this error.
+        except TypeError:  # Skip a pair with conflicting fields. The main join operator reports this error.
             return None

@@ -50,7 +50,11 @@ def cells(frame: pl.DataFrame, name: str, default: Any) -> list[Any]:
 
 
 def spans_of(frame: pl.DataFrame) -> Iterator[Span]:
-    """Yield the time span and value of each record. A record without UNTIL lasts forever."""
+    """Yield the time span and value of each record.
+
+    A record without UNTIL lasts forever. The versions of an aggregated stream need no UNTIL, because they come in
+    order.
+    """
     records = zip(cells(frame, CHANGE, _INSERT), cells(frame, RANK, ACTUAL), frame[VALUE].to_list(), strict=True)
     values = (rank + value if change > 0 else None for change, rank, value in records)
     return map(Span, frame[TIME].to_list(), cells(frame, UNTIL, FOREVER), values, cells(frame, OWNER, b""))
@@ -80,8 +84,8 @@ class HistoryWarning:
 class SpanWriter:
     """Buffers changes of row versions, and emits them in batches.
 
-    `decode` converts values into rows, and returns None for a value to skip. The first byte of each value is a flag:
-    BACKDATED if the row is treated as valid before its own timestamp, and otherwise ACTUAL.
+    `decode` converts values into rows, and returns None for a value to skip. The first item or byte of each value is
+    its rank. It is 0 (BACKDATED) if the row is treated as valid before its own timestamp, and otherwise 1 (ACTUAL).
     """
 
     def __init__(self, context: OperatorContext, decode: Callable[[list[Any]], list[Any]]) -> None:

@@ -70,7 +70,7 @@ class TopicVersions(VersionsOperator):
         return time if type(time) is int and 0 <= time <= _LAST_TIME else timestamp
 
     def _exact_time(self, row: Any, timestamp: int) -> int | None:
-        """Return a row's event time in microseconds, or None if its time field is null."""
+        """Return a row's event time in microseconds, or None if its time field is null or cannot be read."""
         time: int | None = timestamp * MICROS_PER_MS
         if row is not None and self._timestamp is not None:
             time = event_microseconds(self._timestamp, self._context.plan.step.value, row)

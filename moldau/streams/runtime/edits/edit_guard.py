@@ -75,7 +75,7 @@ class EditGuard:
         self._editor = ProgramEditor(plan)
         self._mode = policy.mode
         self._rebuilds = 0
-        self._is_recorded = False  # whether the worker's current transactional id has been saved in the cluster
+        self._is_recorded = False  # whether the id of the worker's current producer has been saved in the cluster
         self._storage: ClusterStorage
         self.progress: RestoreProgress | None = None
         self.on_accepted: Callable[[], None] | None = None
@@ -128,7 +128,8 @@ class EditGuard:
     def joined(self, transactional_id: str) -> None:
         """Check that no other process has rebuilt the state. Call this after partitions are assigned.
 
-        If the program writes a table to a topic, also save `transactional_id` in the program's manifest topic.
+        If the program writes a table to a topic, also save the producer id of `transactional_id` in the program's
+        manifest topic.
         """
         self.confirm()
         if not self._is_recorded and any(map(self._editor.graph.table_sinks, self._editor.graph.sinks)):

@@ -1,7 +1,7 @@
 """Reads and writes the compacted topic `APP-program-manifest`.
 
 key  "manifest"       value  a `Manifest`, as JSON
-key  "route:TOPIC"    value  empty: a `route` step has chosen TOPIC at run time, and written to it
+key  "route:TOPIC"    value  empty: a `route` step without declared topics has chosen TOPIC
 key  "producer:ID"    value  empty: the producer with this id belongs to the program
 """
 
@@ -36,7 +36,7 @@ _TIMEOUT_S = 30.0
 
 
 class ManifestTopic:
-    """Stores a program's manifest, its producer ids, and the topics that its `route` steps have written to.
+    """Stores a program's manifest, its producer ids, and the undeclared topics that its `route` steps have chosen.
 
     A program without access to the manifest topic runs without it, as earlier releases did.
     """
