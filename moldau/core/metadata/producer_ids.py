@@ -16,7 +16,10 @@ BLOCK_SIZE = 1000
 
 
 def decide_block(image: MetadataImage, broker_id: int, broker_epoch: int) -> Decision[range | Refusal]:
-    """Allocate the next block of producer ids to a registered broker, or return an error."""
+    """Allocate the next block of producer ids to a broker.
+
+    The result is an error if the broker is not registered with this epoch, or if no ids are left.
+    """
     broker = image.brokers.get(broker_id)
     if broker is None:
         return Decision([], Refusal(ErrorCode.BROKER_ID_NOT_REGISTERED, f"broker {broker_id} is not registered"))

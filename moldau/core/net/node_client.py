@@ -54,7 +54,10 @@ class ControllerChannel(Protocol):
     """Sends requests to the active controller, in this process or on another node."""
 
     def ask(self, request: Any, then: Callable[[RequestOutcome], None], timeout_ms: int) -> None:
-        """Send a request to the controller and pass the outcome to `then`. Follow failovers until the timeout."""
+        """Send a request to the controller, and follow failovers until the timeout.
+
+        This method does not block. `then` gets the outcome under the same rules as in `NodeClient.send`.
+        """
 
 
 class ReconnectBackoff:

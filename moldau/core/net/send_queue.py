@@ -147,7 +147,7 @@ class SendQueue:
             self._send_waiting()
 
     def close(self) -> None:
-        """Release all slices and stop writing."""
+        """Stop writing, drop the queued chunks and release their slices. Neither callback is called afterwards."""
         self._unwatch()
         self._on_drained = self._on_broken = do_nothing
         self._waits_for = "closed"
@@ -217,7 +217,10 @@ class SendQueue:
         self._loop.add_writer(duplicate.fileno(), self._send_waiting)
 
     def _watchable_socket(self) -> socket.socket:
-        """Return a duplicate of the socket for the loop to watch, because the transport owns the original."""
+        """Return a duplicate of the socket for the loop to watch, because the transport owns the original.
+
+        Raise OSError if the socket cannot be duplicated.
+        """
         if self._duplicate is None:
             self._duplicate = socket.socket(fileno=os.dup(self._descriptor))
         return self._duplicate
@@ -239,7 +242,11 @@ class SendQueue:
         notify()
 
     def _read_cold(self, chunk: SendableSlice, position: int) -> None:
-        """Load part of a file slice into the page cache on a worker thread, then resume sending."""
+        """Load part of a file slice into the page cache on a worker thread, then resume sending.
+
+        An unverified slice is verified first. The read holds its own reference to the slice, because the queue may be
+        closed meanwhile.
+        """
         self._unwatch()
         self._waits_for = "disk"
         chunk.retain()

@@ -194,7 +194,10 @@ class TlsSendQueue(SendQueue):
 
 
 def _read(chunk: SendableSlice, position: int, room: memoryview) -> int:
-    """Read part of a file slice into `room`. Return the number of bytes, or 0 if they are not in the page cache."""
+    """Read part of a file slice into `room`. Return the number of bytes, or 0 if they are not in the page cache.
+
+    Raise OSError if reading fails or the file is too short.
+    """
     try:
         got = os.preadv(chunk.handle, [room], position, NOWAIT)
     except BlockingIOError:

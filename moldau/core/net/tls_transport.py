@@ -168,7 +168,7 @@ class TlsTransport:
     # -- sending
 
     def encrypt(self, data: bytes | memoryview) -> None:
-        """Encrypt `data` and queue it for sending."""
+        """Encrypt `data` and queue it for sending. Raise OSError if encryption fails."""
         for at in range(0, len(data), PORTION_BYTES):
             self.tls.write(data if len(data) <= PORTION_BYTES else data[at : at + PORTION_BYTES])
             self._unsent.append(self._outgoing.read())
@@ -243,7 +243,7 @@ class TlsTransport:
     def _adapt_threshold(self) -> None:
         """Set how many bytes the kernel collects before it wakes the loop.
 
-        The threshold is high only while much of the current request has yet to arrive.
+        The threshold is raised only while more bytes than the threshold are certain to arrive.
         """
         threshold = RECEIVE_THRESHOLD_BYTES if self._missing() >= 2 * RECEIVE_THRESHOLD_BYTES else 1
         if threshold == self._receive_threshold or self._closing:
@@ -308,7 +308,7 @@ class TlsTransport:
         return size
 
     def _fill(self, room: memoryview) -> tuple[int, bool]:
-        """Decrypt into `room` until it is full or no input is left.
+        """Decrypt into `room` until it is full, no input is left, or the socket was read PORTIONS_MAX times.
 
         Return the number of bytes, and whether the stream has ended.
         """

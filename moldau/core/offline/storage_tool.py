@@ -38,13 +38,16 @@ def random_id() -> str:
 
 
 def directories_of(settings: Mapping[str, str]) -> list[str]:
-    """Return the log directories in a broker's settings, including the metadata directory."""
+    """Return the log directories in a broker's settings, including the metadata directory.
+
+    Raise ConfigError if the settings are invalid.
+    """
     paths, metadata_path = log_dir_paths(parse_node_config(settings).broker)
     return list(dict.fromkeys([*paths, metadata_path]))
 
 
 def metadata_directory_of(settings: Mapping[str, str]) -> str:
-    """Return the directory of the metadata log in a broker's settings."""
+    """Return the directory of the metadata log in a broker's settings. Raise ConfigError if they are invalid."""
     return log_dir_paths(parse_node_config(settings).broker)[1]
 
 

@@ -41,7 +41,7 @@ class TopicLayout(NamedTuple):
 class _StoredTopic(NamedTuple):
     end: int  # the last offset of the metadata that was read
     configs: dict[str, str]
-    partitions: dict[int, PartitionRecord]  # by partition number, with all change records applied
+    partitions: dict[int, PartitionRecord]  # by partition number; only replicas, ISR and directories are updated
 
 
 def topic_layout(topic: str, roots: Iterable[str]) -> TopicLayout | None:
@@ -104,7 +104,10 @@ def _read(topic: str, directory: Path) -> _StoredTopic:
 
 
 def _values(directory: Path) -> Iterator[tuple[int, bytes]]:
-    """Yield the offset and value of each metadata record in the newest snapshot and in the log after it."""
+    """Yield the offset and value of each metadata record in the newest snapshot and in the log after it.
+
+    A snapshot's file name begins with its end offset. Reading stops at the first batch with a wrong checksum.
+    """
     snapshots = sorted(directory.glob("[0-9]*.checkpoint"))[-1:]
     start = int(snapshots[0].name.partition("-")[0]) if snapshots else 0
     for path in (*snapshots, *sorted(directory.glob("*.log"))):

@@ -39,8 +39,8 @@ class Layout:
         self.counts = dict.fromkeys(self.brokers, 0)
         self.topic_counts: defaultdict[str, Counter[int]] = defaultdict(Counter)
         self.by_topic: defaultdict[str, list[int]] = defaultdict(list)
-        # The bytes that move to each broker. Bytes that move away are not subtracted, because all moves may run at
-        # once.
+        # The bytes that move to each broker. Bytes that leave their original broker are not subtracted, because all
+        # moves may run at once.
         self._incoming = dict.fromkeys(self.brokers, 0)
         self._usage = {id: broker.used_bytes / (broker.disk_bytes or 1) for id, broker in self.brokers.items()}
         for number, partition in enumerate(partitions):
@@ -112,7 +112,10 @@ class Layout:
         return taker not in self.replicas[number] and (hosts is None or taker in hosts)
 
     def is_welcome(self, number: int, taker: int) -> bool:
-        """Return whether broker `taker` may host partition `number`, and the partition has not recently left it."""
+        """Return whether broker `taker` may host partition `number`, and the partition has not recently left it.
+
+        Only moves that are not required need this check.
+        """
         return taker not in self.partitions[number].avoided and self.may_host(number, taker)
 
     def keeps_racks(self, number: int, giver: int, rack: str) -> bool:

@@ -194,7 +194,10 @@ class _Search:
                 yield partner
 
     def _keeps_topic_counts(self, number: int, giver: int, taker: int) -> bool:
-        """Return whether a move keeps the topic's replicas evenly spread over the brokers."""
+        """Return whether a move is acceptable for the topic's replica counts per broker.
+
+        The counts must either become no less even, or stay within the tolerance.
+        """
         layout = self._layout
         counts, tolerance = layout.topic_counts[layout.partitions[number].topic], layout.tolerances.replicas
         if counts[giver] > counts[taker]:

@@ -22,8 +22,8 @@ class Broker(Struct, frozen=True, array_like=True):
     """A broker as the planner sees it.
 
     `disk_bytes` is 0 if the disk size is unknown. `used_bytes` includes the files of other programs. `releasing_bytes`
-    is the size of former replicas that are about to be deleted. A replica must fit on one of the broker's `disks`,
-    which are assumed to be equal.
+    is the part of `used_bytes` that belongs to former replicas and is about to be deleted. A replica must fit on one of
+    the broker's `disks`, which are assumed to be equal.
     """
 
     id: int

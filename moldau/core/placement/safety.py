@@ -137,7 +137,10 @@ def spread_over_racks(layout: Layout) -> None:
 
 
 def relieve_disks(layout: Layout) -> list[str]:
-    """Move replicas off disks above the limit. Return a warning for each disk that stays above it."""
+    """Move replicas off the active or cordoned brokers whose disks are above the limit.
+
+    Return a warning for each of these brokers that stays above the limit.
+    """
     limit, warnings = layout.tolerances.disk, []
     for giver, broker in sorted(layout.brokers.items()):
         allowed = limit * broker.disk_bytes

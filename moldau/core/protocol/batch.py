@@ -246,7 +246,8 @@ def checksum(data: Buffer) -> int:
 def read_batches(buffer: Buffer, *, cut_tail: bool = False, verify: bool = True) -> Iterator[RecordBatch]:
     """Iterate over consecutive batches in a buffer.
 
-    An incomplete last batch raises CorruptData. `cut_tail` ignores it instead, as Fetch responses require.
+    An incomplete last batch raises CorruptData. `cut_tail` ignores it instead, as Fetch responses require. With
+    `verify`, a wrong checksum also raises CorruptData.
     """
     position = 0
     while position < len(buffer):

@@ -58,7 +58,10 @@ def compress_at(name: str, level: int | None, data: bytes) -> bytes:
 
 
 def by_name(name: str) -> CompressionCodec:
-    """Return the codec with this name. An unknown name is a bug, because configs are validated earlier."""
+    """Return the codec with this name.
+
+    An unknown name raises InvariantBroken, because configs are validated earlier.
+    """
     codec = _BY_NAME.get(name)
     if codec is None:
         raise InvariantBroken(f"unknown compression codec {name}")

@@ -27,9 +27,9 @@ from moldau.core.protocol.schema import FieldSpec, schema_of
 
 Decoder = Callable[[Any, int, int], tuple[Any, int]]
 
-# These constants decide when the fast decoder may skip counting array items. It only reads arrays whose count fits into
-# one byte. Such arrays can exceed the item limit only if they are nested more than SHALLOW levels deep, in a frame of
-# more than LARGE bytes.
+# These constants decide when the fast decoder may skip counting the array items of a request. In a request, it only
+# reads arrays whose count fits into one byte. Such arrays can exceed the item limit only if they are nested more than
+# SHALLOW levels deep, in a frame of more than LARGE bytes.
 SHALLOW = 2
 LARGE = 64 << 10
 

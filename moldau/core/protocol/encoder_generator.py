@@ -157,7 +157,8 @@ class EncoderSource:
     def _unless_null(self, field: FieldSpec, value: str) -> bool:
         """Emit code that writes a null, and open an `else` branch for other values.
 
-        Return False, and emit nothing, if the field is not nullable in this version.
+        The `else` branch raises `depth` by one, which the caller must undo. Return False, and emit nothing, if the
+        field is not nullable in this version.
         """
         if not field.nullable.covers(self.version):
             return False

@@ -34,7 +34,8 @@ _PARTITION_DIGITS_MAX = 9
 def receipt_name(partition: int, id: str, stream: str = "") -> str:
     """Return the key of a receipt, which is a record that stores the id of a command or transaction.
 
-    The key includes the id's length, because ids and stream names may contain colons.
+    `stream` is the command's stream, and is empty for a transaction. The key includes the id's length, because ids and
+    stream names may contain colons.
     """
     return f"{RECEIPT_PREFIX}{partition}:{len(id)}:{id}:{stream}"
 
@@ -46,7 +47,7 @@ def id_in_receipt(name: str) -> str:
 
 
 def partition_of_stream(key: bytes, partitions: int) -> int:
-    """Return the partition of an event stream.
+    """Return the only partition that may hold the records of an event stream.
 
     The key is hashed, unless it starts with `moldau.receipt.PARTITION:` and thus contains its partition.
     """

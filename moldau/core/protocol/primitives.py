@@ -90,7 +90,10 @@ def read_uvarint(buffer: Buffer, position: int) -> tuple[int, int]:
 
 
 def uvarint_tail(buffer: Buffer, position: int, first: int) -> tuple[int, int]:
-    """Finish reading an unsigned varint whose first byte was `first`. Return it with the next position."""
+    """Finish reading an unsigned varint, and return it with the next position.
+
+    `first` is its first byte, which is already read and must be above 127.
+    """
     value = first & 127
     for shift in range(7, 7 * _VARINT_BYTES, 7):
         byte = buffer[position]

@@ -230,7 +230,8 @@ def octets(versions: str = "0+", **more: Unpack[FieldOptions]) -> bytes:
 def records(versions: str = "0+", **more: Unpack[FieldOptions]) -> Any:
     """Declare a field of record batches.
 
-    It decodes to a memoryview of the input. For encoding, it may hold bytes or any object with a length.
+    It decodes to a memoryview of the input. For encoding, it may hold bytes. A chunk encoder also accepts any other
+    object with a length.
     """
     return FieldSpec("records", versions, **more)
 

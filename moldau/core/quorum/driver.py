@@ -121,7 +121,10 @@ class QuorumDriver(QuorumReplica):
     # --- appending ---------------------------------------------------------------------------------------------------
 
     def append(self, values: Sequence[bytes]) -> int | Refusal:
-        """Append entries atomically, and return the new log end offset."""
+        """Append entries atomically.
+
+        Return the new log end offset, or an error if this node does not lead or cannot write.
+        """
         if not self._leading:
             return Refusal(ErrorCode.NOT_CONTROLLER, "this node does not lead the metadata quorum")
         progress = self.raft.progress
@@ -253,7 +256,10 @@ class QuorumDriver(QuorumReplica):
         self._set_timer()
 
     def _execute(self, ready: RaftActions) -> None:
-        """Perform Raft's actions in order: store the vote, write a new leader's first batch, commit, and send."""
+        """Perform Raft's actions: store the vote, write a new leader's first batch, commit, and send.
+
+        `moldau.core.quorum.raft` requires this order.
+        """
         if ready.election is not None:
             self.host.files.make_directory(self._directory)
             self.host.files.write_file(f"{self._directory}/{quorum_state.FILE}", quorum_state.encode(ready.election))
@@ -373,7 +379,7 @@ class QuorumDriver(QuorumReplica):
             raise StorageError(f"{self._directory}: cannot append to the metadata log: {outcome.message}")
 
     def _open_again(self, epoch: int) -> None:
-        """Try again to write the first batch of this node's epoch, if it is the only voter."""
+        """Try again to write the first batch of `epoch`, if it is still missing. Only a sole voter calls this."""
         progress = self.raft.progress
         if epoch == self.epoch and progress is not None and self.log.end_offset <= progress.epoch_start:
             try:
@@ -504,7 +510,10 @@ class QuorumDriver(QuorumReplica):
         )
 
     def _came_from_outside(self, id: SnapshotId) -> bool:
-        """Return whether a snapshot may have come from the leader or a quorum recovery, rather than from this log."""
+        """Return whether a snapshot may have come from the leader or a quorum recovery, rather than from this log.
+
+        The old log still exists beside a leader's snapshot if a crash interrupted the snapshot's installation.
+        """
         recovery = self._snapshot_generator.recovery
         return not self.voters.is_alone(self.me) or (recovery is not None and recovery.epoch == id.epoch)
 

@@ -78,4 +78,7 @@ class StateMachine(Protocol):
         """Handle the commit of this leader's appends below `offset`."""
 
     def failed(self, end_offset: int) -> None:
-        """Roll back the entries from `end_offset` on, because they could not be written or synced."""
+        """Roll back the entries from `end_offset` on.
+
+        They could not be written or synced, and will never be committed.
+        """

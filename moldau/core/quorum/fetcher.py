@@ -110,7 +110,8 @@ class QuorumFetcher:
     def _address(self) -> NodeAddress | None:
         """Return the address for the next fetch.
 
-        Use the leader, or another node if the leader is unknown or failing.
+        Use the leader if it is known. After failures, alternate between the leader and the other voters and bootstrap
+        servers. Return None if no address is known.
         """
         quorum = self._quorum
         leader = quorum.address_of(quorum.raft.leader_endpoints)
@@ -336,7 +337,10 @@ class QuorumFetcher:
             )
 
     def _store(self, id: SnapshotId, content: bytes) -> None:
-        """Verify a downloaded snapshot and write it, on the worker thread. Raise CorruptData if it is damaged."""
+        """Verify a downloaded snapshot and write it, on the worker thread.
+
+        Raise CorruptData if it is damaged, because it would break the next start. Raise OSError if the write fails.
+        """
         for _ in read_batches(content):
             pass  # reading verifies the checksums
         self._quorum.snapshots.write(id, content)

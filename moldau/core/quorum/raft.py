@@ -353,7 +353,11 @@ class Raft:
         self._ready.sending.append(RaftRequest(ask, voter, self.epoch, successors))
 
     def on_request_failed(self, sent: RaftRequest, now_ms: int, *, knows: bool = True) -> None:
-        """Schedule a retry of a failed request. `knows` is False if the voter does not support its version."""
+        """Schedule a retry of a failed request.
+
+        `knows` is False if the voter does not support the request's version. An unsupported pre-vote is not retried:
+        this replica becomes a candidate at once.
+        """
         if not self._is_current(sent):
             return
         self._asked.discard(sent.to.key.id)
@@ -509,7 +513,8 @@ class Raft:
         The other voters notice the exit too, so no pre-vote is needed. They become candidates one after another, to
         avoid a split vote.
 
-        Do nothing if this replica has never reached the leader, because its own configuration may then be wrong.
+        Do nothing if this replica has never reached the leader, because the replica's own configuration may then be
+        wrong.
         """
         if self.role is not RaftRole.FOLLOWER or self._heard_ms == NEVER or not self.may_be_candidate:
             return

@@ -276,7 +276,10 @@ class QuorumReplica(ABC):
         return self.host.files.exists(self._rejoin_path)
 
     def finish_rejoin(self) -> None:
-        """Delete the file in which the operator allowed this node to drop metadata after a quorum recovery."""
+        """Delete the file in which the operator allowed this node to drop metadata after a quorum recovery.
+
+        Call this only once the partitions of the lost metadata are safe. Raise OSError if the file cannot be deleted.
+        """
         self.host.files.unlink(self._rejoin_path)
 
     def _halt(self, why: str) -> None:

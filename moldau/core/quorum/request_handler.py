@@ -186,7 +186,11 @@ class QuorumRequestHandler:
         return waiting
 
     def _read(self, request: FetchRequest, version: int, listener: str) -> FetchResponse:
-        """Build the response to a Fetch request, and record that the replica has everything below its offset."""
+        """Build the response to a Fetch request.
+
+        If the replica's log matches this leader's, also record that the replica has everything below its fetch offset
+        on disk.
+        """
         quorum = self._quorum
         asked: FetchPartition = request.topics[0].partitions[0]
         replica_id = _replica_id(request)
@@ -296,7 +300,10 @@ class QuorumRequestHandler:
             self._readers[key] = reader._replace(heard_ms=self._now_ms())
 
     def snapshots_in_use(self) -> set[SnapshotId]:
-        """Return the snapshots that replicas are using to catch up. Keep these snapshots and the log after them."""
+        """Return the snapshots that replicas are using to catch up.
+
+        The caller must keep them and the log after them.
+        """
         least_ms = self._now_ms() - SNAPSHOT_READER_TIMEOUT_MS
         self._readers = {key: reader for key, reader in self._readers.items() if reader.heard_ms > least_ms}
         return {reader.id for reader in self._readers.values()}

@@ -34,7 +34,7 @@ _LEFTOVER = re.compile(r"\d{20}-\d{10}\.checkpoint\.(tmp|part|deleted)")
 
 
 class SnapshotId(NamedTuple):
-    """Identifies a snapshot by its end offset and the epoch of its last record."""
+    """Identifies a snapshot. It covers everything below `offset`, and `epoch` is the epoch of its last record."""
 
     offset: int
     epoch: int
@@ -106,7 +106,7 @@ class SnapshotStore:
         return self._files.read_file(f"{self._directory}/{id.file}")
 
     def read_piece(self, id: SnapshotId, position: int, size: int) -> tuple[bytes, int]:
-        """Return up to `size` bytes of a snapshot from `position`, and the snapshot's total size."""
+        """Return up to `size` bytes of a snapshot from `position`, and the snapshot's total size. May raise OSError."""
         with reading(self._files, f"{self._directory}/{id.file}") as handle:
             return self._files.pread(handle, size, position), self._files.size(handle)
 

@@ -264,7 +264,7 @@ class VoterChangeHandler:
             change.answer.complete(_answer(change.response, refusal))
 
     def committed(self) -> None:
-        """Complete a voter change that is now committed. Resign if this leader has been removed."""
+        """Complete a voter change that is now committed. Resign if this leader's own removal is committed."""
         quorum = self._quorum
         if self._change is not None and 0 <= self._change.end <= quorum.high_watermark:
             self._end(None)
@@ -272,7 +272,10 @@ class VoterChangeHandler:
             quorum.resign()
 
     def failed(self, end_offset: int) -> None:
-        """Fail the pending voter change if its record was lost in a failed write, which began at `end_offset`."""
+        """Fail the pending voter change if its record was lost in a failed write, which began at `end_offset`.
+
+        The lost offsets will be reused, so a later commit must not complete the change.
+        """
         if self._change is not None and self._change.end > end_offset:
             self._end(Refusal(ErrorCode.KAFKA_STORAGE_ERROR, "the metadata log could not be written"))
 

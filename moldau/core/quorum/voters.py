@@ -31,7 +31,7 @@ class ReplicaKey(NamedTuple):
         return f"ReplicaKey(id={self.id}, directoryId={uuid_text(self.directory_id)})"
 
     def matches(self, other: ReplicaKey) -> bool:
-        """Return whether `other` is this replica. A key without a directory id matches any directory."""
+        """Return whether `other` is this replica. If this key has no directory id, it matches any directory."""
         return self.id == other.id and self.directory_id in (ZERO_UUID, other.directory_id)
 
 
@@ -80,7 +80,7 @@ class VoterSet(NamedTuple):
         return next((voter for voter in self.voters if voter.key.id == id), None)
 
     def includes(self, replica: ReplicaKey) -> bool:
-        """Return whether `replica` is a voter. Both its node id and its directory id must match."""
+        """Return whether `replica` is a voter. If the voter has a directory id, the replica's must be the same."""
         voter = self.find(replica.id)
         return voter is not None and voter.key.matches(replica)
 
@@ -121,7 +121,10 @@ class VoterHistory:
         return next((voters for offset, voters in reversed(self._sets) if offset < end_offset), self._sets[0][1])
 
     def names(self, replica: ReplicaKey, high_watermark: int) -> bool:
-        """Return whether a replica is in the committed voter set or in any later, uncommitted set."""
+        """Return whether a replica is in the committed voter set or in a later set.
+
+        Any of these may end up in effect.
+        """
         later = [voters for offset, voters in self._sets if offset >= high_watermark]
         return any(voters.includes(replica) for voters in (self.at(high_watermark), *later))
 

@@ -108,4 +108,7 @@ class FetchWaiter(Protocol):
         """Handle a change of `partition`: it has more to read, has failed, or was removed."""
 
     def committed(self) -> None:
-        """Note that the high watermark has advanced, which a follower can learn from its next response."""
+        """Note that the high watermark has advanced.
+
+        This needs no response now: the follower learns it from the next one.
+        """

@@ -362,7 +362,7 @@ class FetchSessionCache:
     def _fits_share(self, tenant: str, slots: int, more: int, now_ms: int) -> bool:
         """Return whether a tenant's limits leave room for `slots` sessions and `more` bytes.
 
-        Evict its stale sessions as needed.
+        Evict all stale sessions of the tenant first.
         """
         sessions = self._of_tenants.get(tenant, set())
         for stale in [session for session in sessions if now_ms - session.used_ms > EVICTION_MS]:

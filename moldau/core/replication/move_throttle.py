@@ -47,7 +47,10 @@ class MoveThrottle:
         self._add_traffic()
 
     def of(self, replica: LocalReplica, follower: int) -> ReplicationThrottle | None:
-        """Return the throttle if the balancer is moving the partition to broker `follower`, or else None."""
+        """Return the throttle if the balancer is adding broker `follower` and it is not in sync yet, or else None.
+
+        `follower` may be this broker.
+        """
         state = self.moves.get((replica.topic_id, replica.index))
         if state is None or follower not in state.adding or follower in state.isr:
             return None

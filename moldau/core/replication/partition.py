@@ -292,7 +292,7 @@ class Partition(LocalReplica):
         self.failures[code] = self.failures.get(code, 0) + 1
 
     def delete_records(self, offset: int) -> int | ErrorCode:
-        """Delete the records below `offset` (-1: the high watermark), and return the new log start offset.
+        """Delete the records below `offset` (-1: the high watermark). Return the new log start offset or an error.
 
         The new offset is not durable yet. The caller must wait for the log directory's next checkpoint.
         """
@@ -407,7 +407,7 @@ class Partition(LocalReplica):
         return bool(waits) or (self.gate is not None and self.gate.waiting)
 
     def expire(self, now_ms: int) -> None:
-        """Fail overdue requests with REQUEST_TIMED_OUT. Their batches stay in the log."""
+        """Fail overdue requests with REQUEST_TIMED_OUT. Batches that were already appended stay in the log."""
         if not self.waiting:
             return
         if self.gate is not None:
@@ -452,7 +452,10 @@ class Partition(LocalReplica):
                 log.exception(FAILED, self.topic, self.index)
 
     def _settle(self, waits: list[Wait], code: ErrorCode) -> None:
-        """Complete each of `waits` with `code`. Exceptions are logged, so that one waiter cannot disturb the rest."""
+        """Complete each of `waits` with `code`.
+
+        A waiter's exception is only logged. It must not reach the other waiters, or the log's writer that calls this.
+        """
         for _, who, part in waits:
             if code and isinstance(who, DelayedProduce):
                 self.count_failure(code)

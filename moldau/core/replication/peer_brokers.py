@@ -180,7 +180,7 @@ class PeerBrokers:
                 del self._fetchers[place]
 
     def send(self, broker_id: int, purpose: str, request: Any, then: Callable[[Any], None], timeout_ms: int) -> None:
-        """Send a request to another broker. `then` is called at once if that broker has no known endpoint."""
+        """Send a request to another broker. If it has no known endpoint, `then` is called at once with NO_ADDRESS."""
         broker = self._brokers.get(broker_id)
         endpoint = None if broker is None else broker.endpoints.get(self._listener)
         if endpoint is None:

@@ -256,7 +256,8 @@ class ReplicaManager:
     def _delete_removed_replicas(self, now_ms: int) -> None:
         """Delete the logs of removed or outdated replicas whose grace period is over.
 
-        If such a replica is still assigned to this broker, start copying it from the leader again.
+        If such a replica is still assigned to this broker, start copying it from the leader again. A log is kept while
+        its partition has no leader.
         """
         for key, (name, due_ms) in list(self._removed_replicas.items()):
             if due_ms > now_ms:
@@ -696,7 +697,7 @@ class ReplicaManager:
 
 
 def _predates_move(stored: PartitionLog, state: PartitionImage) -> bool:
-    """Return whether a log was last written before the running reassignment began.
+    """Return whether a log was last written more than CLOCK_SKEW_MS before the running reassignment began.
 
     Such a log may have missed tombstones, because its topic could have been compacted in the meantime.
     """

@@ -139,7 +139,7 @@ def _reassign(
 def _target(state: PartitionImage, wanted: Sequence[int]) -> PartitionTarget:
     """Return the state in which a partition starts its reassignment to the replicas `wanted`.
 
-    Replicas that were still being added and are no longer wanted are dropped.
+    Replicas that were still being added and are no longer wanted are dropped, unless that would leave the ISR empty.
     """
     dropped = set(state.adding) - set(wanted)
     left = [replica for replica in state.isr if replica not in dropped]

@@ -118,7 +118,7 @@ def decide_expiry(
 
 
 def decide_removal(image: MetadataImage, now_ms: int) -> Decision[int]:
-    """Remove expired tokens. The decision's result is how many were removed."""
+    """Remove up to REMOVALS_MAX expired tokens. The decision's result is how many were removed."""
     removals = [
         RemoveDelegationTokenRecord(token_id=token.token_id) for token in tokens(image) if is_expired(token, now_ms)
     ]

@@ -66,7 +66,10 @@ def exceeded_cap(
 
 
 def _entry(image: MetadataImage, record: MetadataRecord) -> tuple[Tenant | None, str, Hashable]:
-    """Return a record's tenant, the name of the limit that applies to it, and its entry's key."""
+    """Return a record's tenant, the name of the limit that applies to it, and its entry's key.
+
+    The tenant is None if no limit applies, for example because the record deletes an entry.
+    """
     tenants = image.tenants
     if isinstance(record, UserScramCredentialRecord):
         return tenant_of_principal(tenants, f"User:{record.name}"), MAX_USERS, (record.name, record.mechanism)

@@ -169,7 +169,8 @@ def _move_details(move: LastMove) -> MoveDetails:
 def _with_move(partition: PartitionImage, record: PartitionChangeRecord) -> PartitionImage:
     """Update the state of a partition's latest reassignment after a change record, and return the partition.
 
-    A running reassignment counts as cancelled if the partition now has different target replicas.
+    A record with move details starts a new reassignment. A running reassignment is cancelled if the partition now has
+    different target replicas. Otherwise it is done once no replicas are being added or removed.
     """
     move = _last_move(record.move[0]) if record.move else partition.last_move
     if move is None or move.state is not MoveState.RUNNING:

@@ -20,7 +20,10 @@ _NAME = re.compile(r"\d{4}-\d\d-\d\dT\d{6}Z")
 
 
 class BackupSeries:
-    """A folder of periodic backups. It is locked until `close`, so that only one backup runs in it at a time."""
+    """A folder of periodic backups. It is locked until `close`, so that only one backup runs in it at a time.
+
+    The constructor raises StorageError if the folder is already locked.
+    """
 
     def __init__(self, folder: str) -> None:
         self._folder = folder

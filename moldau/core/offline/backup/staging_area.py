@@ -95,7 +95,10 @@ class StagingArea:
                 self._take(METADATA_DIRECTORY, name)
 
     def take(self, cut: DirectorySnapshot) -> list[str]:
-        """Link every file of the snapshot `cut`, and return the paths that were missing."""
+        """Link the files of the snapshot `cut`.
+
+        Return the paths of non-empty segments and partitions that were missing.
+        """
         missing: list[str] = []
         for name in _BESIDE_PARTITIONS:
             self._take("", name)

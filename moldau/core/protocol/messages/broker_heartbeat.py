@@ -33,7 +33,7 @@ class EpochStart:
 
 @struct
 class ReplicaLogEnd:
-    """A Moldau extension that reports where a replica's log ends while its partition has no leader.
+    """A Moldau extension that reports where a replica's log ends while its partition has no leader in `leader_epoch`.
 
     `confirmed` means that the replica has been in sync since its last crash. `damaged` means that it has records that
     it cannot read. `epochs` lists the newest leader epochs in the log.

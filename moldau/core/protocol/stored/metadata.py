@@ -37,8 +37,8 @@ class MoveDetails:
     """A Moldau extension that records why a reassignment began.
 
     `goal` is the balancer's goal, or 0 for an operator's request. `is_pinned` keeps the balancer from undoing the move
-    for a while. `state` is set only in snapshots. `departures` lists the brokers from which the balancer recently moved
-    this partition.
+    for a while. `state` is set only in snapshots. `departures` lists the brokers that the partition has recently left
+    for balance, in this move or in earlier moves.
     """
 
     goal: int = int8()
@@ -156,7 +156,7 @@ class UnregisterBrokerRecord:
 
 @message("metadata", 17, "0-3", flexible="0+")
 class BrokerRegistrationChangeRecord:
-    """Fencing or shutdown state of a registered broker changed."""
+    """Changes the fencing, the shutdown state or the log directories of a registered broker."""
 
     broker_id: int = int32(entity="brokerId")
     broker_epoch: int = int64()
@@ -241,7 +241,7 @@ class AbortTransactionRecord:
 
 @message("metadata", 28, "0", flexible="0+")
 class ClearElrRecord:
-    """The eligible leader replicas of a topic (null: of all topics) are cleared."""
+    """Clears the eligible leader replicas of a topic, or of all topics if the name is empty."""
 
     topic_name: str = string(entity="topicName")
 

@@ -121,7 +121,10 @@ class RejectedBatches(dict[Key, RejectedSequences]):
         _keep(self.of_known, key, refused)
 
     def problem(self, topic: str | bytes, index: int, records: Any, producers: ProducerStateManager) -> Refusal | None:
-        """Return an error if the batch of a new producer must wait for an earlier, rejected batch, or else None."""
+        """Return an error if a new producer's batch must wait for an earlier, rejected batch.
+
+        A producer is new if the log does not know it. If the batch need not wait, forget the rejection and return None.
+        """
         if records is None or len(records) < HEADER_SIZE:
             return None
         header = HEADER.unpack_from(records)

@@ -156,7 +156,10 @@ class ValidationQueue:
             return None  # the batch is too large once decompressed
 
     def _starts_prefetch(self, held: _QueuedBatch) -> bool:
-        """Start reading the index entries that the next batch needs, and return whether it must wait for them."""
+        """Start reading the index entries that the next batch needs, and return whether it must wait for them.
+
+        While the batch waits, its `outcome` is None.
+        """
         prefetch, held.prefetch, batch = held.prefetch, None, held.outcome
         if prefetch is None or held.then is None or not isinstance(batch, bytes):
             return False

@@ -137,7 +137,8 @@ class Follower(LocalReplica):
     def _append(self, answer: PartitionData) -> Refusal | None:
         """Append the fetched records, and return a Refusal on failure.
 
-        If the records cannot follow on from the local log, the log is emptied.
+        The log is restarted in two cases: a new leader has compacted records that the initial copy still lacks, or the
+        log is empty and starts inside the first batch.
         """
         records, local = answer.records, self.log
         if self.is_resumed:

@@ -125,7 +125,10 @@ class ReplicaFetcher:
             self.maybe_fetch()
 
     def repeat(self, follower: Follower) -> None:
-        """Send a partition's offsets again with the next request, because the leader may have stale values."""
+        """Send a partition's offsets again with the next request.
+
+        This is needed if its log start offset has moved, or if the leader may have stale offsets.
+        """
         key = _key(follower)
         if key in self._positions:
             self._asked.want(key)
@@ -139,7 +142,10 @@ class ReplicaFetcher:
         self.maybe_fetch()
 
     def _schedule_fetch(self, key: Key, follower: Follower) -> None:
-        """Include the partition in the next request, or postpone it during a write, a truncation or throttling."""
+        """Include the partition in the next request, or postpone it during a truncation or throttling.
+
+        If its last records are not stored yet, the whole request waits for them. An offline log is no longer fetched.
+        """
         if follower.log.offline:
             self._asked.forget(key)
         elif follower.truncating:

@@ -162,7 +162,7 @@ class IsrState:
         return own_end
 
     def committed(self, own_end: int, now_ms: int, patience: IsrTimeouts) -> int:
-        """Return the high watermark: the lowest end offset in the ISR, including replicas that are being added.
+        """Return the high watermark: the lowest end offset in the ISR, including joining and leaving replicas.
 
         A follower outside the ISR counts too if it is nearly caught up. Otherwise the high watermark could stay ahead
         of that follower forever, and keep it from joining the ISR.

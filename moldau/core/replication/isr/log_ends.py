@@ -1,7 +1,8 @@
 """Reports the log ends of this broker's leaderless partitions, so that the controller can compare replicas.
 
 After a crash, a replica is *unconfirmed*: recovery may have truncated records that the replica had acknowledged. It is
-confirmed again when its partition has a leader and the replica is in the ISR. A clean restart does not confirm it.
+confirmed again when its partition has a leader and the replica is in the ISR. A clean restart in between does not
+confirm it.
 """
 
 from __future__ import annotations

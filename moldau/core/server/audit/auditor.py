@@ -172,7 +172,10 @@ class Auditor:
 
 
 def _append(partition: Partition, lines: list[bytes], now_ms: int) -> int:
-    """Append the first lines as one batch that fits the topic's size limit, and return their count."""
+    """Append the first lines as one batch that fits the topic's size limit, and return their count.
+
+    Raise KafkaError if the partition rejects the batch.
+    """
     count = len(lines)
     while True:
         batch = build_batch([Record(at, now_ms, None, line, HEADERS) for at, line in enumerate(lines[:count])])

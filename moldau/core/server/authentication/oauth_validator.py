@@ -109,7 +109,10 @@ class OAuthTokenValidator:
         answer.complete(error)
 
     def _may_wait(self) -> bool:
-        """Return whether a token with an unknown key id may wait for the next key fetch."""
+        """Return whether a token with an unknown key id may wait for the next key fetch.
+
+        It may wait if the wait list has room and a fetch may bring new keys.
+        """
         return len(self._waiting) < WAITING_MAX and self._times.unknown_key(self._clock.monotonic_ms())
 
     # -- keys

@@ -40,7 +40,7 @@ class AccessCheck:
         self._denials = ctx.denials
 
     def may(self, operation: AclOperation, resource: AclResourceType, name: str) -> bool:
-        """Return whether the ACLs allow the operation, and record a denial for the audit log."""
+        """Return whether the ACLs allow the operation. If they do not, record the denial for the audit log."""
         allowed = self._authorizer.allows(self._principal, self._host, operation, resource, name, self._groups)
         if not allowed and self._denials is not None:
             self._denials.append((operation, resource, name))

@@ -127,7 +127,7 @@ def describe_log_dirs(handler: Handler, ctx: RequestContext, request: DescribeLo
 def alter_replica_log_dirs(
     handler: Handler, ctx: RequestContext, request: AlterReplicaLogDirsRequest, version: int
 ) -> Any:
-    """Require ALTER on the cluster, and report a denial for each partition."""
+    """Require ALTER on the cluster, and reject users of tenants. A denial is reported for each partition."""
     if may_on_real_cluster(ctx, AclOperation.ALTER):
         return handler(ctx, request, version)
     return answer_all(request, CLUSTER_DENIED)
@@ -149,7 +149,8 @@ def elect_leaders(handler: Handler, ctx: RequestContext, request: ElectLeadersRe
 def configs(operation: AclOperation) -> Guard:
     """Return a guard that requires `operation` for each resource of a config request.
 
-    Topics and groups are checked by name. All other resources need the permission on the cluster.
+    Topics and groups are checked by name. All other resources need the permission on the cluster, and a tenant may only
+    describe them.
     """
 
     def guard(handler: Handler, ctx: RequestContext, request: Any, version: int) -> Any:
@@ -213,7 +214,7 @@ def _resource_of(kind: int) -> AclResourceType:
 
 
 def init_producer_id(handler: Handler, ctx: RequestContext, request: InitProducerIdRequest, version: int) -> Any:
-    """Require WRITE on the transactional id.
+    """Require WRITE on the transactional id, and also TWO_PHASE_COMMIT if the producer asks for that.
 
     A producer without a transactional id needs IDEMPOTENT_WRITE on the cluster, or WRITE on any topic (KIP-679).
     """

@@ -178,7 +178,10 @@ def find_coordinator(handler: Handler, ctx: RequestContext, request: FindCoordin
 
 
 def list_groups(handler: Handler, ctx: RequestContext, request: ListGroupsRequest, version: int) -> Any:
-    """List only the groups that the client may describe. DESCRIBE on the cluster covers all groups."""
+    """List only the groups that the client may describe.
+
+    DESCRIBE on the cluster covers all groups. For a tenant's user, it covers only the tenant's groups.
+    """
     ask = AccessCheck(ctx)
 
     everywhere = ask.cluster(AclOperation.DESCRIBE)

@@ -81,8 +81,8 @@ class ResponseRedactor:
     Lists in the response may be shared with the server's state, so they are replaced and never modified. `requested`
     returns the names in the request, and `topics` holds the existing topics by name.
 
-    A word that occurs in `request` is never hidden. Otherwise a client could test whether a topic exists: it would make
-    an error message repeat the name, and see whether that message is hidden.
+    An error message is never hidden because of a word that occurs in `request`. Otherwise a client could test whether a
+    topic exists: it would make an error message repeat the name, and see whether that message is hidden.
     """
 
     __slots__ = ("_find_requested", "_request", "_requested", "_sent", "_topics", "_visibility")

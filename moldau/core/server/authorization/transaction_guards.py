@@ -92,7 +92,7 @@ def end(handler: Handler, ctx: RequestContext, request: EndTxnRequest, version: 
 
 
 def write_markers(handler: Handler, ctx: RequestContext, request: Any, version: int) -> Any:
-    """Require either ALTER on the cluster (for administrators) or CLUSTER_ACTION (for brokers)."""
+    """Require either ALTER on the cluster (for administrators outside tenants) or CLUSTER_ACTION (for brokers)."""
     ask = AccessCheck(ctx)
     if (ctx.tenant is None and ask.cluster(AclOperation.ALTER)) or ask.cluster(AclOperation.CLUSTER_ACTION):
         return handler(ctx, request, version)
