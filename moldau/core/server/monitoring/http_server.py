@@ -11,7 +11,6 @@ import asyncio
 import logging
 import time
 from collections.abc import Callable, Iterator, Mapping
-from http import HTTPStatus
 from typing import Any, NamedTuple
 from wsgiref.handlers import format_date_time
 
@@ -26,6 +25,15 @@ TIME_LIMIT_S = 30.0
 # A response is generated for SLICE_S at a time, with pauses of at least PAUSE_S.
 SLICE_S = 0.0004
 PAUSE_S = 0.001
+# `http.HTTPStatus` has these too, but the broker does not import the `http` package.
+_REASONS = {
+    200: "OK",
+    400: "Bad Request",
+    404: "Not Found",
+    405: "Method Not Allowed",
+    431: "Request Header Fields Too Large",
+    503: "Service Unavailable",
+}
 
 
 PLAIN = "text/plain; charset=utf-8"
@@ -159,7 +167,7 @@ class MonitoringHttpConnection(asyncio.Protocol):
     def _send(self, page: MonitoringResponse, *, chunked: bool = False, body: bool = True) -> None:
         """Send a text response and close the connection, or start streaming a generated response."""
         head = (
-            f"HTTP/1.1 {page.status} {HTTPStatus(page.status).phrase}\r\nContent-Type: {page.content_type}\r\n"
+            f"HTTP/1.1 {page.status} {_REASONS[page.status]}\r\nContent-Type: {page.content_type}\r\n"
             f"Date: {format_date_time(time.time())}\r\nCache-Control: no-store\r\nConnection: close\r\n"
         )
         if page.status == 405:
