@@ -329,7 +329,7 @@ def test_versions_outlast_retention_merges_and_restarts(caplog: pytest.LogCaptur
         assert [leader.appends.index.version(key) for key in (b"0", b"1", b"2")] == [10, DELETED_VERSION, 10]
     assert [run.count for run in leader.appends._keeper.runs] == [3]
     assert leader.append("2", 11) == 31
-    assert "looks new" not in caplog.text
+    assert "before this replica indexed them" not in caplog.text
     leader.rig.disk.unlink(*leader.runs())
     leader.restart()
     assert "offsets 0 to 30 were deleted before this replica indexed them" in caplog.text
