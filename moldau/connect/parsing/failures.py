@@ -1,4 +1,4 @@
-"""Raises a log record's severity to `error` if the record shows a failure.
+"""Increases a log record's severity to `error` if the record shows a failure.
 
 A crash or an HTTP status from 500 to 599 counts as a failure at any log level. A Python traceback that is not a crash
 counts only if the level is `info` or missing. Any other exception counts only if the level is missing.

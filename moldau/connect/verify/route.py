@@ -231,7 +231,7 @@ class Route:
         if self._only_moves:
             try:
                 [(_, marked)] = self.written(table, [list(map(_Marker, table.names))])
-            # A transform has rejected the column names that stand in for real values. Fall back to matching by name.
+            # A transform has rejected the column names that serve as sample values. Fall back to matching by name.
             except (Incomparable, ValueError):
                 pass
             else:

@@ -288,7 +288,7 @@ class AvroSchemaReader:
     def _record(self, record: AvroRecord) -> Schema:
         full = record.name.full
         if full not in self._records:
-            # Store a struct without fields first. It stands in for the record wherever the record refers to itself.
+            # Store a struct without fields first. It is a placeholder wherever the record refers to itself.
             bare = self._records[full] = Schema("struct", name=None if full.startswith(_UNNAMED) else full)
             fields = {field.name: self._field(field) for field in record.fields}
             self._records[full] = structs.replace(bare, fields=fields, doc=record.doc)

@@ -285,7 +285,7 @@ class ProtobufSchemaReader:
     def _struct(self, message: Any) -> Schema:
         if message.full_name not in self._messages:
             name = message.full_name if self._mapping.enhanced else message.name
-            # Store a struct without fields first. It stands in for the message wherever the message refers to itself.
+            # Store a struct without fields first. It is a placeholder wherever the message refers to itself.
             bare = self._messages[message.full_name] = Schema("struct", name=name)
             self._messages[message.full_name] = structs.replace(bare, fields=self._with_unions(message))
         return self._messages[message.full_name]

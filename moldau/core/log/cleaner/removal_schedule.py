@@ -1,6 +1,6 @@
 """Decides when the cleaner removes the records of deleted streams from a log, and prepares the log.
 
-The cleaner pauses between two passes over a partition, so that one pass handles many deletions. The pause is
+The cleaner pauses between two passes on a partition, so that one pass handles many deletions. The pause is
 `max.compaction.lag.ms` or `segment.ms`, whichever is less. There are two exceptions:
 
 - The first pass after the broker starts is due at once. Otherwise frequent restarts could postpone it forever.
