@@ -8,8 +8,9 @@ import pytest
 from tools.manual.docstrings import as_markdown
 from tools.manual.pages import DOCS, PRINTED_PAGES, ROOT, manual_pages
 from tools.manual.reference import regenerated
+from tools.manual.repeats import Repeats
 from tools.manual.settings import declarations
-from tools.manual.words import word_count, words_in
+from tools.manual.words import word_count
 
 
 def mentions(pattern):
@@ -23,7 +24,8 @@ def test_the_manual_has_at_most_60000_words_besides_the_reference():
 
 
 def test_all_pages_have_at_most_200000_words_including_generated_text():
-    assert 60_000 < sum(words_in(page.read_text()) for page in DOCS.rglob("*.md")) <= 200_000
+    """Counts as `wc -w` does, so markup counts too."""
+    assert 60_000 < sum(len(page.read_text().split()) for page in DOCS.rglob("*.md")) <= 200_000
 
 
 def test_the_manual_names_no_test_files():
@@ -53,6 +55,20 @@ def test_generated_text_is_replaced_and_not_counted(tmp_path):
 def test_a_docstring_keeps_its_placeholders():
     docstring = "Read <topic> or `<id>`.\n\nArgs:\n    n: The\n        count."
     assert as_markdown(docstring) == "Read &lt;topic> or `<id>`.\n\n**Arguments:**\n\n- `n`: The count."
+
+
+LONG_ENTRY = "- `wait` (default `1`): The number of seconds to wait for the broker's response."
+
+
+def test_only_a_long_and_identical_description_becomes_a_link():
+    other_default, short = LONG_ENTRY.replace("1", "2"), "- `n`: The count."
+    start = f"## `A.b`\n{LONG_ENTRY}\n{short}\n## C\n{other_default}\n{short}\n## D\n"
+    assert Repeats().linked(start + LONG_ENTRY, "") == start + "- `wait`: see [`A.b`](#ab)."
+
+
+def test_no_link_leads_to_a_duplicate_heading():
+    text = f"## session\n{LONG_ENTRY}\n## Other\n{LONG_ENTRY}"
+    assert Repeats().linked(text, "## Session\n") == text
 
 
 @pytest.mark.external

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import inspect
+import re
 import textwrap
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 import click
 
-from tools.manual.docstrings import escaped, markdown_table
+from tools.manual.docstrings import escaped, list_entry
 
 SHARED_BY = 4  # an option of this many commands is explained once
+CONNECTION_FLAGS = ("`-b`", "`-X`", "`--profile`", "`--command-config`", "`--timeout`")
 
 
 def command_reference(root: click.Group) -> str:
@@ -21,17 +23,32 @@ def command_reference(root: click.Group) -> str:
     # Of two meanings of one flag, the more common one is shared.
     common = (option for option, count in reversed(counts.most_common()) if count >= SHARED_BY)
     shared = sorted({_short_form(option[0]): option for option in common}.values())
-    parts = ["## Shared options", markdown_table(("Option", "Meaning"), shared)]
+    connection = [option for option in shared if _short_form(option[0]) in CONNECTION_FLAGS]
+    parts = ["## Connection options", _list(connection)]
+    parts += ["## Shared options", _list(option for option in shared if option not in connection)]
     for context in commands:
         command, path, options = context.command, context.command_path, _options(context)
         parts.append(f"{'##' if path.count(' ') == 1 else '###'} {path}")
-        if any(isinstance(parameter, click.Argument) for parameter in command.params):
-            parts.append(f"`{path} {' '.join(command.collect_usage_pieces(context))}`")
+        if arguments := [piece for parameter in command.params for piece in parameter.get_usage_pieces(context)]:
+            parts.append(f"Arguments: `{' '.join(arguments)}`")
         parts += [*_paragraphs(command.help), *_paragraphs(command.epilog)]
-        parts.append(markdown_table(("Option", "Meaning"), (option for option in options if option not in shared)))
-        if flags := [_short_form(option[0]) for option in options if option in shared]:
-            parts.append(f"[Shared options](#shared-options): {', '.join(flags)}.")
+        parts.append(_list(option for option in options if option not in shared))
+        parts.append(_shared_links([_short_form(option[0]) for option in options if option in shared]))
     return "\n\n".join(filter(None, parts))
+
+
+def _list(options: Iterable[tuple[str, str]]) -> str:
+    return "\n".join(list_entry(flags, meaning) for flags, meaning in options)
+
+
+def _shared_links(flags: list[str]) -> str:
+    """Return the line that links to a command's shared options. The connection options are named as one set."""
+    links = {flag: f"[{flag}](#{'connection' if flag in CONNECTION_FLAGS else 'shared'}-options)" for flag in flags}
+    shown = list(links.values())
+    if all(flag in links for flag in CONNECTION_FLAGS):
+        shown = [links[flag] for flag in flags if flag not in CONNECTION_FLAGS]
+        shown.append("[connection options](#connection-options)")
+    return f"Accepts {', '.join(shown)}." if shown else ""
 
 
 def _subcommands(parent: click.Context) -> Iterator[click.Context]:
@@ -47,19 +64,19 @@ def _subcommands(parent: click.Context) -> Iterator[click.Context]:
 
 def _options(context: click.Context) -> list[tuple[str, str]]:
     records = filter(None, (parameter.get_help_record(context) for parameter in context.command.params))
-    # A bar in a table's code span needs an escape on GitHub, which the site would show.
-    return [(f"`{flags.replace('|', ' / ')}`", meaning) for flags, meaning in records]
+    # The meaning ends with the range itself.
+    return [(re.sub(r"(INTEGER|FLOAT) RANGE$", r"\1", flags), meaning) for flags, meaning in records]
 
 
 def _short_form(flags: str) -> str:
     """Return an option's first flag, without its value."""
-    return f"`{flags.split()[0].strip('`,')}`"
+    return f"`{flags.split()[0].rstrip(',')}`"
 
 
 def _paragraphs(help_text: str | None) -> Iterator[str]:
     for paragraph in inspect.cleandoc(help_text or "").partition("\f")[0].split("\n\n"):
         if paragraph.lstrip().startswith("\b"):  # click's mark for lines that it must not wrap
-            lines = textwrap.dedent(paragraph.partition("\n")[2])
+            lines = textwrap.dedent(re.sub(r"^ *Examples?:\n", "", paragraph.partition("\n")[2]))
             yield f"```text\n{lines}\n```"
         else:
             yield escaped(paragraph)

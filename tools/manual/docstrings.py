@@ -25,6 +25,12 @@ def markdown_table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     return "\n".join([f"| {' | '.join(header)} |", "|---" * len(header) + "|", *(f"| {line} |" for line in lines)])
 
 
+def list_entry(name: str, meaning: str, *facts: str) -> str:
+    """Return a list item that describes a name. Facts that are not empty, such as a default, follow the name."""
+    details = f" ({', '.join(filter(None, facts))})" if any(facts) else ""
+    return escaped(f"- `{name}`{details}: {' '.join(meaning.split())}")
+
+
 def docstring_text(owner: object) -> str:
     """Return the docstring of a module, class or function as Markdown."""
     return as_markdown(inspect.getdoc(owner) or "")

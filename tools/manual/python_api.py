@@ -4,57 +4,44 @@ from __future__ import annotations
 
 import inspect
 import re
-from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from functools import cached_property
 from types import ModuleType
 from typing import Any
 
 from tests.support.public_objects import INTERNAL, NOT_CONSTRUCTED, is_fixture, members, public_objects
 from tools.manual.docstrings import as_markdown, docstring_text
+from tools.manual.repeats import link
 
 LINE_LENGTH = 80
-_ENTRIES = re.compile(r"^- `[\w*]+`: .*(?:\n- `[\w*]+`: .*)*", re.MULTILINE)
+_EXAMPLE = re.compile(r"^```pycon\n.*?^```", re.MULTILINE | re.DOTALL)
+# The heading and signature of the first method on a page with each name and description.
+_Methods = dict[tuple[str, str], tuple[str, str]]
 
 
 def api_reference(subject: Any) -> str:
     """Return a section for a class or function, or for each public one of a package."""
     if not isinstance(subject, ModuleType):
-        return "\n\n".join(_section(subject))
+        return "\n\n".join(_section(subject, "", {}))
     homes = {value: module or value.__module__ for value, module in public_objects().items()}
     values = [value for value, home in homes.items() if home.startswith(subject.__name__)]
     values.sort(key=lambda value: value.__name__.lower())
-    parts = _without_repeats(part for value in values for part in _section(value))
-    return "\n\n".join([docstring_text(subject), *parts])
+    package, methods = subject.__name__, _Methods()
+    imports = f"Import these names from `{package}`, except where a section says otherwise."
+    parts = (part for value in values for part in _section(value, package, methods))
+    return "\n\n".join([docstring_text(subject), imports, *filter(None, parts)])
 
 
-def _without_repeats(parts: Iterable[str]) -> Iterator[str]:
-    """Link to the arguments and exceptions that a method of the same name has explained, as in `SyncStore`."""
-    first_sections: dict[tuple[str, str], str] = {}
-    section = ""
-
-    def shortened(block: re.Match[str]) -> str:
-        lines, repeated = [], defaultdict[str, list[str]](list)
-        for line in block[0].split("\n"):
-            first = first_sections.setdefault((section.rpartition(".")[2], line), section)
-            if first == section:
-                lines.append(line)
-            else:
-                repeated[first].append(line.removeprefix("- ").partition(": ")[0])
-        for first, names in repeated.items():
-            lines.append(f"- {', '.join(names)}: see [`{first}`](#{first.lower().replace('.', '')}).")
-        return "\n".join(lines)
-
-    for part in parts:
-        if part.startswith("##"):
-            section = part.strip("#` ")
-        yield _ENTRIES.sub(shortened, part)
-
-
-def _section(value: Any) -> Iterator[str]:
+def _section(value: Any, package: str, methods: _Methods) -> Iterator[str]:
+    """Yield the paragraphs for a class or function on the page of `package`."""
     name, docstring = value.__name__, docstring_text(value)
     yield f"## {name}"
-    if module := public_objects().get(value):
+    module = public_objects().get(value)
+    if is_fixture(value):
+        yield "A pytest fixture, which needs no import."
+    elif not module:
+        yield "This name is not exported."
+    elif module != package:
         yield f"`from {module} import {name}`"
     if not is_fixture(value) and NOT_CONSTRUCTED not in docstring and (signature := _signature(name, value)):
         yield signature
@@ -63,15 +50,30 @@ def _section(value: Any) -> Iterator[str]:
         return
     bases = [base for base in value.__mro__[1:] if base in public_objects()]
     if bases:
-        yield f"It is a subclass of `{bases[0].__name__}`."
+        yield f"Base class: `{bases[0].__name__}`."
     inherited = {(label.partition(".")[2], text) for base in bases for label, _, _, text in members(base)}
     for label, member, function, text in members(value):
         member_name = label.partition(".")[2]
         if INTERNAL not in text and (member_name, text) not in inherited:
-            yield f"### `{name}.{member_name}`"
-            if not isinstance(member, property | cached_property):
-                yield _signature(member_name, function)
-            yield as_markdown(text)
+            signature = "" if isinstance(member, property | cached_property) else _signature(member_name, function)
+            yield from _member(f"`{name}.{member_name}`", signature, as_markdown(text), methods)
+
+
+def _member(heading: str, signature: str, text: str, methods: _Methods) -> Iterator[str]:
+    """Yield the paragraphs for a method or property. Link to an earlier method that has the same description."""
+    yield f"### {heading}"
+    key = heading.partition(".")[2], " ".join(_EXAMPLE.sub("", text).split())
+    first, first_signature = methods.setdefault(key, (heading, signature))
+    if first == heading or not signature:
+        yield from (signature, text)
+        return
+    if signature == first_signature:
+        yield f"The same as {link(first)}."
+    elif signature == first_signature.replace("async ", "", 1):
+        yield f"The synchronous form of {link(first)}."
+    else:
+        yield from (signature, f"See {link(first)}.")
+    yield from _EXAMPLE.findall(text)
 
 
 class _Source(str):

@@ -14,19 +14,20 @@ from pkgutil import resolve_name
 
 from tools.manual.commands import command_reference
 from tools.manual.docstrings import docstring_text
-from tools.manual.metrics import alerts_table, metrics_table
+from tools.manual.metrics import alerts_list, metrics_list
 from tools.manual.pages import GENERATED, manual_pages
 from tools.manual.python_api import api_reference
-from tools.manual.settings import settings_table
+from tools.manual.repeats import Repeats
+from tools.manual.settings import settings_list
 from tools.manual.sql_functions import function_names, scalar_functions
 
 GENERATORS: dict[str, Callable[..., str]] = {
     "text": docstring_text,
-    "settings": settings_table,
+    "settings": settings_list,
     "api": api_reference,
     "commands": command_reference,
-    "metrics": metrics_table,
-    "alerts": alerts_table,
+    "metrics": metrics_list,
+    "alerts": alerts_list,
     "names": function_names,
     "scalars": scalar_functions,
 }
@@ -34,14 +35,16 @@ GENERATORS: dict[str, Callable[..., str]] = {
 
 def regenerated(page_text: str) -> str:
     """Return the page with current text after each directive."""
-    return GENERATED.sub(_block, page_text)
+    repeats = Repeats()
+    return GENERATED.sub(lambda match: _block(match, repeats), page_text)
 
 
-def _block(match: re.Match[str]) -> str:
+def _block(match: re.Match[str], repeats: Repeats) -> str:
     kind, *names = match["directive"].split()
     text = GENERATORS[kind](*map(resolve_name, names)).strip()
     if not text:
         raise ValueError(f"`{match['directive']}` generates nothing")
+    text = repeats.linked(text, match.string[: match.start()])
     return f"<!-- generated: {match['directive']} -->\n\n{text}\n\n<!-- end -->\n"
 
 

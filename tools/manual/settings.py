@@ -1,4 +1,4 @@
-"""Tables of settings, from the declarations that parse them."""
+"""Lists of settings, from the declarations that parse them."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 from moldau.connect.settings import Secret, Setting, declared
 from moldau.core.base.options import INT_MAX, LONG_MAX, Option, table
-from tools.manual.docstrings import markdown_table
+from tools.manual.docstrings import list_entry
 
 
 def declarations(owner: Any) -> list[Setting[Any] | Option]:
@@ -19,19 +19,23 @@ def declarations(owner: Any) -> list[Setting[Any] | Option]:
     return [*declared(owner).values(), *(option for option in options if not option.internal)]
 
 
-def settings_table(owner: Any, *shown_elsewhere: Any) -> str:
-    """Return the table of the owner's settings, without those that it shares with the other classes."""
+def settings_list(owner: Any, *shown_elsewhere: Any) -> str:
+    """Return the list of the owner's settings, without those that it shares with the other classes."""
     shared = [setting for base in shown_elsewhere for setting in declarations(base)]
-    rows = (_row(setting) for setting in declarations(owner) if setting not in shared)
-    return markdown_table(("Setting", "Default", "Meaning"), rows)
+    return "\n".join(_entry(setting) for setting in declarations(owner) if setting not in shared)
 
 
-def _row(setting: Setting[Any] | Option) -> tuple[str, str, str]:
+def _entry(setting: Setting[Any] | Option) -> str:
     if isinstance(setting, Setting):
-        default = "required" if setting.required else _value(setting.default)
-        return f"`{setting.name}`", default, f"{setting.doc} {_valid(setting.allowed, setting.least, setting.most)}"
+        valid = _valid(setting.allowed, setting.least, setting.most)
+        default = "required" if setting.required else _default(setting.default)
+        return list_entry(setting.name, f"{setting.doc} {valid}", default)
     valid = _valid(setting.choices, setting.at_least, setting.at_most) if setting.acted_on else "It has no effect."
-    return f"`{setting.key}`", _value(None if setting.nullable else setting.default), f"{setting.doc} {valid}"
+    return list_entry(setting.key, f"{setting.doc} {valid}", "" if setting.nullable else _default(setting.default))
+
+
+def _default(value: object) -> str:
+    return f"default {text}" if (text := _value(value)) else ""
 
 
 def _value(value: object) -> str:
@@ -41,8 +45,6 @@ def _value(value: object) -> str:
         value = ",".join(value)
     elif isinstance(value, bool):
         value = str(value).lower()
-    elif value == "|":  # no spelling in a table's code span works both on GitHub and in the site
-        return "|"
     return "" if value in (None, "") else f"`{value}`".replace("\n", r"\n").replace("\t", r"\t")
 
 

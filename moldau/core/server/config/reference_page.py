@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 
 from moldau.core.base.options import INT_MAX, LONG_MAX, SHORT_MAX, Option
 from moldau.core.log.broker_config import TOPIC_CONFIG_SYNONYMS
@@ -30,13 +30,14 @@ them. `moldau config migrate` translates a `server.properties` of Apache Kafka.
 `config.providers.file.class=org.apache.kafka.common.config.provider.FileConfigProvider`. `DirectoryConfigProvider` and
 `EnvVarConfigProvider` are available too.
 
+Each setting is followed by its type, and by its default and valid values if it has any.
 A setting in *italics* is accepted, validated and shown, but has no effect in this release."""
 
-_BROKER = """The column "changes" says how a setting is altered. `read-only` settings need a restart. `cluster-wide`
-ones can be altered at runtime, for one broker or for all (`moldau cluster alter`).
-`per-broker` ones can be altered for one broker."""
+_BROKER = """A setting marked cluster-wide can be altered at runtime, for one broker or for all
+(`moldau cluster alter`). A setting marked per-broker can be altered at runtime for one broker. All other settings are
+read-only: a change needs a restart."""
 
-_TOPIC = """All topic settings can be altered at runtime. The second column is the broker setting with the default."""
+_TOPIC = """All topic settings can be altered at runtime. The settings after "broker:" change the default."""
 
 _NAMED = 4
 
@@ -49,15 +50,13 @@ def page() -> str:
 def _lines() -> Iterator[str]:
     yield _HEAD
     yield from ("", "## Brokers", "", _BROKER, "")
-    yield from _table(("key", "type", "default", "valid", "changes", ""), map(_broker_row, _shown(options())))
+    yield from (_entry(option, "" if option.update == "read-only" else option.update) for option in _shown(options()))
     yield from ("", "## Topics", "", _TOPIC, "")
-    yield from _table(
-        ("key", "at the broker", "type", "default", "valid", ""), map(_topic_row, _shown(topic_options()))
-    )
+    yield from map(_topic_entry, _shown(topic_options()))
     yield from ("", "## Groups", "", "For `kafka-configs --entity-type groups`.", "")
-    yield from _table(("key", "type", "default", "valid", ""), map(_row, _shown(group_options())))
+    yield from map(_entry, _shown(group_options()))
     yield from ("", "## Client metrics", "", "For `kafka-client-metrics` (KIP-714).", "")
-    yield from _table(("key", "type", "default", "valid", ""), map(_row, _shown(client_metrics_options())))
+    yield from map(_entry, _shown(client_metrics_options()))
     yield from ("", "## Settings of Kafka without effect", "")
     yield "These settings are accepted in files and variables. A warning names each one with the reason."
     for why, keys in sorted(_keys_without_effect().items()):
@@ -68,27 +67,16 @@ def _shown(rows: Mapping[str, Option]) -> list[Option]:
     return [row for _, row in sorted(rows.items()) if not row.internal]
 
 
-def _table(head: tuple[str, ...], rows: Iterable[tuple[str, ...]]) -> Iterator[str]:
-    yield f"| {' | '.join(head)} |"
-    yield "|---" * len(head) + "|"
-    for row in rows:
-        yield f"| {' | '.join(cell.replace('|', chr(92) + '|') for cell in row)} |"
+def _entry(option: Option, note: str = "") -> str:
+    """Return a setting's list item. The note follows the type, default and valid values."""
+    facts = (option.kind.lower(), _default(option), _valid(option), note)
+    return f"- {_key(option)} ({'; '.join(filter(None, facts))}): {option.doc}"
 
 
-def _broker_row(option: Option) -> tuple[str, ...]:
-    """Return the cells of a broker setting's row in the settings reference."""
-    return (_key(option), option.kind, _default(option), _valid(option), option.update, option.doc)
-
-
-def _topic_row(option: Option) -> tuple[str, ...]:
-    """Return the cells of a topic setting's row in the settings reference."""
-    names = "<br>".join(f"`{name}`" for name, _ in TOPIC_CONFIG_SYNONYMS.get(option.key, ()))
-    return (_key(option), names, option.kind, _default(option), _valid(option), option.doc)
-
-
-def _row(option: Option) -> tuple[str, ...]:
-    """Return the cells of a group or client metrics setting's row in the settings reference."""
-    return (_key(option), option.kind, _default(option), _valid(option), option.doc)
+def _topic_entry(option: Option) -> str:
+    """Return a topic setting's list item, which names the broker settings that supply its default."""
+    names = ", ".join(f"`{name}`" for name, _ in TOPIC_CONFIG_SYNONYMS.get(option.key, ()))
+    return _entry(option, f"broker: {names}" if names else "")
 
 
 def _key(option: Option) -> str:
@@ -98,13 +86,13 @@ def _key(option: Option) -> str:
 
 def _default(option: Option) -> str:
     text = "" if option.nullable else option.text(option.default)
-    return f"`{text}`" if text else "none"
+    return f"default `{text}`" if text else ""
 
 
 def _valid(option: Option) -> str:
-    """Describe a setting's valid values for the reference table."""
+    """Describe a setting's valid values for the reference."""
     if option.choices:
-        return ", ".join(f"`{choice}`" if choice else "empty" for choice in option.choices)
+        return "values: " + ", ".join(f"`{choice}`" if choice else "empty" for choice in option.choices)
     lowest, highest = option.at_least, option.at_most
     if highest in (SHORT_MAX, INT_MAX, LONG_MAX):
         highest = None

@@ -22,7 +22,7 @@ def test_every_setting_is_on_it() -> None:
     assert [row.key for row in shown if not row.internal and f"`{row.key}`" not in page] == []
     assert "internal.segment.bytes" not in page
     assert "*`preallocate`*" in page
-    assert "`log.retention.ms`<br>`log.retention.minutes`<br>`log.retention.hours`" in page
+    assert "`log.retention.ms`, `log.retention.minutes`, `log.retention.hours`" in page
 
 
 def test_the_families_without_effect_contain_no_working_setting() -> None:
