@@ -160,7 +160,7 @@ class _Contract(ABC, Generic[_C]):
         assert list(self._refused({**self.settings(), "no.such.setting": "1"})) == ["no.such.setting"]
         for name in [setting.name for setting in declared(self.connector).values() if setting.required]:
             without = {key: value for key, value in self.settings().items() if key != name}
-            assert name in self._refused(without), f"{name} is required, but nothing says that it is missing"
+            assert name in self._refused(without), f"{name} is required, but omitting it causes no error"
 
 
 class SourceContract(_Contract[SourceConnector]):

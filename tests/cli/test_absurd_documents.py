@@ -80,4 +80,4 @@ def test_absurd_manifests_are_listed_as_problems(tmp_path, capsys):
     assert run(["remote", "list", "-X", f"moldau.remote.storage.url=file://{tmp_path}"])
     printed = "".join(capsys.readouterr())
     assert "nested deeper" in printed
-    assert "names 20000 partitions" in printed
+    assert "lists 20000 partitions" in printed

@@ -104,6 +104,7 @@ class SQLite(Database):
         )
 
     def partition(self, name: TableName) -> Partition:
+        """Return the source partition, the key under which Connect stores the table's offset."""
         return {"protocol": "1", "table": str(name)}
 
     def shape(self, name: TableName) -> object:

@@ -97,7 +97,7 @@ class MarkedStep:
                 self._repeated_topics.add(record.topic)
                 logger.warning(
                     "The transform %s skips the rows of %s that capture reads again. If some rows never produced an "
-                    "event, insert those rows again. A snapshot signal would send every row",
+                    "event, insert them into the source again. Avoid a snapshot signal: it would send every row",
                     *(step.name, record.topic),
                 )
             return None
@@ -142,7 +142,7 @@ class MarkedStep:
                 self._lost_texts.add((record.topic, name))
                 logger.warning(
                     "The field %s in %s cannot hold a value of its source, such as a zero date or an interval of "
-                    "months. The transform %s may change that field, so copies will not get the original value",
+                    "months. Sinks will not get the original value, because the transform %s may change that field",
                     *(name, record.topic, step.name),
                 )
 
@@ -161,8 +161,8 @@ class MarkedStep:
             outcome = None
         if not outcome and has_key:
             logger.warning(
-                "The transform %s drops or rejects the delete that reports that the source of %s is empty, so copies "
-                "keep their rows until the table changes again",
+                "The transform %s drops or rejects the delete event that marks the source of %s as empty. Target "
+                "tables keep their rows until the source table changes again",
                 *(self._step.name, topic),
             )
         return outcome
@@ -174,8 +174,8 @@ class MarkedStep:
         self._warned[mark.topic] = mark.id
         if is_certain:
             logger.warning(
-                "The transform %s drops or rewrites deletes, so copies of %s cannot delete or mark rows that have "
-                "left the source without a delete event. `moldau connect verify` lists them",
+                "The transform %s drops or rewrites deletes, so sinks of %s cannot delete or mark rows that were "
+                "removed without a delete event. Run `moldau connect verify` to list such rows",
                 *(self._step.name, mark.topic),
             )
         else:

@@ -276,8 +276,8 @@ class Chain:
         if any(map(self.counts.get, counters)):
             self._warns_of_unparsed = False
             logger.warning(
-                "A line was not parsed, so it may still have the values of %s, which transforms remove. "
-                "To discard such lines, put Keep with exists(FIELD) first. They count as unparsed_lines.",
+                "A line was not parsed, so it may still have the values of %s that transforms should remove. Such "
+                "lines count as unparsed_lines. To discard them, make Keep with exists(FIELD) the first transform.",
                 ", ".join(sorted(self.removed_by_name)),
             )
 

@@ -26,12 +26,12 @@ def parsed(data: Any) -> Any:
 def fields_of(data: Any, schema: Schema | None = None) -> dict[str, Any]:
     """Return a key or value as a dict that must not be modified. Raise TransformFailed if it is not a struct."""
     if schema is not None and schema.type != "struct":
-        raise TransformFailed(f"it needs a struct, but the schema has the type {schema.type}")
+        raise TransformFailed(f"the transform needs a struct, but the schema has the type {schema.type}")
     if type(data) is dict or isinstance(data := parsed(data), dict):
         return data
     if data is None:
-        raise TransformFailed("it needs fields, but got null; the predicate RecordIsTombstone can exclude tombstones")
-    raise TransformFailed(f"it needs fields, but got a {type(data).__name__}; check the converter, or use HoistField")
+        raise TransformFailed("expected fields, but got null; the predicate RecordIsTombstone can exclude tombstones")
+    raise TransformFailed(f"expected fields, but got a {type(data).__name__}; check the converter, or use HoistField")
 
 
 def field_schema(schema: Schema, name: str) -> Schema:

@@ -21,8 +21,8 @@ logger = logging.getLogger("moldau.connect")
 
 _DECISIONS_MAX = 10_000
 _DROPPED_PIECE = (
-    "Transform %s has kept the first piece of a line above line.max.bytes, but dropped a later one, which lacks the "
-    "line's fields. Raise line.max.bytes. The step's counter dropped_pieces counts further cases."
+    "Transform %s has kept the first piece of a line longer than line.max.bytes, but dropped a later piece because "
+    "it lacks the line's fields. Raise line.max.bytes. Further cases are counted as dropped_pieces."
 )
 
 Apply = Callable[[Record], Outcome]

@@ -67,7 +67,7 @@ class MissingFields:
             return
         for field in self.unseen:
             logger.warning(
-                "transform %s names the field %s, which none of its first %d records had; %s",
+                "transform %s names the field %s, but none of its first %d records had that field; %s",
                 *(self._step, field.name, self.records, self._advice(field)),
             )
         self.unseen = {}

@@ -147,7 +147,7 @@ def _check(function: Callable[..., Any], settings: Mapping[str, str], base: type
     except (TypeError, ValueError):
         raise _bad("the function must take one argument, the record") from None
     if settings:
-        why = f"a function has no settings; a subclass of moldau.connect.transforms.{base.__name__} can declare some"
+        why = f"a function has no settings; to declare settings, subclass moldau.connect.transforms.{base.__name__}"
         raise BadSettings(dict.fromkeys(settings, why))
 
 

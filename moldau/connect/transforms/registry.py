@@ -102,8 +102,8 @@ _MISSING_FIELDS = Setting(
     int,
     DEFAULT_RECORDS,
     least=0,
-    doc="The step warns if a configured field is still unseen after this many records. With fewer records, "
-    "it warns ten seconds after the first, or when the task or preview ends. 0 turns this off.",
+    doc="The step warns if a configured field is still unseen after this many records. It also warns ten seconds "
+    "after the first record, or when the task or preview ends. 0 turns this off.",
 )
 _PASSES_DELETES = Setting(
     "passes.deletes", bool, False, doc="Whether a filter or your own code passes on all deletes of a captured table."

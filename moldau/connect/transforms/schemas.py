@@ -47,6 +47,7 @@ class SchemaFitter:
         self._known: dict[str, Schema] = {}
 
     def fit(self, schema: Schema, value: Any) -> Schema:
+        """Return the schema, adapted if necessary so that it describes the value."""
         fitted = _fitted(schema, value)
         return schema if fitted is schema else self.shared(fitted)
 

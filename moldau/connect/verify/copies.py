@@ -123,7 +123,7 @@ class Copy:
             has_envelope = all(self._table.column(name) and name not in shape.fields for name in ("op", "source"))
             is_listed = options.whitelist and {*options.whitelist}.isdisjoint(shape.schemas)
             if options.envelopes == "store" or (options.envelopes == "auto" and (has_envelope or is_listed)):
-                raise Incomparable("the sink stores change events in it instead of applying them")
+                raise Incomparable("the sink stores change events in the table instead of applying them")
 
     def _compared_columns(self) -> list[str]:
         """Return the columns to compare, and record in `skipped` why each other column is left out."""

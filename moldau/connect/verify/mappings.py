@@ -36,7 +36,7 @@ def surprising_mapping(form: Form, schema: Schema, column: TypeEngine[Any], *, i
     is_semantic = name.startswith(_DEBEZIUM_TIME) and name != f"{_DEBEZIUM_TIME}Year"
     is_time = is_semantic or form in (Form.DATE, Form.TIMESTAMP) or schema.type in ("date", "time", "timestamp")
     if is_semantic and name.endswith("Duration"):
-        return "durations are fractions of a second, and a month has a fixed length"
+        return "durations are stored as numbers of sub-second units, and a month has a fixed length"
     if is_time and (kind in _NUMBERS or (is_number and not is_converted and kind not in _TIMES)):
         return "dates or times are stored as numbers"
     if is_number and not is_time and kind in _TIMES:

@@ -195,7 +195,7 @@ class MySqlSourceDatabase:
             self._server.control.rows(f"SELECT * FROM {quoted(*table)} LIMIT 0")
         described = self._catalog.describe(table)
         if described is None:
-            raise Incomparable("it was dropped meanwhile, or the user may not read it")
+            raise Incomparable("the table was dropped meanwhile, or the user may not read it")
         return MySqlSourceTable(self._settings, self._server.control, described)
 
     def close(self) -> None:

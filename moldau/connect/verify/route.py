@@ -188,7 +188,7 @@ class Route:
         if first is None:
             records, _ = _transformed(self._chains[0], _records(table, rows), range(len(rows)))
             if not self._only_moves and (not records or any(self._reads(record.topic) for record in records)):
-                raise Incomparable("the transforms drop all of its first rows, so its table in the sink is not known")
+                raise Incomparable("the transforms drop all sampled rows, so the target table is not known")
             return None
         index, sample = first
         _, other = next(self.written(table, [rows[index]], later=True), (0, None))

@@ -186,7 +186,7 @@ class Verification:
         capture, known = self._capture, {str(table).lower() for table in tables}
         metadata = capture.topic(capture.transaction_suffix), capture.topic("message"), capture.heartbeat_topic
         topics = {*self._route.reached_topics, *metadata, capture.prefix}  # schema changes go to the topic PREFIX
-        advice = "check the source's lists and its user's rights, or choose the tables with --table"
+        advice = "check the source's include and exclude lists and its user's rights, or choose the tables with --table"
         for pattern in (capture.table_include or "").split(","):
             name = _PLAIN_TABLE.fullmatch(pattern.strip())
             if name and capture.captures(table := TableId(name[1], name[2])) and str(table).lower() not in known:

@@ -445,5 +445,5 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
         elif self._retries.failed(error):
             self.counts["retried_requests"] += 1
         else:
-            advice = "without that setting the sink keeps retrying"
+            advice = "remove that setting to retry without a limit"
             self.fail_after_commit(f"{error}, after max.retries={self.max_retries}; {advice}")

@@ -115,7 +115,7 @@ class Endpoint:
             except HttpFailure as failure:
                 failures.append(f"{self.name}: {failure}")
                 if failure.is_untrusted:
-                    raise ConnectorTaskFailed(f"{failures[-1]}; name its CA in ssl.truststore.location") from None
+                    raise ConnectorTaskFailed(f"{failures[-1]}; add its CA to ssl.truststore.location") from None
                 self.rotate()
                 if failure.was_sent:
                     raise NoResponse(failures[-1]) from None

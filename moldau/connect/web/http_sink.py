@@ -69,7 +69,7 @@ class UrlSink(WebSink):
         self.server = parse_url(match[1], setting)
         self.target = quote(match[2] if match[2].startswith("/") else f"/{match[2]}", "/?&=%:@!$'()*+,;[]{}")
         if self.token and self.user:
-            raise BadSettings({"bearer.token": "set either it or connection.user"})
+            raise BadSettings({"bearer.token": "it cannot be combined with connection.user"})
         if self.password and not self.user:
             raise BadSettings({"connection.user": "connection.password needs it"})
         header_value("bearer.token", secret_text(self.token))
@@ -141,7 +141,7 @@ class HttpSink(UrlSink):
             raise BadSettings({"http.api.url": "the only variables are ${topic} and ${key}"})
         implied = "BEARER" if self.token else "BASIC" if self.user or self.server.authorization else "NONE"
         if self.auth not in (None, implied):
-            raise BadSettings({"auth.type": f"the credentials that are set require {implied}"})
+            raise BadSettings({"auth.type": f"it must be {implied} to match the configured credentials"})
         if not self.as_array and self.form != "json":
             raise BadSettings({"batch.json.as.array": "it applies only to request.body.format=json"})
 
@@ -181,7 +181,7 @@ class HttpSink(UrlSink):
         if is_web_page(response) and _DOCUMENT.search(response.body):
             if _PASSWORD_INPUT.search(response.body):
                 raise ConnectorTaskFailed(
-                    f"{self.endpoint.name} responds with a login page, so it has not taken the records: check the "
+                    f"{self.endpoint.name} responds with a login page, so it has not accepted the records: check the "
                     "credentials, or the proxy in front of it. No record was skipped"
                 )
             self.counts["web_page_responses"] += 1
@@ -192,8 +192,8 @@ class HttpSink(UrlSink):
         if response.status == HTTPStatus.MULTI_STATUS:
             self.counts["multi_status_responses"] += 1
             self.reminders.warn(
-                "%s: %s responds with status 207, so it may have rejected some of %d records; with batch.max.size=1 "
-                "most servers give each record's own status",
+                "%s: %s responds with status 207, so it may have rejected some of %d records; set batch.max.size=1 "
+                "to get a status for each record",
                 *(self.name, self.endpoint.name, len(items)),
             )
         return [], None

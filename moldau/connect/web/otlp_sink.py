@@ -79,7 +79,7 @@ class OtlpSink(UrlSink):
         if is_web_page(response):
             # The page may be a proxy's login page, or the receiver's user interface.
             why = self.endpoint.describe(response)
-            raise ConnectorTaskFailed(f"{why}; that is a web page: check otlp.endpoint. No record was skipped")
+            raise ConnectorTaskFailed(f"{why}; the response is a web page: check otlp.endpoint. No record was skipped")
         rejected, message = self._encoding.rejection(response.body)
         message = self.endpoint.excerpt(message)
         if rejected <= 0:
@@ -88,15 +88,15 @@ class OtlpSink(UrlSink):
             return [], None
         if rejected >= len(items):
             self.counts[_REJECTED] += len(items)
-            why = f"{self.endpoint.name} rejects all records of its request: {message}"
+            why = f"{self.endpoint.name} rejects all records of the request: {message}"
             return [left for item in items for left in self.leftover(item, why)], None
         self.counts[_REJECTED] += rejected
         why = f"{self.endpoint.name} rejects {rejected} of {len(items)} log records, without saying which: {message}"
         self.reminders.warn("%s: %s", self.name, why)
         if not self.skips_bad_records:
             self.fail_after_commit(
-                f"{why}; they are among {_offset_ranges(items)}. The receiver has kept the others, so a restart "
-                "continues after these offsets. With errors.tolerance=all, a dead letter queue keeps such requests"
+                f"{why}; the rejected records are among {_offset_ranges(items)}. The others were stored, so a restart "
+                "skips these offsets. To keep such requests, use errors.tolerance=all and a dead letter queue"
             )
         elif self.has_dead_letter_topic:
             for item in items:

@@ -29,7 +29,7 @@ def secret_text(secret: Secret | None) -> str:
 def header_value(setting: str, value: str) -> str:
     """Return the value if it is valid in an HTTP header. Otherwise raise BadSettings, without showing it."""
     if not (value.isascii() and value.isprintable()):
-        raise BadSettings({setting: "a header takes only printable ASCII characters"})
+        raise BadSettings({setting: "a header may contain only printable ASCII characters"})
     return value
 
 

@@ -45,7 +45,7 @@ def load_key(context: ssl.SSLContext, path: str, password: str, key_password: st
         return
     store = _jks(content, key_password or password) if content.startswith(_JKS) else _pkcs12(content, password)
     if store.key is None:
-        raise ValueError("it has no private key")
+        raise ValueError("the file has no private key")
     _require_cryptography()
     from cryptography.hazmat.primitives import serialization
 
@@ -77,7 +77,7 @@ def _pkcs12(content: bytes, password: str) -> _Store:
     try:
         key, leaf, others = pkcs12.load_key_and_certificates(content, password.encode() or None)
     except ValueError:
-        raise ValueError("the password is wrong, or it is not a PEM, PKCS12 or JKS file") from None
+        raise ValueError("the password is wrong, or the file is not a PEM, PKCS12 or JKS file") from None
     return _Store(
         key.private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption()) if key else None,
         [certificate.public_bytes(Encoding.DER) for certificate in (leaf, *others) if certificate is not None],

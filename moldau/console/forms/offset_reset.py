@@ -122,7 +122,7 @@ def plan_reset(
     if unknown:
         raise PageError(f"Partition {unknown[0][0]}-{unknown[0][1]} does not exist, or you may not see it.", 404)
     if not keys:
-        raise PageError(f"Group {group} has committed no offsets: name its topics.")
+        raise PageError(f"Group {group} has committed no offsets: enter the topics to reset.")
     leaderless = [key for key in keys if key not in state.leaders]
     if leaderless:
         raise PageError(f"{leaderless[0][0]}-{leaderless[0][1]} has no leader now: its offsets are not known.", 503)

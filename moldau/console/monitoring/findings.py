@@ -91,7 +91,7 @@ def partition_findings(state: ClusterState, copies: Copies = NO_COPIES) -> Itera
         text = f"{who.capitalize()} {'is' if len(missing) == 1 else 'are'} down"
         yield HealthFinding(Severity.PROBLEM, text, step, ("brokers",))
     if offline:
-        step = f"They come back with {who}." if missing else "Check the log directories of their brokers."
+        step = f"Start {who} to bring them back." if missing else "Check the log directories of their brokers."
         text = f"{count_text(len(offline), 'offline partition')}: {some_of(list(offline))}"
         yield HealthFinding(Severity.PROBLEM, text, step, *_topic(offline))
     catching_up = "If it persists, check the disks and network of their brokers."
@@ -115,7 +115,7 @@ def balancer_findings(status: BalancerStatus | None) -> Iterator[HealthFinding]:
         return
     page = ("brokers", "balancer")
     if status.state == "paused":
-        step = "It does not replace lost replicas or free disk space now. Its page has the reason."
+        step = "While paused, it neither replaces lost replicas nor frees disk space. Its page shows the reason."
         yield HealthFinding(Severity.WARNING, "The balancer is paused", step, page)
     if status.problems:
         text = f"The balancer has {count_text(len(status.problems), 'problem')}"
@@ -202,7 +202,7 @@ def group_findings(groups: Iterable[GroupLag], trends: Trends, now_ms: int, bloc
             records = f"{'' if lag.is_exact else 'up to '}{lag.records} records"
             text = f"Group {name} falls further behind: {records}, {_hours(seconds)}"
         else:
-            step = "It does not catch up: see which partitions are behind, and what their members do."
+            step = "The group is not catching up: check which partitions are behind, and what their consumers do."
             text = f"Group {name} is {_hours(seconds)} behind"
         yield HealthFinding(Severity.WARNING, text, step, *page)
     if unused:
@@ -234,7 +234,7 @@ def health_findings(nodes: Iterable[PipelineNode]) -> Iterator[HealthFinding]:
         elif (
             node.kind is NodeKind.GROUP and node.progress.unmeasured and any(wait.end for wait in node.progress.inputs)
         ):
-            advice = "It has started at the end of its topics, or it hangs at its first record."
+            advice = "The group either started at the end of its topics, or is stuck at its first record."
             yield HealthFinding(Severity.NOTE, f"{title} has not committed an offset", advice, *page)
         if node.dead_letters:
             text = f"{title} has {count_text(node.dead_letters, 'dead letter')}"
@@ -261,10 +261,10 @@ def connector_findings(connectors: Iterable[ConnectorStatus]) -> Iterator[Health
             failed = sum(task.state == "FAILED" for task in connector.tasks)
             what = f"{failed} of {len(connector.tasks)} tasks" if failed else "it"
             text = f"Connector {connector.name}: {what} failed"
-            yield HealthFinding(Severity.PROBLEM, text, "Read the error on its page, then restart it.", *page)
+            yield HealthFinding(Severity.PROBLEM, text, "Read the error, then restart the connector.", *page)
         elif connector.waiting:
             text = f"Connector {connector.name} waits for a server that is unavailable"
-            step = "Its page has the reason. It continues by itself, and skips no record."
+            step = "The connector's page shows the reason. It resumes automatically, and skips no record."
             yield HealthFinding(Severity.WARNING, text, step, *page)
 
 

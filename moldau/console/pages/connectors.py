@@ -29,7 +29,7 @@ from moldau.core.base.java_regex import compile_java
 from moldau.security.acl import AclOperation
 
 PAGE = ConsolePage("/connectors", "Connectors")
-HIDDEN_TEXT = "the text is hidden, because it may hold data that you may not see. The worker's log has it."
+HIDDEN_TEXT = "the text is hidden, because it may hold data that you may not see. See the worker's log."
 _CLASS = re.compile(r"[A-Za-z_][\w.$]*")
 COLUMNS = ("name", "kind", "state", "tasks", "failed")
 

@@ -197,7 +197,7 @@ def retry(context: PageContext) -> Response:
     """Queue the jobs of a share group's dead letters again, as `moldau group retry` does."""
     name, topic, connection = context.form.get("group", ""), context.form.get("topic", ""), context.login.connection
     if not name or not topic:
-        raise PageError("Name a share group and its dead-letter topic.")
+        raise PageError("Enter a share group and its dead-letter topic.")
 
     def warn(text: str) -> None:
         context.session.notices.append(("bad", text))

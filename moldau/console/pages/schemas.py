@@ -139,7 +139,7 @@ def _given(context: PageContext) -> tuple[str, str, str, list[SchemaReference]]:
             case [name, used, version] if version.isdecimal() and len(version) < 10:
                 references.append(SchemaReference(name, used, int(version)))
             case [_, *_]:
-                raise PageError(f"A reference is NAME SUBJECT VERSION, and not {line[:60]!r}.")
+                raise PageError(f"Write a reference as NAME SUBJECT VERSION, not {line[:60]!r}.")
     return subject, text, kind, references
 
 

@@ -31,7 +31,7 @@ from moldau.serialization.changes.headers import TEXTS_HEADER, VALUES_HEADER
 from moldau.serialization.schemas.exact_json import OPAQUE_BYTES, UNKNOWN_FIELDS
 
 HIDDEN = "•••"
-UNDECODED = "Hidden: some fields of this topic are masked, and this cannot be decoded."
+UNDECODED = "Hidden: some fields of this topic are masked, and this data cannot be decoded to mask them."
 _OPAQUE_FIELDS = (("**", OPAQUE_BYTES), ("**", UNKNOWN_FIELDS))  # always hidden, as they may contain masked data
 _KEYS = frozenset({"topics", "value", "key", "headers", "text"})
 
@@ -142,7 +142,7 @@ def _rule(where: str, table: Any) -> _Rule:
         raise ConfigError(f"{where}: headers must be a list of names, and text a string")
     key, value = (_part(f"{where}: {name}", table.get(name, False), text) for name in ("key", "value"))
     if not key and not value and not headers:
-        raise ConfigError(f"{where}: it hides nothing; give value, key or headers")
+        raise ConfigError(f"{where}: the rule hides nothing; set value, key or headers")
     return _Rule(tuple(topics), key, value, tuple(headers), text)
 
 

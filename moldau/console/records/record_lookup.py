@@ -66,8 +66,8 @@ def read_record(context: PageContext, topic: str, partition: int, offset: int) -
     if record is not None and record.offset == offset:
         return FoundRecord(record, offsets, ABORTED if offset < stable else UNCOMMITTED)
     raise MissingRecord(
-        f"Partition {partition} has no record at offset {offset}. Either compaction removed it, because its key was "
-        "written again or deleted, or the offset marks the end of a transaction.",
+        f"Partition {partition} has no record at offset {offset}. Either compaction removed the record, or the offset "
+        "marks the end of a transaction.",
         [*([offset - 1] if offset > offsets.start else []), *([record.offset] if record else [])],
     )
 

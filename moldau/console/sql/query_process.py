@@ -109,7 +109,7 @@ class QueryProcess:
                 if not selector.select(_POLL_S):
                     continue
                 if not (data := os.read(process.stdout.fileno(), _READ_BYTES)):
-                    raise ChildProcessError(f"it ended with status {process.wait(1)}")
+                    raise ChildProcessError(f"the query process ended with status {process.wait(1)}")
                 pending += data
                 if b"\n" in data:
                     *lines, pending = pending.split(b"\n")

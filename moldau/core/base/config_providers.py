@@ -78,7 +78,7 @@ class ConfigProviders:
             return _read(file, allowed, lambda data: decode(data, str(file)).rstrip("\r\n"))
         if class_name == f"{PACKAGE}EnvVarConfigProvider":
             if self._strict and path:
-                raise ConfigError(f"variables have no path: write ${{{name}:NAME}}")
+                raise ConfigError(f"environment variables have no path: write ${{{name}:NAME}}")
             try:
                 allowlist = compile_java(self._texts.get(f"{KEY}.{name}.param.allowlist.pattern", ".*").strip())
             except ValueError as error:

@@ -40,7 +40,7 @@ def uuid_from_text(text: str) -> bytes:
 def random_uuid(random_bytes: bytes) -> bytes:
     """Build a version 4 UUID (RFC 4122) from 16 random bytes. Its base64 text never starts with '-'."""
     if len(random_bytes) != UUID_SIZE:
-        raise ValueError("a uuid takes 16 random bytes")
+        raise ValueError("a uuid needs 16 random bytes")
     value = bytearray(random_bytes)
     value[0] &= 0x7F  # command-line tools would read a leading '-' as a flag
     value[6] = (value[6] & 0x0F) | 0x40

@@ -320,8 +320,8 @@ class DirectoryConfig:
         "moldau.log.sync.files.max",
         FILES_MAX,
         at_least=1,
-        doc="With sync method auto, up to this many changed files are always synced one by one. For more, syncfs is "
-        "used, which also syncs the files of other processes, unless moldau.log.sync.occasional.files.max applies.",
+        doc="With sync method auto, up to this many changed files are always synced one by one. Beyond that, syncfs "
+        "is used; it also syncs other processes' files. See also moldau.log.sync.occasional.files.max.",
     )
     sync_occasional_files_max: int = option(
         "moldau.log.sync.occasional.files.max",

@@ -503,7 +503,7 @@ class PartitionLog(LogReader):
         No write may be pending: the caller waits until `written_offset` equals `end_offset`.
         """
         if self.writes.in_flight is not None or self._buffered:
-            raise InvariantBroken(f"{self.directory} is truncated while a write is pending")
+            raise InvariantBroken(f"{self.directory} cannot be truncated while a write is pending")
         if offset < self.end_offset:  # otherwise there is nothing to remove, and perhaps no directory yet
             self.writer.truncate(self, max(offset, self.start_offset))
 

@@ -218,7 +218,7 @@ class RetentionChecker:
             segment = log.segments[0]
             logger.warning(
                 "%s: retention.ms deletes nothing: the segment at offset %d has a record dated in the future (%s). "
-                "Delete these records, or wait; message.timestamp.after.max.ms rejects such timestamps",
+                "Delete these records, or wait. To reject such timestamps, set message.timestamp.after.max.ms",
                 log.directory,
                 segment.base_offset,
                 _date(segment.max_timestamp),

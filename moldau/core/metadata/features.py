@@ -227,7 +227,7 @@ def downgrade_hint(image: MetadataImage) -> str:
     wanted = [f"--feature {name}={level}" for name, level in unsupported_features(image.features).items()]
     if not wanted:
         return ""
-    return f" (this release does not support the cluster's features: moldau cluster downgrade {' '.join(wanted)})"
+    return f" (this release does not support the cluster's features; run moldau cluster downgrade {' '.join(wanted)})"
 
 
 def metadata_version_problem(image: MetadataImage) -> str | None:
@@ -238,7 +238,7 @@ def metadata_version_problem(image: MetadataImage) -> str | None:
     hint = (
         "upgrade it on Apache Kafka first (`moldau cluster upgrade`)"
         if level < METADATA_LEVEL
-        else "it needs a newer release"
+        else "the cluster needs a newer release"
     )
     return f"the cluster's metadata.version is {level}; this release reads and writes {METADATA_LEVEL}: {hint}"
 

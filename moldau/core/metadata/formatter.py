@@ -116,7 +116,7 @@ def prepare_directories(
     if cluster_id:
         _check_cluster_id(cluster_id)
     if len(set(directories)) < len(directories):
-        raise ConfigError(f"log.dirs names a directory twice: {', '.join(directories)}")
+        raise ConfigError(f"log.dirs lists a directory twice: {', '.join(directories)}")
     metadata_directory = metadata_directory or directories[0]
     properties: dict[str, MetaProperties | None] = {}
     problems: dict[str, str] = {}
@@ -134,8 +134,8 @@ def prepare_directories(
     owner = next((meta.cluster_id for meta in properties.values() if meta is not None), "")
     if not cluster_id and not owner and formatter.endpoint is None:
         raise ConfigError(
-            f"{metadata_directory} is new, and this node belongs to a multi-node cluster: set moldau.cluster.id, the "
-            "same on every node (`moldau storage random-uuid` generates one)"
+            f"{metadata_directory} is new, and this node belongs to a multi-node cluster: set moldau.cluster.id to "
+            "the same id on every node (`moldau storage random-uuid` generates one)"
         )
     chosen = cluster_id or owner or uuid_text(random_uuid(formatter.random(16)))
     ids: dict[str, bytes] = {}
@@ -176,8 +176,8 @@ def _check_owners(properties: Mapping[str, MetaProperties | None], node_id: int,
             owner = meta.cluster_id
     if owner and properties[first] is None:
         raise StorageError(
-            f"{first} is new, but it would have to hold the metadata of cluster {owner}: name another "
-            "metadata.log.dir, or move the new directory to the end of log.dirs"
+            f"{first} is new, so it lacks the metadata of cluster {owner}: set metadata.log.dir to the directory with "
+            "the metadata, or move the new directory to the end of log.dirs"
         )
 
 
@@ -198,8 +198,8 @@ def _check_metadata(files: Files, properties: Mapping[str, MetaProperties | None
         for name in inside:
             if parse_partition_directory(name) is not None:
                 raise StorageError(
-                    f"{path} holds {name}, but {first} has no metadata for it: add the directory that has "
-                    f"{METADATA_DIRECTORY} to log.dirs, before the others, or name it as metadata.log.dir"
+                    f"{path} holds {name}, but {first} has no metadata for it: put the directory that contains "
+                    f"{METADATA_DIRECTORY} first in log.dirs, or set it as metadata.log.dir"
                 )
 
 
@@ -246,8 +246,8 @@ def _check_empty(files: Files, path: str, names: list[str]) -> None:
         left = [name for name in inside if not name.startswith((_START.file, PARTITION_FILE, self_formatted.FILE))]
     if left:
         raise StorageError(
-            f"{path} holds {left[0]} but no {META_FILE}: it is not an empty directory, and not a data directory of "
-            "Moldau's or Apache Kafka's"
+            f"{path} holds {left[0]} but no {META_FILE}: use an empty directory, or a data directory of Moldau or "
+            "Apache Kafka"
         )
 
 

@@ -137,7 +137,7 @@ class NodeConnection(asyncio.BufferedProtocol):
         try:
             body = spoken.encode(request)
         except CannotEncode as error:
-            log.warning("%s does not fit version %d, the highest of the other node: %s", api.name, version, error)
+            log.warning("%s cannot be sent in version %d, the other node's highest: %s", api.name, version, error)
             self._loop.call_soon(then, RequestFailure.UNSUPPORTED)
             return
         correlation_id = self._correlation_id = (self._correlation_id + 1) & 0x7FFF_FFFF

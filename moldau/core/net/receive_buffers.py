@@ -300,4 +300,4 @@ def frame_size(buffer: bytearray | memoryview, at: int, frame_max: int) -> int:
 
 
 def invalid_frame_size(size: int, frame_max: int) -> CorruptData:
-    return CorruptData(f"a frame of {size} bytes; allowed are 1 to {frame_max}")
+    return CorruptData(f"a frame of {size} bytes is invalid; the size must be 1 to {frame_max}")

@@ -85,8 +85,7 @@ def format_directories(
     level = formatter.levels.get(features.KRAFT_VERSION)
     if level is not None and level != int(not config.quorum_voters):
         raise ConfigError(
-            f"Cannot set kraft.version to {level}: it is 0 with controller.quorum.voters, which names static voters, "
-            "and 1 without"
+            f"Cannot set kraft.version to {level}: it must be 0 if controller.quorum.voters is set, and 1 otherwise"
         )
     prepare_directories(formatter, paths, config.node_id, cluster_id or config.cluster_id, metadata_path)
 

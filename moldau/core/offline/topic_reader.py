@@ -174,7 +174,7 @@ def _copies(files: Files, topic: str, directories: Sequence[str]) -> dict[int, l
     if not copies:
         problem = f"{', '.join(directories)}: there are no records of the topic {topic}"
         if of_tenants:
-            problem += f". A tenant's topic is stored as TENANT.TOPIC; there is {some_of(sorted(of_tenants))}"
+            problem += f". A tenant's topic is stored as TENANT.TOPIC; try {some_of(sorted(of_tenants))}"
         raise StorageError(problem)
     return copies
 
@@ -194,7 +194,7 @@ def _best(files: Files, copies: Sequence[_ReplicaFiles], complain: ProblemCallba
     best = reaches.index(max(reaches))
     for copy, reach in zip(copies, reaches, strict=True):
         if reach.end > reaches[best].end:
-            complain(f"{copy.path}: it is damaged, and no other replica has its records from {reaches[best].end} on")
+            complain(f"{copy.path} is damaged, and no other replica has its records from offset {reaches[best].end} on")
     return copies[best]
 
 

@@ -219,7 +219,7 @@ def lock_log_directory(partition: str, files: Files) -> None:
     try:
         files.lock(f"{parent}/{LOCK_FILE}")
     except BlockingIOError as error:
-        raise StorageError(f"a broker runs on {parent}: stop it first") from error
+        raise StorageError(f"a broker is using {parent}: stop it first") from error
     except OSError as error:
         raise StorageError(f"{parent} cannot be locked: {error.strerror or error}") from error
 

@@ -101,8 +101,8 @@ class BalancerConfig:
         at_least=0,
         at_most=LONG_MAX,
         update=CLUSTER_WIDE,
-        doc="For this long after a partition has moved for balance, it does not move back, and does not move for bytes "
-        "or traffic. After an operator's reassignment or cancellation, it moves only if one of its brokers is gone.",
+        doc="For this long after a balancing move, a partition neither moves back nor moves to balance bytes or "
+        "traffic. After an operator's reassignment or cancellation, it moves only if one of its brokers is gone.",
     )
     excluded_topics: tuple[str, ...] = option(
         "moldau.balancer.excluded.topics",

@@ -31,7 +31,7 @@ def even_out_leaders(layout: Layout) -> None:
                 if gap > 1 or (gap == 1 and totals[old] - totals[new] > 1):
                     counts, what = (of_topic, "partitions of the topic") if gap > 1 else (totals, "partitions")
                     layout.prefer(
-                        number, new, f"broker {old} leads {counts[old]} {what}, and broker {new} {counts[new]}"
+                        number, new, f"broker {old} leads {counts[old]} {what}, and broker {new} leads {counts[new]}"
                     )
                     for counts in (totals, of_topic):
                         counts[old] -= 1

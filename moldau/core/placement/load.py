@@ -225,7 +225,7 @@ class _Search:
     def _reason(self, giver: int, taker: int) -> str:
         """Return the explanation of a move for the user: the load of both brokers before this balancing step."""
         heavy, light = (self._measure.text(self._initial[id]) for id in (giver, taker))
-        return f"broker {giver} would have {heavy}, and broker {taker} {light}"
+        return f"broker {giver} would have {heavy}, and broker {taker} only {light}"
 
     def _move(self, number: int, giver: int, taker: int, reason: str) -> None:
         """Add a move to the plan, and update both brokers' lists of movable replicas."""

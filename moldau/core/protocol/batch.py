@@ -232,7 +232,7 @@ def _headers(data: bytes, position: int, count: int) -> tuple[Headers, int]:
     for _ in range(count):
         key, position = _octets(data, position)
         if key is None:
-            raise CorruptData("a record header without a key")
+            raise CorruptData("a record header has no key")
         value, position = _octets(data, position)
         headers.append((key.decode("utf-8", "replace"), value))
     return headers, position

@@ -41,7 +41,7 @@ def test_a_timer_keeps_the_last_ones(
             (tmp_path / "backups/1970-01-02T120000Z").mkdir()  # as a killed backup leaves it
     assert sorted(map(str, (tmp_path / "backups").iterdir())) == made[1:]
     assert run(["restore", f"{tmp_path}/backups", "--data-dir", f"{tmp_path}/restored"]) == Exit.ERROR
-    assert f"holds 2 backups: name one. The last is {made[-1]}" in capsys.readouterr().err
+    assert f"holds 2 backups: choose one. The last is {made[-1]}" in capsys.readouterr().err
     assert run(["restore", made[-1], "--data-dir", f"{tmp_path}/restored"]) == Exit.OK
 
 
@@ -54,7 +54,7 @@ def test_an_unusable_backup_target_is_named_and_leaves_no_files(
     for name, problem in (
         ("data/backup", "is in the data directory"),
         ("data", "is in the data directory"),
-        ("monday", "has a backup already: name a new folder"),
+        ("monday", "has a backup already: choose a new folder"),
         ("monday.tar", "already exists: choose a new file name"),
         ("none/monday.tar", "none/monday.tar: No such file"),
     ):

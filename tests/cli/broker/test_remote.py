@@ -133,7 +133,7 @@ def test_records_that_the_log_had_locally_are_left_out_once_they_can_be_compared
     first.take_over(2, local_end=5)
     printed = remote("records logs --kept")
     assert values(printed) == "a2 a3 a4 a5"
-    assert "the log may have the printed records at offsets 2 to 4 too" in printed.err
+    assert "the printed records at offsets 2 to 4 may also be in the broker's local log" in printed.err
     first.append("aab")
     printed = remote("records logs --kept")
     assert (values(printed), printed.err) == ("a4 a5", "")
@@ -171,7 +171,7 @@ def test_a_kept_folder_that_cannot_be_read_is_an_error(first, remote):
     (first.folder / first.manifest.segments[0].name / INDEX).write_bytes(b"\xff")
     first.lose_manifest(4)
     printed = remote("records logs --kept", Exit.CHECK_FAILED)
-    assert (values(printed), "is damaged, or its key" in printed.err) == ("a2 a3", True)
+    assert (values(printed), "is damaged, or its encryption key" in printed.err) == ("a2 a3", True)
 
 
 def test_verify_says_in_one_line_that_it_has_no_cluster(first, remote):

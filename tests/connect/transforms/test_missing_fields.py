@@ -41,7 +41,7 @@ def test_only_a_misspelled_field_causes_a_warning(
         settings = {setting: text.replace("NAME", name) for setting, text in own.items()}
         one_by_one(chain_of(kind, settings | {"missing.fields.records": "3"}), [VALUE] * 7)
     assert caplog.messages == [
-        "transform t names the field taxid, which none of its first 3 records had; did you mean tax_id?"
+        "transform t names the field taxid, but none of its first 3 records had that field; did you mean tax_id?"
     ]
 
 

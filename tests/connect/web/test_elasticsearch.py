@@ -233,7 +233,7 @@ def test_the_last_change_wins_whichever_items_get_429(fake: FakeSearch, more: di
 
 def test_a_forbidden_item_or_a_strange_response_skips_nothing(fake: FakeSearch) -> None:
     fake.item_status, fake.script = lambda _: 403, [Reply(200, b"<html>")]
-    for words in ("no bulk response", "No record was skipped"):
+    for words in ("expected a bulk response", "No record was skipped"):
         with pytest.raises(ConnectorTaskFailed, match=words):
             Delivery(sink(fake)).run(records_of({"n": 1}))
 
@@ -494,7 +494,7 @@ def test_a_namesake_of_a_gained_field_is_renamed_if_that_has_set_the_mapping(
 ) -> None:
     assert not Delivery(sink(search, index=index)).run(records_of(LOG | gained, LOG | {name: value})).rejected
     assert LOG | {f"{name}_": value} in search.documents(index).values()
-    assert f"do not fit are in {name}_" in caplog.text
+    assert f"do not fit are stored in {name}_" in caplog.text
 
 
 @pytest.mark.parametrize("is_item", [False, True])

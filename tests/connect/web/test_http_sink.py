@@ -238,7 +238,7 @@ def test_a_client_certificate_is_loaded_from_each_store_format(tmp_path: Path, f
         Delivery(sink(server, **stores)).run(records_of(1))
         assert values(server) == [1]
         if form == "PEM":
-            with pytest.raises(ConnectorTaskFailed, match=r"name its CA in ssl\.truststore\.location"):
+            with pytest.raises(ConnectorTaskFailed, match=r"add its CA to ssl\.truststore\.location"):
                 Delivery(sink(server)).run(records_of(1))
         else:
             with pytest.raises(BadSettings, match="password is wrong"):

@@ -8,7 +8,7 @@ from tests.console.pages.conftest import Full
 def test_problems_come_first_with_their_next_step(full: Full) -> None:
     page = full.web.get("/overview")
     assert "1 thing to look at" in page.text
-    assert "Connector broken: 1 of 1 tasks failed Read the error on its page, then restart it." in page.text
+    assert "Connector broken: 1 of 1 tasks failed Read the error, then restart the connector." in page.text
     assert "groups with unread records and no members: " in page.text
     assert "billing no members 1 8" in page.text
     assert "<img src=x" not in page.source

@@ -155,7 +155,7 @@ def me(stored: StoredLog) -> ReplicaKey:
     ("state", "votes", "reason"),
     [
         (PeerState.HAS_LEADER, False, "has a quorum"),
-        (PeerState.UNKNOWN, False, "cannot be asked"),
+        (PeerState.UNKNOWN, False, "cannot be queried"),
         (PeerState.NOT_AHEAD, True, "nodes 1, 2 are a majority"),
         (PeerState.AHEAD, False, "longer metadata log"),
         (PeerState.NOT_AHEAD, False, None),
@@ -185,7 +185,7 @@ def test_the_stopped_broker_that_supplies_the_metadata_log_is_not_reported_as_lo
     image = with_topics(NewTopic("t", assignments=[(0, [2]), (1, [4])]), image=with_brokers([1, 2, 4]))
     supplied = stored._replace(image=image, meta=replace(stored.meta, node_id=4))
     lines = report(me(stored), supplied, [Peer(id, ADDRESS, PeerState.ABSENT) for id in (2, 4)])
-    assert "The metadata log comes from node 4, which counts as surviving." in lines
+    assert "The metadata log comes from node 4, so that node is not lost." in lines
     assert [line.split(" at ")[0] for line in lines if "No response" in line] == ["No response from node 2"]
     assert [line for line in lines if line.startswith("    t:")] == ["    t: 0"]
     assert "5. Remove each lost broker with `moldau cluster leave ID`: 2." in lines

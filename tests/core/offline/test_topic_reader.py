@@ -71,7 +71,7 @@ def test_only_records_that_a_consumer_would_get_are_read(tmp_path: Path) -> None
 def test_the_stored_names_of_tenants_topics_are_suggested(tmp_path: Path) -> None:
     for name in ("red.orders-0", "red.orders-1", "blue.orders-0", "red.old-orders-0"):
         (tmp_path / name).mkdir()
-    with pytest.raises(StorageError, match=r"TENANT\.TOPIC; there is blue\.orders, red\.orders$"):
+    with pytest.raises(StorageError, match=r"TENANT\.TOPIC; try blue\.orders, red\.orders$"):
         values([], tmp_path)
 
 

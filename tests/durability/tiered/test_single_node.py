@@ -199,7 +199,7 @@ def test_an_empty_mount_point_is_used_only_on_request(broker, topic, folder, mol
     folder.rename(folder.with_name("unmounted"))
     folder.mkdir()
     topic.write(range(1, 200))
-    wait_for_log(broker, "a folder is mounted and shared")
+    wait_for_log(broker, "and share any file:// folder")
     assert not objects(folder)
     moldau(f"cluster alter --default --set {takeover_setting(broker)}")
     topic.wait_remote(200)

@@ -115,7 +115,7 @@ class SinkOffsetsTable:
         except self._db.statement_errors as error:
             if not self._has_column(column):  # If the column exists now, another task has just added it.
                 logger.warning(
-                    "%s cannot notice %s (%s); as the table's owner, run: ALTER TABLE %s ADD COLUMN %s %s",
+                    "%s cannot detect %s (%s); as the table's owner, run: ALTER TABLE %s ADD COLUMN %s %s",
                     *(self._connector, _NOTICED_BY[column], str(error).partition("\n")[0]),
                     *(OFFSETS_TABLE, column, str(OFFSETS.c[column].type).lower()),
                 )
@@ -190,8 +190,8 @@ class SinkOffsetsTable:
                 if topic_id is not None:
                     check_restart(place, offset)
                     logger.warning(
-                        "%s reads %s-%d from its start: the stored offset %d is that of another topic (id %s, now %s). "
-                        "Existing rows stay; for a database copy, send a snapshot signal to remove stale rows",
+                        "%s reads %s-%d from its start: the stored offset %d belongs to another topic (id %s, now "
+                        "%s). Existing rows stay; for a database copy, send a snapshot signal to remove stale rows",
                         *(self._connector, topic, number, offset, topic_id, current),
                     )
                     offsets[place] = 0

@@ -88,7 +88,7 @@ class ReplicaMode:
             if is_on and not self._is_on and any(map(_is_key_change, part)):
                 raise UnusableTable(
                     f"a key of the table {table.name} has changed, and deleting the old key would cascade to other "
-                    f"tables: drop the foreign keys that refer to it, or {self.missing_grant}"
+                    f"tables: drop the foreign keys that refer to this table, or {self.missing_grant}"
                 )
             yield slice(start, start + len(part))
             start += len(part)
@@ -122,7 +122,7 @@ class ReplicaMode:
             self._db.execute(_SWITCHES[self._db.family][is_on])
             self._is_on = is_on
         if self.is_captured and self._setting == "auto" and table.traits.has_triggers and not table.traits.is_view:
-            step = "drop those that the source has too"
+            step = "drop the triggers that also exist in the source"
             if self._db.family == "postgresql":
                 step += ", or set moldau.replica.mode=always, which turns off both triggers and foreign keys"
             self._warn(table, f"has triggers, which may make the copy differ from its source; {step}")
@@ -159,7 +159,7 @@ class ReplicaMode:
             except sa.exc.ProgrammingError:
                 user = self._db.quote(connection.scalar(sa.select(sa.func.current_user())) or "")
                 self.missing_grant = (
-                    "use a superuser, or from PostgreSQL 15 on run: "
+                    "use a superuser, or run (PostgreSQL 15 or later): "
                     f"GRANT SET ON PARAMETER session_replication_role TO {user};"
                 )
         if self.missing_grant is not None and self._setting == "always":

@@ -23,8 +23,8 @@ KAFKA_COLUMNS = ("__connect_topic", "__connect_partition", "__connect_offset")
 _REGROUPED = "If a program's group_by was edited, the topic mixes old and new keys: use a new topic and table"
 # A stream program writes \N for a null key, and adds a backslash to a real key that looks like this marker.
 _NULL_GROUP = re.compile(r"\\+N")
-_WITHOUT_NULL = "If a SQL view wrote it, replace the NULL with coalesce(), and write the view to a new topic"
-_NO_FIELDS = "its value has no fields; is value.converter the one that wrote it?"
+_WITHOUT_NULL = "If the record is from a SQL view, replace the NULL with coalesce(), and write the view to a new topic"
+_NO_FIELDS = "its value has no fields; check that value.converter matches the topic's format"
 
 _decode_json = msgspec.json.Decoder(float_hook=exact_number).decode
 
@@ -38,7 +38,7 @@ def change_of(options: SinkOptions, record: SinkRecord) -> RowChange:
     fields = record.value
     if fields is None:
         if not options.deletes:
-            raise ValueError("it has no value; with delete.enabled=true it would delete the row of its key")
+            raise ValueError("the record has no value; set delete.enabled=true to delete the row with its key")
         return RowChange(None, key)
     # A retraction withdraws one window's result. It deletes the row only if the primary key includes the window,
     # because otherwise the row may by now hold another window's result.
@@ -106,8 +106,8 @@ def key_of(options: SinkOptions, record: SinkRecord) -> Mapping[str, Any]:
         return dict(zip(names or KAFKA_COLUMNS, (topic, record.partition, record.offset), strict=True))
     part, which = (record.key, "key") if mode == "record_key" else (record.value, "value")
     if part is None:
-        advice = "; moldau.keyless.tables=skip leaves out its table" * (mode == "record_key" and any(source_of(record)))
-        raise ValueError(f"it has no {which}, from which {options.names.pk_mode} takes the primary key{advice}")
+        advice = "; moldau.keyless.tables=skip skips such tables" * (mode == "record_key" and any(source_of(record)))
+        raise ValueError(f"the record has no {which}, but {options.names.pk_mode} uses it as the primary key{advice}")
     if not isinstance(part, dict):
         if mode == "record_value":
             raise ValueError(_NO_FIELDS)
@@ -120,7 +120,7 @@ def key_of(options: SinkOptions, record: SinkRecord) -> Mapping[str, Any]:
     if None in key.values():
         missing = next(name for name, value in key.items() if value is None)
         advice = f". {_WITHOUT_NULL}" if mode == "record_key" and not isinstance(record.key, dict) else ""
-        raise ValueError(f"its {which} has no {missing}, which is in the primary key{advice}")
+        raise ValueError(f"its {which} has no {missing}, but the primary key needs that field{advice}")
     return key
 
 
@@ -140,7 +140,7 @@ def _named_parts(options: SinkOptions, key: Any, value: Any) -> dict[str, Any]:
         with suppress(msgspec.DecodeError, RecursionError):
             key = _decode_json(key)
     if not isinstance(key, list) or not key:
-        raise ValueError(f"its key is a single value: {setting} must name the one column for it")
+        raise ValueError(f"its key is a single value: {setting} must name exactly one column")
     parts, fields = dict(zip(names, key, strict=False)), value if isinstance(value, dict) else {}
     is_swapped = any(name in fields and fields[name] != part and fields[name] in key for name, part in parts.items())
     if len(names) != len(key):
@@ -148,7 +148,7 @@ def _named_parts(options: SinkOptions, key: Any, value: Any) -> dict[str, Any]:
             f"its key has {len(key)} parts: {setting} must name a column for each, in the same order. {_REGROUPED}"
         )
     if is_swapped:
-        raise ValueError(f"{setting} names the columns in another order than the record's key. {_REGROUPED}")
+        raise ValueError(f"{setting} must list the columns in the order of the record's key. {_REGROUPED}")
     return parts
 
 

@@ -286,9 +286,9 @@ class RowWriter:
         last = next((record for record in reversed(records) if record.value is not None), None)
         if last is not None and key_replaces_its_part(last, options.pk_fields[0]):
             self._reminders.warn(
-                "%s gets whole keys in its column %s, as JSON arrays, because the keys have several parts and %s names "
-                "one column. Name a column for each part, in a new table. If a program's group_by was edited, also use "
-                "a new topic",
+                "%s gets whole keys in its column %s, as JSON arrays: the keys have several parts, but %s lists only "
+                "one column. List a column for each part, and use a new table. If a program's group_by was edited, "
+                "also use a new topic",
                 *(name, options.pk_fields[0], options.names.pk_fields),
             )
         elif last is not None and (field := other_key_field(last, options.pk_fields[0])):
@@ -308,9 +308,9 @@ class RowWriter:
         if omitted and self._partial_keys.get(name) != omitted:
             self._partial_keys[name] = omitted
             logger.warning(
-                "the key of the source of %s also has %s, which %s leaves out, so rows that differ only in those "
-                "fields replace each other, and an update of those fields may delete its row. "
-                "For a copy, remove that setting, and %s",
+                "the key of the source of %s also has %s, but %s leaves out those fields. Rows that differ only in "
+                "those fields replace each other, and updating those fields may delete a row. For an exact copy, "
+                "remove that setting, and %s",
                 *(name, ", ".join(omitted), self._options.names.pk_fields, READ_AGAIN),
             )
 
@@ -472,7 +472,7 @@ class RowWriter:
         means_same = substitute is None and not text.strip("0-:. ")  # NULL and a zero date both mean "no date".
         if means_same or not self._options.is_new:  # earlier releases always stored the substitute
             if (table.name, column) not in self._warnings.logged:
-                message = "the column %s of %s cannot hold the date %s, and gets %s"
+                message = "the column %s of %s cannot hold the date %s, and gets %s instead"
                 self._warnings.warn(message, column, table.name, text, stored, key=(table.name, column))
         elif self._may_round:
             self.rounded[table.name, column] += 1
@@ -538,8 +538,8 @@ class RowWriter:
             # All rows are deleted, because a row does not record which source table it came from.
             if self.renamed.is_shared(name, topic):
                 logger.warning(
-                    "one of the source tables of %s was truncated, and the sink deletes the rows of all sources. "
-                    "Send a snapshot signal for each source that still has rows; truncate.enabled=false prevents this",
+                    "one of the source tables of %s was truncated, so the sink deletes the rows of all sources. Send "
+                    "a snapshot signal for each other source. To ignore truncates, set truncate.enabled=false",
                     name,
                 )
             self._replica.enter_for_removal(table)
@@ -592,8 +592,8 @@ class RowWriter:
                 continue
             if not is_filled(schema) or self.renamed.is_shared(table.name, topic):
                 logger.warning(
-                    "the new column %s of %s is NULL in older rows. Moldau's capture sends their values; "
-                    "with Debezium, %s",
+                    "the new column %s of %s is NULL in older rows. Moldau's capture connectors send the missing "
+                    "values automatically; with Debezium, %s",
                     *(field, table.name, READ_AGAIN),
                 )
             else:

@@ -117,7 +117,7 @@ class TargetTables:
             if match[1] is None:
                 return topic.replace(".", self._options.topic_dot)
             if not isinstance(source, dict) or source.get(match[1]) is None:
-                raise ValueError(f"it has no source.{match[1]}, which {self._options.names.table_format} needs")
+                raise ValueError(f"the record has no source.{match[1]}, but {self._options.names.table_format} uses it")
             return str(source[match[1]])
 
         schema, table = (self.identifier(_PLACEHOLDER.sub(replace, pattern)) for pattern in self._formats)
@@ -211,7 +211,7 @@ class TargetTables:
             if not options.creates:
                 raise UnusableTable(f"the table {name} does not exist: create it, or set {options.names.creates}")
             if not types:
-                raise ValueError(f"it has only nulls, so the column types of table {name} cannot be inferred")
+                raise ValueError(f"the record has only nulls, so the column types of table {name} cannot be inferred")
         elif not types:
             return table
         elif not options.evolves and self.room(table):
@@ -329,7 +329,7 @@ class TargetTables:
             if self._db.is_transient(error) or is_lock_timeout(error) or not is_about_statement(error):
                 raise
             raise UnusableTable(
-                f"{cause}, and the sink cannot alter it ({first_line(error)}): remove that cause, or as the table's "
+                f"{cause}, and the sink cannot alter it ({first_line(error)}): fix that error, or as the table's "
                 f"owner run: {script(self.alterations.drop_obstacle(error) or statements)}"
             ) from None
         logger.info("%s, so the sink runs: %s", cause, script(statements))

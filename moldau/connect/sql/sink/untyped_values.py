@@ -41,8 +41,8 @@ _DAY_MS = 86_400_000
 # The years 1900 to 2199 in milliseconds. As microseconds, these numbers would all be within three months of 1970-01-01.
 _PLAUSIBLE_MS = range(-25_567 * _DAY_MS, 84_006 * _DAY_MS)
 _ADVICE = (
-    "Its key.converter and value.converter wrote no types. Capture the table again into a new topic, with Moldau's "
-    "capture and moldau.types.header=true, or with JsonConverter and schemas.enable=true, or with AvroConverter"
+    "The source's key.converter and value.converter wrote no types. Capture the table again into a new topic, with "
+    "moldau.types.header=true (Moldau's capture only), JsonConverter with schemas.enable=true, or AvroConverter"
 )
 
 

@@ -28,8 +28,8 @@ _DIVIDE_MS, _LEAST_DIVIDE_MS = 60_000, 1000
 _INEXACT_TIMES = {
     "truncated_times": "has microseconds, and Kafka Connect's times keep only milliseconds; "
     "set timestamp.granularity={} to keep them",
-    "ambiguous_times": "has times in the hour that came twice at the end of summer time. They are read as the first, "
-    "so they may be an hour early; a column with a zone avoids this",
+    "ambiguous_times": "has times in the hour that repeats when summer time ends. They are read as summer time, "
+    "so they may be an hour early; use a column with a time zone",
 }
 
 

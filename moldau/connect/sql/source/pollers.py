@@ -91,7 +91,7 @@ class TablePoller(ABC):
         """Raise ValueError if `validate.non.null` is on and all of these columns can be NULL."""
         if self._asked.validates and self._db.nullable(self._table.name) >= set(names):
             raise ValueError(
-                f"the column {names[0]} of {self._table.name} can be NULL, and such rows would not be read: "
+                f"the column {names[0]} of {self._table.name} can be NULL, and rows with NULL would not be read: "
                 "make it NOT NULL, or set validate.non.null=false"
             )
 

@@ -37,7 +37,7 @@ def mapped_columns(mapping: ColumnMapping, database: Database, name: TableName) 
     """Return the columns that the mapping gives this table. Raise ValueError unless just one entry matches."""
     matches = [columns for pattern, columns in mapping if _matches([pattern], database, name)]
     if len(matches) != 1:
-        raise ValueError(f"{len(matches)} entries of the column mapping match the table {name}, and exactly one must")
+        raise ValueError(f"{len(matches)} entries of the column mapping match the table {name}; exactly one must match")
     return matches[0]
 
 

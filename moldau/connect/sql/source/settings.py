@@ -130,7 +130,7 @@ class SqlSourceSettings(JdbcSettings):
         least=0,
         doc="In the timestamp modes, how old a row must be before it is read, in ms.",
     )
-    gap_ms = Setting("incrementing.gap.ms", int, 0, least=0, doc="The minimum wait for a skipped number, in ms.")
+    gap_ms = Setting("incrementing.gap.ms", int, 0, least=0, doc="The minimum wait for a missing id, in ms.")
     gaps = Setting(
         "incrementing.gaps.max",
         int,
@@ -188,15 +188,15 @@ class SqlSourceSettings(JdbcSettings):
             first, *others = [name for name in names if self.settings[name]] or [""]
             problems |= dict.fromkeys(others, f"it cannot be combined with {first}")
         if any("|" in entry.rpartition(":")[2] for entry in self.counting_by_table):
-            problems["incrementing.column.mapping"] = "a table has one incrementing column"
+            problems["incrementing.column.mapping"] = "a table can have only one incrementing column"
         if "timestamp" in self.mode and not self.timestamps and not self.timestamps_by_table:
             problems["timestamp.column.name"] = f"mode={self.mode} needs it"
         if "timestamp" in self.mode and self.zone is not UTC and self.url.removeprefix("jdbc:").startswith("sqlite:"):
             problems["db.timezone"] = "polling SQLite by time needs times in UTC"
         if self.query and "incrementing" in self.mode and not self.counting:
-            problems["incrementing.column.name"] = "it is needed, because a query has no primary key"
+            problems["incrementing.column.name"] = "it is required, because a query has no primary key"
         if self.query and not self.prefix:
-            problems["topic.prefix"] = "it is the name of the query's topic, so it is needed"
+            problems["topic.prefix"] = "it is required, because it is the name of the query's topic"
         if self.prefix and not TOPIC_NAME.fullmatch(self.prefix):
             problems["topic.prefix"] = "topic names may contain only letters, digits, '.', '_' and '-'"
         if problems:

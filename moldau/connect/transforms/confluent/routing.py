@@ -21,9 +21,7 @@ class TombstoneHandler(Transform):
 
     keeps_values = True
     filters = True
-    behavior = Setting(
-        "behavior", str, "warn", allowed=["ignore", "warn", "fail"], doc="Whether to drop, also warn, or reject."
-    )
+    behavior = Setting("behavior", str, "warn", allowed=["ignore", "warn", "fail"], doc="How to handle a tombstone.")
 
     def deletes_after(self, forms: Deletes) -> Deletes:
         return forms & Deletes.EVENT
@@ -48,7 +46,7 @@ class ExtractTopic(Transform):
     """
 
     filters = True
-    field = Setting("field", str, "", doc="The field with the name; by default, the whole key or value.")
+    field = Setting("field", str, "", doc="The field with the topic; by default, the whole key or value.")
     skips = Setting("skip.missing.or.null", bool, False, doc="Whether a record without a name keeps its topic.")
 
     def apply(self, record: Record) -> Record:

@@ -20,7 +20,7 @@ class ExtractChangedRecordState(Transform):
     """
 
     changed_header = Setting("header.changed.name", str, "", doc="The header for the names of the changed columns.")
-    unchanged_header = Setting("header.unchanged.name", str, "", doc="The header for the names of the others.")
+    unchanged_header = Setting("header.unchanged.name", str, "", doc="The header that lists the unchanged columns.")
 
     def apply(self, record: Record) -> Record:
         if (envelope := envelope_of(record)) is None:

@@ -83,12 +83,12 @@ class ExtractNewRecordState(ReadsStructs):
     )
     drops_tombstones = Setting("drop.tombstones", bool, None, doc="The former setting for tombstones.")
     add_fields = Setting("add.fields", list[str], [], doc=f"Metadata to add as fields, {_METADATA}.")
-    fields_prefix = Setting("add.fields.prefix", str, "__", doc="The prefix of those fields.")
+    fields_prefix = Setting("add.fields.prefix", str, "__", doc="The prefix of added fields.")
     add_headers = Setting("add.headers", list[str], [], doc=f"Metadata to add as headers, {_METADATA}.")
-    headers_prefix = Setting("add.headers.prefix", str, "__", doc="The prefix of those headers.")
+    headers_prefix = Setting("add.headers.prefix", str, "__", doc="The prefix of added headers.")
     route_by = Setting("route.by.field", str, "", doc="The column whose value is the topic.")
     drop_header = Setting("drop.fields.header.name", str, "", doc="A header with a JSON list of columns to remove.")
-    drops_from_key = Setting("drop.fields.from.key", bool, False, doc="Whether they are also removed from the key.")
+    drops_from_key = Setting("drop.fields.from.key", bool, False, doc="Whether removed columns also leave the key.")
     drops_compatibly = Setting(
         "drop.fields.keep.schema.compatible", bool, True, doc="Whether only optional columns are removed."
     )

@@ -215,19 +215,19 @@ class EventRouter(Transform):
         if isinstance(value, datetime):
             return millis_of(value)
         if schema is None or schema.name not in UNITS_PER_SECOND:
-            raise TransformFailed(f"no schema says that {self.time_column} is a timestamp without a time zone")
+            raise TransformFailed(f"{self.time_column} needs a schema that declares a timestamp without a time zone")
         return truncated_division(value, UNITS_PER_SECOND[schema.name] // 1000)
 
     def _note(self, counter: str, level: int, what: str) -> None:
         """Increment a counter, and log the message `what` the first time."""
         self.counts[counter] += 1
         if counter not in self._log_limiter.logged:
-            self._log_limiter.warn("%s; the counter %s counts further cases", what, counter, level=level, key=counter)
+            self._log_limiter.warn("%s; further cases are only counted, as %s", what, counter, level=level, key=counter)
 
 
 def _placement(entry: str) -> _Placement:
     parts = [part.strip() for part in entry.split(":")]
     if len(parts) not in (2, 3) or parts[1].lower() not in ("header", "envelope", "partition"):
-        why = f"{entry} is not COLUMN:PLACE or COLUMN:PLACE:NAME with header, envelope or partition"
+        why = f"{entry} is not COLUMN:PLACE or COLUMN:PLACE:NAME; PLACE must be header, envelope or partition"
         raise BadSettings({"table.fields.additional.placement": why})
     return _Placement(parts[0], parts[1].lower(), parts[2] if len(parts) == 3 else parts[0])

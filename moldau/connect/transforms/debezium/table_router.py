@@ -32,9 +32,9 @@ class ByLogicalTableRouter(Transform):
         "__dbz__physicalTableIdentifier",
         doc="The name of the key's field that identifies the table.",
     )
-    key_regex = Setting("key.field.regex", str, "", doc="A regular expression for the former topic name.")
+    key_regex = Setting("key.field.regex", str, "", doc="A regular expression for the original topic name.")
     key_replacement = Setting(
-        "key.field.replacement", str, "", doc="The field's value; by default the former topic name."
+        "key.field.replacement", str, "", doc="The field's value; by default the original topic name."
     )
     adjustment = Setting(
         "schema.name.adjustment.mode",

@@ -57,7 +57,7 @@ class TimezoneConverter(Transform):
         if envelope is None:
             return record
         if record.value_schema is None:
-            raise TransformFailed("it cannot tell which fields are times without a schema; move it to the source")
+            raise TransformFailed("time fields cannot be found without a schema; move the transform to the source")
         table = fields_of(envelope["source"]).get("table")
         converted = dict(envelope)
         for part, conversions in self._conversions.get(record.value_schema, record.topic, table).items():

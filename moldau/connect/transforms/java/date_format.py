@@ -132,7 +132,7 @@ class DateFormat:
             is_fixed = isinstance(following, _Field) and following.is_numeric
             start, (value, at) = at, _read(part, text, at, is_fixed)
             if part.letter == "S" and value and at - start != 3:
-                report("reads a fraction that does not have three digits as a number of milliseconds")
+                report("reads a fraction of a second as a number of milliseconds, so .5 becomes 5 ms")
             letter = {"L": "M", "Z": "z", "X": "z", "k": "H", "h": "K", "u": "E"}.get(part.letter, part.letter)
             fields.pop(letter, None)  # move the field to the end, because the last of two conflicting fields wins
             fields[letter] = value
@@ -141,9 +141,9 @@ class DateFormat:
         day = _day_of_fields(fields)
         overflows = max(hour - 23, fields.get("m", 0) - 59, fields.get("s", 0) - 59, fields.get("M", 1) - 12) > 0
         if overflows or (not 0 < fields.get("d", 1) <= 28 and _date_of(day)[2] != fields["d"]):
-            report("moves a date or time that does not exist")
+            report("turns a date or time that does not exist into a valid one")
         if text[at:].strip():
-            report("ignores the text after its format")
+            report("ignores extra text after the date or time")
         return day * DAY_MS + (minutes * 60 + fields.get("s", 0)) * 1000 + fields.get("S", 0)
 
 

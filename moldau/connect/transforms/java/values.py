@@ -70,7 +70,7 @@ def millis_of(value: date | time) -> int:
     elif not isinstance(value, datetime):
         value = datetime.combine(value, time(), UTC)
     elif value.tzinfo is None:
-        raise TransformFailed("it has a datetime without a time zone")
+        raise TransformFailed("the record has a datetime without a time zone")
     return (value - EPOCH) // _MS
 
 

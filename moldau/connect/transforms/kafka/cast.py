@@ -67,7 +67,7 @@ class Cast(ReadsStructs, DataTransform):
         for entry in self.spec:
             *field, name = (part.strip() for part in entry.split(":"))
             if len(field) > 1 or name.lower() not in _TARGETS:
-                raise BadSettings({"spec": f"{entry} is not FIELD:TYPE with one of {', '.join(_TARGETS)}"})
+                raise BadSettings({"spec": f"{entry} is not FIELD:TYPE; the types are {', '.join(_TARGETS)}"})
             if field:
                 self._casts[field[0]] = _TARGETS[name.lower()]
             elif len(self.spec) > 1:
@@ -180,11 +180,11 @@ class Cast(ReadsStructs, DataTransform):
         """Parse text as a number or boolean as Java does, or raise TransformFailed."""
         if target == "boolean":
             if (word := text.lower()) not in ("true", "false"):
-                self._report_loss(f"reads a text that is neither true nor false as false ({what})")
+                self._report_loss(f"casts text to false although it is neither true nor false ({what})")
             return word == "true"
         if bits := INTEGER_BITS.get(target):
             if _INTEGER.fullmatch(text) and wrapped(number := int(text), bits) == number:
                 return number
         elif match := _FLOAT.fullmatch(text.strip(_CONTROLS)):
             return self._converted(float(match[1] or match[2]), target, what)
-        raise TransformFailed(f"{what} is text that is not a number of type {target}")
+        raise TransformFailed(f"{what} is text that cannot be parsed as {target}")

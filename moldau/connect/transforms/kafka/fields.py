@@ -173,7 +173,7 @@ class _RemovesFields(MasksCopies, ReadsStructs, DataTransform):
 
     @abstractmethod
     def _simply_removed(self, names: Collection[str]) -> Collection[str] | None:
-        """Return the log fields that the transform removes, or None if each record needs separate handling."""
+        """Return the fields to remove from a batch of parsed log lines, or None if each line needs its own handling."""
 
     def apply(self, record: Record) -> Record:
         if self._removal.is_on and type(fields := parsed(record.value)) is dict and self._removal.applies_to(fields):
@@ -216,7 +216,7 @@ class _RemovesFields(MasksCopies, ReadsStructs, DataTransform):
         others[0].signs |= self._removal.pair_names(names)
         constants = [value for value in fields.values() if type(value) is str and value]
         if any(not _PLAIN_TEXT.fullmatch(text) for text in constants):
-            raise ValueError("a constant may have a copy")
+            raise ValueError("a constant field may contain a removed value")
         for column in columns:
             column.is_removed = True
             column.constants += constants
@@ -285,7 +285,7 @@ class MaskField(_RemovesFields):
         del topic
         if self._removal.applies_to(fields):
             if self._simply_removed(fields) is None:
-                raise ValueError("parts and keys are masked record by record")
+                raise ValueError("subfields and record keys must be masked record by record")
             self._note_columns(fields, self._names)
         for name in self._names:
             if isinstance(value := fields.get(name), Column):
@@ -307,7 +307,7 @@ class MaskField(_RemovesFields):
                 raise TransformFailed(f"{name} is of type {schema_type or kind.__name__}, which cannot be masked")
             return _EMPTY[kind]
         if self._number is None or kind not in (int, float, Decimal):
-            raise TransformFailed(f"{name} is of type {schema_type or kind.__name__}, unlike the replacement")
+            raise TransformFailed(f"{name} is of type {schema_type or kind.__name__}, but the replacement is not")
         if kind is float or schema_type in ("float", "double"):
             return float32(float(self._number)) if schema_type == "float" else float(self._number)
         return wrapped(int(self._number), INTEGER_BITS.get(schema_type, 64)) if kind is int else self._number

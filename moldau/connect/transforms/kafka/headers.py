@@ -36,7 +36,7 @@ class InsertHeader(Transform):
 
     def apply(self, record: Record) -> Record:
         if self._is_changed:
-            self._report_loss(f"reads value.literal as a number or a time, so the header {self.name} has another text")
+            self._report_loss(f"reads value.literal as a number or a time, so the header {self.name} is reformatted")
         record.headers = [*record.headers, self._header]
         return record
 
@@ -63,7 +63,7 @@ class HeaderFrom(ReadsStructs):
     """
 
     fields = Setting("fields", list[str], doc="The fields to copy or move into headers.")
-    headers = Setting("headers", list[str], doc="The header for each of them.")
+    headers = Setting("headers", list[str], doc="The header for each field.")
     operation = Setting("operation", str, allowed=["move", "copy"], doc="Whether the fields are removed.")
 
     def prepare(self) -> None:

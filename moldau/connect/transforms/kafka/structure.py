@@ -111,7 +111,7 @@ class HoistField(DataTransform):
 
     def with_schema(self, data: Any, schema: Schema) -> tuple[Any, Schema]:
         if data is None and not schema.optional:
-            raise TransformFailed("it is null, although its schema is not optional")
+            raise TransformFailed("the key or value is null, although its schema is not optional")
         return {self._name: data}, self._schemas.get(schema)
 
 
@@ -205,7 +205,7 @@ class SetSchemaMetadata(ReadsStructs):
                 raise TransformFailed("the record has no schema; use a converter that reads one")
             schema = self._inferred.shared(infer_schema(data))  # in Kafka Connect, the source would supply a schema
         if schema.type != "struct":
-            raise TransformFailed(f"it needs a struct, but the schema has the type {schema.type}")
+            raise TransformFailed(f"the transform needs a struct, but the schema has the type {schema.type}")
         if data is not None:
             data = self.read_struct(data, schema)
         if self.on_key:

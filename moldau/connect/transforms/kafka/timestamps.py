@@ -128,7 +128,7 @@ class TimestampConverter(ReadsStructs, DataTransform):
         if not isinstance(value, str):
             raise TransformFailed(f"{what} is a {type(value).__name__}, not a time, text or an integer")
         if not self.pattern:
-            raise TransformFailed(f"{what} is text, so the setting format is needed")
+            raise TransformFailed(f"{what} is text; set `format` to parse it")
         try:
             return self._format.parse(value, self._report_loss)
         except ValueError as error:

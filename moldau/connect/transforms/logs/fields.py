@@ -240,8 +240,8 @@ class RenameFields(Transform):
         "overwrite",
         bool,
         False,
-        doc="Whether to overwrite a field that already has the new name. With false, the record is rejected. But "
-        "a parsed field of a log record is renamed to NAME_ instead.",
+        doc="Whether to overwrite a field that already has the new name. With false, the record is rejected; in log "
+        "records, the existing parsed field becomes NAME_ instead.",
     )
     # A log record may be unrecognizable once its fields are renamed. This flag makes the transform chain remember
     # beforehand which records are log records.
@@ -281,7 +281,7 @@ class RenameFields(Transform):
             fields, value = taken(fields, source)
             if not self.overwrite and path_of(fields, new):
                 if new in COMMON or new not in fields or not may_hold_line(given):
-                    raise TransformFailed(f"{old} cannot become {new}, which exists; overwrite=true replaces it")
+                    raise TransformFailed(f"cannot rename {old}: {new} already exists; overwrite=true replaces it")
                 # Keep both fields instead of failing, because a later parser version may add a field with this name.
                 set_aside(fields, new)
             target = place_for(fields, new)

@@ -98,8 +98,8 @@ class Redact(MasksCopies, LogTransform):
         "fields",
         list[str],
         [],
-        doc="Globs of the only fields to redact. By default all. A value without fields is always searched. In a log "
-        "record, copies of a match are masked in all fields but those of `except`.",
+        doc="Globs of the only fields to redact. By default all. A value without fields is always searched. In log "
+        "records, matched text is also masked in every other field not in `except`.",
     )
     exceptions = Setting("except", list[str], [], doc="Globs of the fields that stay as they are.")
     mode = Setting(
@@ -163,7 +163,7 @@ class Redact(MasksCopies, LogTransform):
             if not keys:
                 return SameKeyRecords(records.topic, self._key(records.key, counts, len(records)), values)
             if keys != [keys[0]] * len(records):
-                raise ValueError("the records no longer have one key")
+                raise ValueError("the records no longer share the same key")
             return SameKeyRecords(records.topic, keys[0], values)
 
     @contextmanager

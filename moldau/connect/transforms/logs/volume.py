@@ -76,9 +76,9 @@ class Sample(LogTransform):
         "rate.field",
         str,
         "sample_rate",
-        doc="The field that says how many records this one stands for, which is 1 if `except` matches. If the "
-        "field already has an integer, it is multiplied, with a warning. Any other value moves to `NAME_`. Only "
-        "structs get the field. If empty, none is added.",
+        doc="The field for the number of records that a kept record represents (1 if `except` matches). An existing "
+        "integer is multiplied, with a warning. Any other value moves to `NAME_`. Only structs get the field. An "
+        "empty name adds no field.",
     )
     most_keys = Setting(
         "max.keys",
@@ -181,8 +181,8 @@ class _Windowed(LogTransform):
         str,
         "record",
         allowed=("record", "worker"),
-        doc="`record` is the field `timestamp` (an epoch time in any unit, a text or a timestamp), or else the "
-        "record's timestamp. `worker` is the current time.",
+        doc="`record` uses the field `timestamp` (an epoch time in any unit, a text or a timestamp), or else the "
+        "record's timestamp. `worker` uses the current time.",
     )
     filters = True
     most_keys = Setting(
@@ -287,8 +287,8 @@ class Deduplicate(_Windowed):
 class Throttle(_Windowed):
     """Lets `limit` records of each key pass in each window, and drops the others. It never delays."""
 
-    limit = Setting("limit", int, least=1, doc="The records of one key that pass in one window.")
-    by = Setting("by", str, None, doc="The key, as an expression such as: namespace, pod. By default all share one.")
+    limit = Setting("limit", int, least=1, doc="How many records per key pass in one window.")
+    by = Setting("by", str, None, doc="The key expression, such as: namespace, pod. By default one shared key.")
     window_ms = Setting("window.ms", int, 1000, least=1, doc="The length of the fixed windows.")
     overflow_topic = Setting(
         "overflow.topic",

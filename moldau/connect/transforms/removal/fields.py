@@ -75,8 +75,8 @@ class MasksCopies(Transform):
         str,
         "auto",
         allowed=("auto", "mask", "keep"),
-        doc="Where the copies of a removed value are masked: in log records (`auto`), in all records (`mask`), or "
-        "nowhere (`keep`).",
+        doc="Where other occurrences of a removed value are masked: in log records (`auto`), in all records "
+        "(`mask`), or nowhere (`keep`).",
     )
     most_values = Setting(
         "copies.max.values",
@@ -173,7 +173,7 @@ class FieldRemoval:
             named = set(filter(is_named, owners(own, is_log=may_repeat)))
             namesake = own.partition(".")[0].rstrip("_")
             if named == {namesake} and namesake in _SOURCE_FIELDS and own.startswith(f"{namesake}_"):
-                doubt = f"is the line's own {namesake}"
+                doubt = f"holds the {namesake} that was parsed from the line"
             elif named:
                 yield name
                 continue
@@ -260,7 +260,7 @@ class FieldRemoval:
                 self._transform.apply(record)
             key = results[0].key if results else records.key
             if any(record.key != key for record in results):
-                raise ValueError("the records no longer have one key")
+                raise ValueError("the records no longer share the same key")
         return SameKeyRecords(records.topic, key, [record.value for record in results])
 
     def apply_to_suspects(self, records: SameKeyRecords, results: list[Any], names: Collection[str]) -> SameKeyRecords:
@@ -332,8 +332,8 @@ class FieldRemoval:
                 continue
             if len(self._field_warnings.logged) < _MOST_WARNINGS:
                 self._field_warnings.warn(
-                    "A transform removes fields of log records, and masks their values in %s too. "
-                    "Set its copies=keep to leave them there, or copies=mask to end this warning.",
+                    "A transform removes fields of log records, and masks their values in %s too. On that transform, "
+                    "set copies=keep to turn this masking off, or copies=mask to silence this warning.",
                     name if name in after else "the name of a field",
                     key=name,
                 )

@@ -175,7 +175,7 @@ class Documents:
         """Return the index or data stream for a topic. `${timestamp}` is not yet replaced."""
         if resources := self._settings.resources:
             if topic not in resources:
-                raise Invalid(f"topic.to.external.resource.mapping does not have the topic {topic}")
+                raise Invalid(f"topic.to.external.resource.mapping has no entry for the topic {topic}")
             return resources[topic]
         name = self._settings.name_format.replace("${topic}", topic).lower()
         name = name[1:] if name.startswith(("-", "_")) else name  # as Confluent's connector does
@@ -188,7 +188,7 @@ class Documents:
             if (time := value.get(field)) is not None:
                 return ISO_TIMESTAMP.format(time) if _is_millis(time) else _iso(time)
         if fields:
-            raise Invalid(f"it has none of the fields in data.stream.timestamp.field={','.join(fields)}")
+            raise Invalid(f"the record has none of the fields in data.stream.timestamp.field={','.join(fields)}")
         return ISO_TIMESTAMP.format(_time(record, value))
 
 
@@ -227,12 +227,12 @@ def _time(record: SinkRecord, value: Mapping[str, Any]) -> int:
 
 def _key_id(key: Any) -> str:
     if key is None or key == "":
-        raise Invalid("it has no key for the document's id; set key.ignore=true")
+        raise Invalid("the record has no key for the document's id; set key.ignore=true")
     if type(key) not in (str, int):
         raise Invalid("its key is not a string or integer; take a field with ExtractField$Key, or set key.ignore=true")
     name = str(key)
     if len(name.encode()) > _ID_BYTES:
-        raise Invalid(f"its key is longer than the {_ID_BYTES} bytes of a document's id")
+        raise Invalid(f"its key is longer than the {_ID_BYTES} bytes allowed for a document's id")
     return name
 
 

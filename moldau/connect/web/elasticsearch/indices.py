@@ -75,7 +75,7 @@ class Indices:
         response = self._request("GET", f"/{name}/_mapping")
         if response.status == HTTPStatus.NOT_FOUND:
             if settings.resources:
-                raise ConnectorTaskFailed(f"{action.index} of topic.to.external.resource.mapping does not exist")
+                raise ConnectorTaskFailed(f"{action.index} does not exist; check topic.to.external.resource.mapping")
             if settings.is_stream:
                 self._report(action, self._create_stream(action.index, mapping))
             else:
@@ -103,8 +103,8 @@ class Indices:
         # Fail here, because sending documents would create an ordinary index instead of a data stream.
         if response.status != HTTPStatus.OK:
             raise ConnectorTaskFailed(
-                f"the data stream {stream} needs an index template with `data_stream`; create one, because "
-                f"{self.endpoint.describe(response)}"
+                f"the data stream {stream} needs an index template with `data_stream`; create one yourself. The "
+                f"sink's attempt failed: {self.endpoint.describe(response)}"
             )
         return self._request("PUT", f"/_data_stream/{name}")
 

@@ -97,7 +97,7 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
         """
         results = bulk_results(response)
         if len(results) != len(items):
-            raise ConnectorTaskFailed(f"{self.endpoint.describe(response)}; that is no bulk response: check the URL")
+            raise ConnectorTaskFailed(f"{self.endpoint.describe(response)}; expected a bulk response: check the URL")
         verdicts = [verdict_of(item.route.kind, result) for item, result in zip(items, results, strict=True)]
         if Verdict.SETUP in verdicts:
             first = verdicts.index(Verdict.SETUP)
@@ -180,14 +180,15 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
             item,
         )
         if self.skips_bad_records:
-            item.reject(item.index, f"it is in the failure store of {item.route.index}, which has the reason")
+            item.reject(item.index, f"the document is in the failure store of {item.route.index}; see the reason there")
 
     def _count_conflict(self, item: Item) -> None:
         self.counts["version_conflicts"] += 1
         if item.route.kind != "create" and not self.version_header:
             self._remind(
-                "%s: the index has a higher version than %s and keeps it. That is normal after a restart. If the topic "
-                "was created again or got more partitions, set external.version.enable=false and reset the offsets",
+                "%s: the index has a higher version than %s, so the record is skipped. This is normal after a "
+                "restart. If the topic was recreated or got more partitions, set external.version.enable=false and "
+                "reset the offsets",
                 item,
             )
 

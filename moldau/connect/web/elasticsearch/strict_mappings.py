@@ -34,7 +34,7 @@ _CONFLICTING_FIELD = re.compile(
 )
 # Parent names are included, because a field such as `log.level` can also conflict with the mapping of `log`.
 _KEPT_NAMES = REPEATED_FIELDS | {field.partition(".")[0] for field in REPEATED_FIELDS}
-_RENAMES = "%s: the index %s has another type for the field %s, so values of log records that do not fit are in %s_"
+_RENAMES = "%s: the index %s has another type for the field %s, so values that do not fit are stored in %s_"
 _ROOT = "_doc"
 _RETRY_S = 60.0  # Rejected fields are forgotten after this time, because a user may have added them to the mapping.
 _FIELDS_MAX = 10_000
@@ -58,7 +58,7 @@ class StrictMappings:
         self._reminders = LogLimiter(logging.getLogger("moldau.connect"), interval_ms=60_000)
         self._size = 0
         self._expires_s = 0.0
-        self._warnings = OmissionWarnings("add it to the mapping, which is strict")
+        self._warnings = OmissionWarnings("add it to the index's strict mapping")
         self._conflicts = OmissionWarnings("rename the field, or change the mapping", "cannot store some values of")
 
     def learn(self, payload: bytes, action: Action, result: Result) -> bytes | None:

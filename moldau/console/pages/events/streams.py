@@ -50,7 +50,7 @@ def _display(context: PageContext, topic: TopicDescription) -> EventDisplay:
     """
     mask = context.options.masking.of(topic.name)
     if mask.key:
-        raise PageError(f"The keys of {topic.name} are masked, and they name its streams. Use its Messages tab.", 403)
+        raise PageError(f"The keys of {topic.name} are masked, so its streams are hidden. Use its Messages tab.", 403)
     return EventDisplay(topic.name, mask)
 
 

@@ -23,7 +23,7 @@ def _selected_topics(context: PageContext) -> list[TopicDescription]:
     topics = [known[name] for name in dict.fromkeys(context.lists.get("topic", ())) if name in known]
     topics = [topic for topic in topics if "DELETE" in topic.may and not topic.internal]
     if not topics:
-        raise PageError("Select topics first: those that you may delete have a checkbox.")
+        raise PageError("Select topics first. Only topics that you may delete have a checkbox.")
     return topics
 
 

@@ -173,7 +173,7 @@ def _configs(form: Mapping[str, str]) -> dict[str, str]:
     if empty := [name for name, value in further.items() if not value]:
         raise PageError(f"Further settings: {empty[0][:80]} has no value. Write NAME=VALUE.")
     if configs["retention.ms"] and further.get("retention.ms", configs["retention.ms"]) != configs["retention.ms"]:
-        raise PageError("Retention and retention.ms in the further settings differ. Remove one of them.")
+        raise PageError("The Retention field conflicts with retention.ms in the further settings. Remove one of them.")
     return {name: value for name, value in (configs | further).items() if value}
 
 

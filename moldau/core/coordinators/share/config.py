@@ -99,7 +99,7 @@ class ShareConfig:
         "moldau.share.partition.fetch.max.bytes",
         4 * MIB,
         at_least=1,
-        doc="The most that one ShareFetch reads from a partition. A larger batch is read alone.",
+        doc="The most bytes that one ShareFetch reads per partition. A larger batch is read alone.",
     )
     state_timeout_ms: int = int32_option(
         "moldau.share.state.timeout.ms",

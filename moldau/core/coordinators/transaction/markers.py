@@ -131,7 +131,7 @@ class TxnMarkerSender:
         if self._ends.get(name) is not end:
             return
         if error is ErrorCode.INVALID_PRODUCER_EPOCH:
-            log.warning("%s-%d rejected the transaction marker of %s: it has a newer producer epoch", *where, name)
+            log.warning("%s-%d rejected the transaction marker of %s: the marker's producer epoch is old", *where, name)
         # Retry after any other error, unless the topic was deleted and so needs no marker.
         elif error is not ErrorCode.NONE and error is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
             end.failed.append(where)

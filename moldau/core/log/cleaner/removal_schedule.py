@@ -84,7 +84,7 @@ def removal_job(log: PartitionLog, job: CleanerJob) -> CleanerJob:
     """
     runs = [] if log.stream_index is None else log.stream_index.committed_runs(job.upto)
     if not runs:
-        raise InvariantBroken(f"{log.directory} is cleaned without its stream index")
+        raise InvariantBroken(f"{log.directory} cannot be cleaned without its stream index")
     # Do not merge segments under time-based retention: old records would expire later if merged with newer records.
     merged_bytes = min(job.segment_bytes, MERGED_BYTES_MAX) if log.config.retention_ms < 0 else 0
     return replace(

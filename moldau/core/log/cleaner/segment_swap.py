@@ -77,7 +77,7 @@ class SegmentSwap:
         """Return the reason why the segments cannot be replaced now, or None if they can."""
         log, old = self._log, self._old
         if self._deleter.holds:
-            return "a backup is using the files; the next round compacts them"
+            return "a backup is using the files; they will be compacted later"
         if log.offline or log.deleted:
             return "its log is offline or deleted"
         segments = log.segments
@@ -147,7 +147,7 @@ def complete_interrupted_swaps(files: Files, directory: str) -> None:
         files.unlink(f"{directory}/{segment_file(base, suffix)}{SWAP_SUFFIX}")
     for base in [base for base, suffix in kept if suffix == LOG_SUFFIX]:
         end = _end_of(files, f"{directory}/{segment_file(base, LOG_SUFFIX)}{SWAP_SUFFIX}", base)
-        logger.info("%s: the cleaned segment at %d replaces those below %d", directory, base, end)
+        logger.info("%s: the cleaned segment at %d replaces the old segments up to offset %d", directory, base, end)
         for name in files.list(directory):
             parsed = parse_segment_file(name)
             if parsed is not None and base <= parsed[0] < end and parsed[1] != SNAPSHOT_SUFFIX:

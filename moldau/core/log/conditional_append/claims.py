@@ -139,7 +139,7 @@ def _read_headers(data: bytes, position: int, stored: bool) -> tuple[tuple[int, 
     """
     count, position = read_zigzag(data, position)
     if count < 0:
-        raise CorruptData("a record cannot hold so many headers")
+        raise CorruptData("a record declares an impossible number of headers")
     version, id, problem = 0, b"", ""
     checks: list[tuple[bytes, int]] = []
     for _ in range(count):
@@ -147,7 +147,7 @@ def _read_headers(data: bytes, position: int, stored: bool) -> tuple[tuple[int, 
         if size > ONE_BYTE or size & 1:
             size, position = read_zigzag(data, position)
             if size < 0:
-                raise CorruptData("a record header without a key")
+                raise CorruptData("a record header has no key")
         else:
             size >>= 1
             position += 1

@@ -213,8 +213,8 @@ class VersionIndexStore:
             index.start_offset = log.earliest_offset
             if self.offset < log.earliest_offset:
                 logger.warning(
-                    "%s: offsets %d to %d were deleted before this replica indexed them. As the leader, it may report "
-                    "outdated versions for streams with no later records. Prefer a leader without this warning",
+                    "%s: offsets %d to %d were deleted before this replica indexed them. If it leads, it may report "
+                    "outdated versions for streams that end in that range. Prefer a leader without this warning",
                     *(log.directory, self.offset, log.earliest_offset - 1),
                 )
                 self.offset = log.earliest_offset

@@ -81,7 +81,7 @@ def _open(log: PartitionLog, path: str, span: tuple[int, int], memory: IndexMemo
         if (run.scope.begin, run.scope.end) == span and _matches(log, run.scope):
             file.retain()
             return run
-        logger.info("%s does not match the log, and is rebuilt from it", path)
+        logger.info("%s does not match the log, and is rebuilt from the log", path)
     except DamagedIndex as error:
         logger.warning("a part of the stream index is rebuilt from the log: %s", error)
     finally:

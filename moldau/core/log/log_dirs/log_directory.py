@@ -497,7 +497,7 @@ class LogDirectory:
             return
         target = f"{self.path}/{file_names.stray_directory(log.topic, log.partition, self.random(16))}"
         self.files.rename(log.directory, target)
-        logger.warning("%s is not in the metadata: its directory is now %s", log.directory, target)
+        logger.warning("%s is not in the metadata: its directory was renamed to %s", log.directory, target)
 
     def _truncate(self, log: PartitionLog, offset: int) -> None:
         """Truncate the files of `log` at `offset`, and reload its state from what remains. This blocks."""

@@ -150,4 +150,4 @@ def _finish_move(files: Files, path: str, key: Key, roots: Sequence[str], listin
         listing.keys.append(key)
     else:
         listing.undecided.append(key)
-        logger.warning("ignoring %s until all log directories are available: it may have moved", path)
+        logger.warning("ignoring %s until all log directories are available: the partition may have moved", path)

@@ -96,7 +96,7 @@ class AbortCheck:
         """Return a message if the transaction index contradicts `marker` in a way that would mislead a consumer."""
         at = bisect_left(self._marker_offsets, marker.since)
         if at < len(self._marker_offsets) and self._marker_offsets[at] < marker.offset:
-            return f"the transaction index names an abort at offset {self._marker_offsets[at]}, which has no marker"
+            return f"the transaction index lists an abort at offset {self._marker_offsets[at]}, but the log has none"
         entry = self._by_marker.get(marker.offset)
         if entry is not None and entry.producer_id != marker.producer_id:
             return f"the transaction index has the wrong producer for offset {marker.offset}"
@@ -109,5 +109,5 @@ class AbortCheck:
         spans = self._hidden.get(marker.producer_id, [])
         at = bisect_left(spans, marker.first_offset, key=itemgetter(0))
         if at < len(spans) and spans[at][1] < marker.offset:
-            return f"the transaction index hides the transaction that was committed at offset {marker.offset}"
+            return f"the transaction index lists a committed transaction as aborted, at offset {marker.offset}"
         return None

@@ -64,7 +64,7 @@ def decode_offsets(content: bytes) -> dict[tuple[str, int], int]:
     try:
         return {(topic, int(partition)): int(offset) for topic, partition, offset in decode_lines(content)}
     except ValueError as error:
-        raise CorruptData("a line of an offset checkpoint is not: topic partition offset") from error
+        raise CorruptData("a line of an offset checkpoint is not TOPIC PARTITION OFFSET") from error
 
 
 def encode_epochs(entries: Iterable[tuple[int, int]]) -> bytes:
@@ -77,7 +77,7 @@ def decode_epochs(content: bytes) -> list[tuple[int, int]]:
     try:
         return [(int(epoch), int(start)) for epoch, start in decode_lines(content)]
     except ValueError as error:
-        raise CorruptData("a line of a leader epoch checkpoint is not: epoch offset") from error
+        raise CorruptData("a line of a leader epoch checkpoint is not EPOCH OFFSET") from error
 
 
 def encode_partition_metadata(topic_id: bytes) -> bytes:

@@ -44,9 +44,9 @@ class HeaderCheck:
         batch, because the batch after it then has a lower offset.
         """
         if self._gap_start is not None:
-            reason = f"its last batch does not continue at offset {self._gap_start}"
+            reason = f"its last batch does not start at the expected offset {self._gap_start}"
             return Damage(DamageKind.TAIL, self._gap_start, end_offset, reason)
         if self._epoch_drop is not None:
-            reason = f"the leader epoch goes back at offset {self._epoch_drop}"
+            reason = f"the leader epoch decreases at offset {self._epoch_drop}"
             return Damage(DamageKind.TAIL, self._epoch_drop, end_offset, reason)
         return None

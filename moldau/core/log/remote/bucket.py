@@ -144,8 +144,8 @@ class Bucket:
         if writer.has_seen_claim and (claim is None or (claim.cluster_id == writer.cluster_id and not claim.confirmed)):
             token = f"new-{crc32c(writer.takeover.encode()):08x}" if claim is None else claim.token
             raise RemoteError(
-                f"this store lacks the {CLAIM} that the controller has seen. Check that {URL} is the same on all "
-                f"nodes, and that a folder is mounted and shared. To use this store anyway, run {takeover_hint(token)}"
+                f"this store lacks the {CLAIM} that the controller has seen. Check that all nodes have the same "
+                f"{URL}, and share any file:// folder. To use this store anyway, run {takeover_hint(token)}"
             )
         return claim, None if stored is None else stored.version
 
@@ -236,7 +236,7 @@ class Bucket:
         stored = self.store.get(path := f"{folder}/{name}")
         if stored is None:
             if self.store.get(CLAIM) is None:
-                raise RemoteError(f"this store has no {CLAIM}. Check {URL}, and that a folder is mounted")
+                raise RemoteError(f"this store has no {CLAIM}. Check {URL}; a file:// folder must be mounted")
             raise DamagedObject(f"the object {path} is missing")
         self.transferred(len(stored.content))
         try:
@@ -289,8 +289,8 @@ def _with_key_check(claim: Claim, ring: KeyRing) -> Claim:
         ring.cipher(known)
     except ValueError:
         raise NotOwner(
-            f"this node's key {name} differs from the one that the objects were encrypted with: copy {KEYS} or "
-            f"{KEY_FILE} from another node. A new key needs a new name"
+            f"this node's key {name} differs from the key that encrypted the objects: copy {KEYS} or {KEY_FILE} from "
+            "another node. To add a new key, give it a new name"
         ) from None
     return replace(claim, encrypted=True)
 
@@ -302,9 +302,9 @@ def _require_owner(claim: Claim, writer: Writer, *, lacks_keys: bool) -> None:
         if claim.cluster_id != writer.cluster_id or writer.is_restored or claim.replaces != writer.takeover:
             why += " and only if the cluster that has written them is gone,"
     elif claim.cluster_id != writer.cluster_id:
-        why = f"the prefix belongs to cluster {claim.cluster_id}. Choose another one or, if that cluster is gone,"
+        why = f"the prefix belongs to cluster {claim.cluster_id}. Choose another prefix. If that cluster is gone,"
     elif writer.is_restored:
-        why = "this cluster was restored from a backup or snapshot, so it only reads. If the original is gone,"
+        why = "this cluster was restored from a backup or snapshot, so it may not upload. If the original is gone,"
     elif claim.replaces != writer.takeover:
         why = "another copy of this cluster has taken the prefix over. If that copy is gone,"
     else:

@@ -169,8 +169,8 @@ class RemoteConfig:
         60_000,
         at_least=1,
         update=CLUSTER_WIDE,
-        doc="How often the cluster writes a timestamp to its prefix. A cluster that starts from a disk snapshot "
-        "detects this if the original cluster has written two timestamps since the snapshot.",
+        doc="How often the cluster writes a timestamp to its prefix. A cluster recognizes that it started from a "
+        "disk snapshot if the original has since written two timestamps.",
     )
     cache_directory: str = option(
         "moldau.remote.cache.dir",

@@ -131,9 +131,7 @@ class UnverifiedRange(NamedTuple):
                 problem = f"offset {header[BASE_OFFSET]} is in a segment that ends below {self.limit}"
                 break
             if header[LEADER_EPOCH] > proof.epoch_max:
-                problem = (
-                    f"offset {header[BASE_OFFSET]} has the leader epoch {header[LEADER_EPOCH]}, which has not begun"
-                )
+                problem = f"offset {header[BASE_OFFSET]} has the leader epoch {header[LEADER_EPOCH]}, which is too high"
                 break
             if header[ATTRIBUTES] & TRANSACTIONAL and proof.outcomes is None:
                 proof.outcomes = SegmentVerification(proof.below, proof.on_broken)

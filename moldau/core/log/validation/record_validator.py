@@ -198,7 +198,7 @@ class _RecordChecker:
     def read(self, data: bytes, count: int) -> bool:
         """Check the records and return whether their offsets are consecutive."""
         if count * _LEAST_RECORD > len(data):
-            raise CorruptData("a batch cannot hold so many records")
+            raise CorruptData("a batch declares an impossible number of records")
         position, in_order = 0, True
         for number in range(count):
             length, position = read_zigzag(data, position)
@@ -257,11 +257,11 @@ def _check_headers(data: bytes, position: int, stop: int) -> None:
     """Raise CorruptData if the record headers at `position` are malformed or do not end at `stop`."""
     count, position = read_zigzag(data, position)
     if count < 0 or count > stop - position:
-        raise CorruptData("a record cannot hold so many headers")
+        raise CorruptData("a record declares an impossible number of headers")
     for _ in range(count):
         size, position = read_zigzag(data, position)
         if size < 0:
-            raise CorruptData("a record header without a key")
+            raise CorruptData("a record header has no key")
         size, position = read_zigzag(data, position + size)
         position += max(size, 0)
     if position != stop:

@@ -149,7 +149,7 @@ class SyncRounds:
         try:
             self._borrow(wanted)
         except OSError as error:
-            logger.warning("%s: the sync is postponed, a file cannot be opened: %s", self._root, error)
+            logger.warning("%s: the sync is postponed because a file cannot be opened: %s", self._root, error)
             return
         self._wanted = later
         self._running_bytes, self._new_bytes = self._new_bytes, 0

@@ -161,7 +161,7 @@ def _replay_register(draft: MetadataDelta, record: RegisterBrokerRecord) -> None
 def _registered_broker(draft: MetadataDelta, broker_id: int, epoch: int) -> BrokerImage:
     broker = draft.brokers.get(broker_id)
     if broker is None or broker.epoch != epoch:
-        raise CorruptData(f"metadata changes broker {broker_id} in epoch {epoch}, which is not registered")
+        raise CorruptData(f"metadata changes broker {broker_id}, but the broker is not registered in epoch {epoch}")
     return broker
 
 

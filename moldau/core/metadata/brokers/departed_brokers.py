@@ -65,7 +65,7 @@ def return_problem(image: MetadataImage, request: BrokerRegistrationRequest) -> 
     departed = _items(image, str(request.broker_id), DIRECTORIES)
     if request.rejoins or all(uuid_text(directory) not in departed for directory in request.log_dirs):
         return None
-    return Refusal(ErrorCode.BROKER_ID_NOT_REGISTERED, "It was removed with `moldau cluster leave`.")
+    return Refusal(ErrorCode.BROKER_ID_NOT_REGISTERED, "The node was removed with `moldau cluster leave`.")
 
 
 def registration_records(image: MetadataImage, request: BrokerRegistrationRequest) -> list[ConfigRecord]:

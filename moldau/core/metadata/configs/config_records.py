@@ -45,7 +45,7 @@ def topic_config_problem(settings: Mapping[str, str]) -> str | None:
             f"max.compaction.lag.ms ({config.max_compaction_lag_ms})"
         )
     if config.conditional and "compact" in config.cleanup_policy:
-        return "moldau.append.condition=key-version needs all records of a key: cleanup.policy cannot have compact"
+        return "moldau.append.condition=key-version needs all records of a key: cleanup.policy cannot include compact"
     return None
 
 

@@ -63,9 +63,9 @@ def creation_problem(
         return f"{RESTORE_ID} needs {ENABLE}=true" if origin(settings) else None
     if RESTORE_ID in settings and topic_folder(name, b"", settings) in image.config(*DELETIONS):
         return (
-            "That topic was deleted, and its objects keep being purged until moldau.remote.storage.purge.ms has "
-            "passed. After that, put the objects back and restore the topic. "
-            f"For an empty topic, leave out {RESTORE_ID} and {RESTORE_EPOCH}."
+            "That topic was deleted, and its remote objects keep being purged until moldau.remote.storage.purge.ms "
+            "has passed. After that, copy the objects back into the store and restore the topic. To create an empty "
+            f"topic instead, leave out {RESTORE_ID} and {RESTORE_EPOCH}."
         )
     return cluster_problem(image) or _topic_problem(name, parse(LogConfig, settings, defaults))
 
@@ -89,7 +89,7 @@ def change_problem(image: MetadataImage, name: str, after: Mapping[str, str], de
     if not is_tiered(before):
         if topic_folder(name, image.topics_by_name[name].id, after) in image.config(*DELETIONS):
             return (
-                "Its earlier remote segments are still being deleted: try again after moldau.remote.storage.purge.ms."
+                "The topic's old remote segments are still being deleted: retry after moldau.remote.storage.purge.ms."
             )
         if problem := cluster_problem(image):
             return problem
@@ -104,8 +104,8 @@ def cluster_problem(image: MetadataImage) -> str | None:
     lacking = [broker for _, broker in sorted(image.brokers.items()) if REMOTE_STORAGE_VERSION not in broker.features]
     if foreign := [str(broker.id) for broker in lacking if not is_moldau_broker(broker)]:
         return (
-            f"Tiered storage needs Moldau on every node, but broker {', '.join(foreign[:NAMED])} runs Apache Kafka, "
-            "which keeps remote segments in another format. Finish the migration first (docs/migration.md)."
+            f"Tiered storage needs Moldau on every node, but broker {', '.join(foreign[:NAMED])} runs Apache Kafka. "
+            "Finish the migration first (docs/migration.md)."
         )
     if len(lacking) == len(image.brokers):  # use Kafka's message if no broker has tiered storage
         return (

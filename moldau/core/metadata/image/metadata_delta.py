@@ -68,7 +68,7 @@ class TopicDelta:
         partitions: list[PartitionImage] = []
         for index, partition in enumerate(self.partitions):
             if partition is None:
-                raise CorruptData(f"metadata has no partition {index} of topic {self.name}, but later ones")
+                raise CorruptData(f"metadata has no partition {index} of topic {self.name}, but has later partitions")
             partitions.append(partition)
         return TopicImage(self.name, self.id, tuple(partitions))
 
@@ -101,7 +101,7 @@ class MetadataDelta:
         if topic is None:
             closed = self._topics.get(id)
             if closed is None:
-                raise CorruptData(f"metadata changes a topic that is not there: {id.hex()}")
+                raise CorruptData(f"metadata changes a topic that does not exist: {id.hex()}")
             topic = self._open[id] = TopicDelta(closed.name, id, list(closed.partitions))
         return topic
 
@@ -109,7 +109,7 @@ class MetadataDelta:
         """Return the id of the named topic. Raise CorruptData if it does not exist."""
         topic = next((topic for topic in self._open.values() if topic.name == name), None) or self._names.get(name)
         if topic is None:
-            raise CorruptData(f"metadata changes a topic that is not there: {name}")
+            raise CorruptData(f"metadata changes a topic that does not exist: {name}")
         return topic.id
 
     def topic_ids(self) -> list[bytes]:

@@ -210,8 +210,8 @@ class LogComparisons:
         if now_ms < wait.deadline_ms:
             return True
         log.warning(
-            "%s-%d: broker %s did not return within %d ms (%s). Broker %d %s and now leads: if "
-            "only the absent replicas have some records, those records may be lost",
+            "%s-%d: broker %s did not return within %d ms (%s). Broker %d %s and now leads: records that exist only "
+            "on the absent replicas may be lost",
             *(topic.name, index, awaited, self._wait_ms, WAIT_CONFIG, comparison.leader, why),
         )
         return False

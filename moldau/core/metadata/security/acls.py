@@ -137,7 +137,7 @@ def _replay_entry(draft: MetadataDelta, record: AccessControlEntryRecord) -> Non
 
 def _replay_removal(draft: MetadataDelta, record: RemoveAccessControlEntryRecord) -> None:
     if draft.acls.discard(record.id) is None:
-        raise CorruptData(f"metadata removes an ACL that is not there: {record.id.hex()}")
+        raise CorruptData(f"metadata removes an ACL that does not exist: {record.id.hex()}")
 
 
 REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {

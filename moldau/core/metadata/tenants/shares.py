@@ -45,7 +45,7 @@ def _topic_problem(image: MetadataImage, reader: str, topic: str) -> str | None:
         return f"Topic {topic} belongs to tenant {reader} itself."
     name = topic.removeprefix(owner.prefix)
     if name in owner.shares:
-        return f"Tenant {owner.name} only reads {name}: share the original, {owner.shares[name]}."
+        return f"Tenant {owner.name} does not own {name}: share the original, {owner.shares[name]}."
     return None if topic in image.topics_by_name else f"Tenant {owner.name} has no topic {name}."
 
 

@@ -120,7 +120,7 @@ def _creation_problem(image: MetadataImage, name: str, id: str, voters: Collecti
         return Refusal(ErrorCode.DUPLICATE_RESOURCE, f"Tenant {name} already exists.")
     if nodes := _nodes_without_tenants(image, voters):
         text = (
-            "Tenants need an authorizer and a release of Moldau that supports them on every node. These nodes have no "
+            "Tenants need an authorizer and a Moldau release with tenants on every node. These nodes have no "
             "authorizer.class.name, run Apache Kafka or an earlier release, or have not registered yet: "
             f"{some_of(nodes)}. Restart them with an authorizer, upgrade them, or remove them first."
         )

@@ -38,11 +38,11 @@ def constraint_hint(image: MetadataImage, settings: Iterable[str]) -> str:
     """Return a note for a "too few brokers" error if Kafka's brokers cannot host these configs."""
     keys = moldau_configs(settings)
     others = keys and any(not is_moldau_broker(broker) for broker in image.brokers.values())
-    return f" Apache Kafka's brokers do not know {keys[0]}." if others else ""
+    return f" Apache Kafka's brokers do not support {keys[0]}." if others else ""
 
 
 def constraint_problem(image: MetadataImage, settings: Mapping[str, str], replicas: Iterable[int]) -> str | None:
     """Return why these brokers cannot host a topic with these configs, or None if they can."""
     keys = moldau_configs(settings)
     others = [id for id in replicas if keys and id in image.brokers and not is_moldau_broker(image.brokers[id])]
-    return f"Broker {others[0]} runs Apache Kafka, which does not know {keys[0]}" if others else None
+    return f"Broker {others[0]} runs Apache Kafka and does not support {keys[0]}" if others else None

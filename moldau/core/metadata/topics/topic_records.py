@@ -115,7 +115,7 @@ def _replay_partition(draft: MetadataDelta, record: PartitionRecord) -> None:
     partitions = draft.topic(record.topic_id).partitions
     index = record.partition_id
     if not 0 <= index < OPERATIONS_MAX + len(partitions):
-        raise CorruptData(f"metadata creates partition {index} of a topic with {len(partitions)}")
+        raise CorruptData(f"metadata creates partition {index} of a topic with only {len(partitions)} partitions")
     if index >= len(partitions):
         partitions.extend([None] * (index + 1 - len(partitions)))
     directories = record.directories or [MIGRATING_DIRECTORY] * len(record.replicas)

@@ -34,7 +34,7 @@ def restore_folder(source: str, paths: Sequence[str], metadata_path: str) -> Bac
     """Restore a backup folder into empty log directories. Raise StorageError or OSError on failure."""
     backups = [name for name in os.listdir(source) if os.path.exists(f"{source}/{name}/{MANIFEST}")]
     if backups:
-        raise StorageError(f"{source} holds {len(backups)} backups: name one. The last is {source}/{max(backups)}")
+        raise StorageError(f"{source} holds {len(backups)} backups: choose one. The last is {source}/{max(backups)}")
     manifest = _read(f"{source}/{MANIFEST}", source)
     places = _destinations(manifest, paths, metadata_path)
     with _all_or_nothing(paths):
@@ -138,7 +138,7 @@ def _read(path: str, source: str) -> BackupManifest:
     except ValueError as error:
         raise StorageError(f"{MANIFEST} of {source} is not usable: {error}") from error
     if manifest.format != 1:
-        raise StorageError(f"{source} has format {manifest.format}, this version reads only 1: use a newer version")
+        raise StorageError(f"{source} has format {manifest.format}, but this version reads only 1: use a newer version")
     return manifest
 
 

@@ -55,9 +55,9 @@ class FolderTarget:
         self._made = not os.path.isdir(path)
         names = [] if self._made else os.listdir(path)
         if MANIFEST in names:
-            raise StorageError(f"{path} has a backup already: name a new folder")
+            raise StorageError(f"{path} has a backup already: choose a new folder")
         if names:
-            raise StorageError(f"{path} is not empty: name a new folder, or delete it if it holds a failed backup")
+            raise StorageError(f"{path} is not empty: choose a new folder, or delete it if it holds a failed backup")
         try:
             os.makedirs(path, mode=0o700, exist_ok=True)
         except OSError as error:

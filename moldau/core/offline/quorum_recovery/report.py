@@ -23,14 +23,14 @@ def refusal(me: ReplicaKey, stored: StoredLog, peers: Sequence[Peer]) -> str | N
             "majority was lost only seconds ago, try again"
         )
     if peer := by_state.get(PeerState.UNKNOWN):
-        return f"{peer} runs, but cannot be asked ({peer.detail}): use all of this node's settings, or stop that node"
+        return f"{peer} is up, but cannot be queried ({peer.detail}): pass this node's full settings, or stop that node"
     voters = {peer.id for peer in peers if peer.votes} | ({me.id} if stored.voters.includes(me) else set())
     if stored.voters.is_majority(voters):
         return f"nodes {_listed(voters)} are a majority of the voters, so nothing needs recovery: start this node"
     if peer := by_state.get(PeerState.AHEAD):
         return (
-            f"{peer} has a longer metadata log. Stop it and run this command there. If it is only a broker, copy its "
-            "meta.properties and __cluster_metadata-0 into a local directory, and pass it with --metadata-from"
+            f"{peer} has a longer metadata log. Stop that node and run this command there. If it is only a broker, "
+            "copy its meta.properties and __cluster_metadata-0 here, and pass their directory with --metadata-from"
         )
     return None
 
@@ -44,7 +44,7 @@ def report(me: ReplicaKey, stored: StoredLog, peers: Sequence[Peer]) -> list[str
     return [
         f"Node {me.id} becomes the only voter of cluster {stored.meta.cluster_id}, "
         f"in place of nodes {_listed(stored.voters.ids)}.",
-        *([f"The metadata log comes from node {supplier}, which counts as surviving."] if supplier != me.id else []),
+        *([f"The metadata log comes from node {supplier}, so that node is not lost."] if supplier != me.id else []),
         *(f"No response from {peer}: {peer.detail}." for peer in silent),
         "If one of those nodes still has its disk, start it and run this command again. If any of them is",
         "running but unreachable from here, stop it first: otherwise there will be two clusters.",
@@ -89,7 +89,7 @@ def _record_losses(stored: StoredLog, absent: Collection[int]) -> Iterator[str]:
         yield "- The newest records of these partitions, whose in-sync replicas are all on nodes that do not respond."
         yield "  They have no leader until such a node returns, or you run `moldau cluster elect --unclean`:"
         yield from (f"    {name}: {_listed(indexes)}" for name, indexes in stale.items())
-    yield "- The newest records of any partition whose surviving replicas left the ISR after that offset."
+    yield "- The newest records of any partition whose surviving replicas left the ISR after the metadata offset above."
     if not gone and not stale:
         yield "  At that offset, every partition had an in-sync replica on a surviving node."
 

@@ -85,10 +85,10 @@ class StoppedNode:
         if CONTROLLER not in self._configs.broker.process_roles or not self._nodes.endpoints:
             raise ConfigError(
                 f"node {self.key.id} needs the controller role and a controller listener: pass the same options as to "
-                "`moldau serve`, or add the role and the listener if no controller has survived"
+                "`moldau serve`. If no controller has survived, add the role and the listener"
             )
         if self.has_missed_recovery:
-            raise StorageError("the quorum was already recovered from another node: start this one, or use --rejoin")
+            raise StorageError("the quorum was already recovered from another node: start this node, or use --rejoin")
         source = own if other_path is None else read_log(self._files, os.path.abspath(other_path), self._nodes.voters)
         if source.meta.cluster_id != own.meta.cluster_id:
             raise StorageError(f"{source.path} belongs to cluster {source.meta.cluster_id}, not {own.meta.cluster_id}")

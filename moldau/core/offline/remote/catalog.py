@@ -119,7 +119,7 @@ def _load(bucket: Bucket, partitions_max: int, path: str) -> Manifest | str | No
     except DamagedObject as error:
         return str(error)
     if stored is not None and (count := stored.manifest.partitions) > partitions_max:
-        return f"{path}/{MANIFEST} names {count} partitions, far more than the store has: restore an earlier version"
+        return f"{path}/{MANIFEST} lists {count} partitions, far more than the store has: restore an earlier version"
     return None if stored is None else stored.manifest
 
 

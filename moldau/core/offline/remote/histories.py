@@ -68,7 +68,7 @@ def kept_histories(bucket: Bucket, topic: StoredTopic) -> list[History]:
             try:
                 segment = _lost_segment(bucket, path, name)
             except DamagedObject:
-                problem = f"{path}/{name} is damaged, or its key was in a manifest that is lost"
+                problem = f"{path}/{name} is damaged, or its encryption key was lost with a manifest"
                 history(writer[0], 1).problems.setdefault(partition, []).append(problem)
                 continue
             rank = 1

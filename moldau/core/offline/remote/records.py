@@ -60,8 +60,8 @@ def kept_records(
         yield records
     if uncompared:
         warn(
-            f"partition {partition}: the log may have the printed records at offsets {uncompared.start} to "
-            f"{uncompared.stop - 1} too, but has not uploaded these offsets yet. Check for duplicates before producing"
+            f"partition {partition}: the printed records at offsets {uncompared.start} to {uncompared.stop - 1} may "
+            "also be in the broker's local log. Check for duplicates before producing them again"
         )
 
 

@@ -185,7 +185,7 @@ def test_a_function_changes_each_piece_of_a_line_above_the_limit_and_the_first_d
 
 def test_a_function_that_drops_a_later_piece_is_warned_of(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     sent(tmp_path, long_lines("text", 20_000), IN_PIECES, settings_of(f"{MINE}only_errors", {}))
-    assert caplog.text.count("but dropped a later one") == 1
+    assert caplog.text.count("but dropped a later piece") == 1
 
 
 def test_a_removal_with_a_predicate_reaches_the_later_pieces(tmp_path: Path) -> None:

@@ -277,7 +277,7 @@ def test_the_wait_for_an_idle_partition_is_reported_and_bounded(
 ) -> None:
     topics = with_partitions(sqlite, 2, {"moldau.reread.wait.records": "1"})
     assert topics.apply(*rows(1), snapshot(2, 3)[1], marked(change("c", 4), "read", 2)) == [1, 3, 4]
-    assert "until it has all 2 records of a snapshot, and has 1" in caplog.text
+    assert "it needs all 2 records of a snapshot, and has 1" in caplog.text
     assert key_tables(sqlite)
     topics.apply(marked(change("c", 5), "read", 2))
     assert (topics.counts["unfinished_removals"], key_tables(sqlite)) == (1, [])

@@ -267,4 +267,4 @@ def test_key_fields_that_leave_out_a_part_of_the_source_key_get_a_warning(target
     copy.put(change({"id": 1, "tenant": 1}))
     assert "leaves out" not in caplog.text
     copy.put(change({"id": 1, "tenant": 2}, key=["id", "tenant"]))
-    assert "also has tenant, which primary.key.fields leaves out" in caplog.text
+    assert "also has tenant, but primary.key.fields leaves out" in caplog.text

@@ -51,7 +51,7 @@ def test_a_line_s_own_field_is_no_part_of_its_namesake(kind: str, setting: str, 
     value = log("", file="/a.log", stock=1, **own)
     for result in on_each_path([(kind, {setting: "file,message,stock"})], value):
         assert own.items() <= result.items()
-    assert "file_ is the line's own file" in caplog.text
+    assert "file_ holds the file that was parsed from the line" in caplog.text
 
 
 def test_a_numbered_column_stays_with_a_warning(caplog: pytest.LogCaptureFixture) -> None:

@@ -115,7 +115,7 @@ def test_a_record_that_is_gone_or_aborted_says_so(full: Full) -> None:
     for (status, text), expected, *phrases in (
         (page(0), 404, "was deleted, by retention or on request", "Go to offset 1"),
         (page(2), 200, "aborted transaction", "undone"),
-        (page(3), 404, "compaction removed it", "Go to offset 2 Go to offset 4"),
+        (page(3), 404, "compaction removed the record", "Go to offset 2 Go to offset 4"),
         (page(4), 200, "still open", "pending"),
         (page(9), 404, "its next record gets offset 5"),
         (page(0, partition=3), 404, "gaps has no partition 3"),

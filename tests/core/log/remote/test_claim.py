@@ -28,7 +28,7 @@ def test_only_the_store_that_the_controller_has_confirmed_is_used(is_leader):
     run(ClaimPrefix(NEW), shared)
     assert run(load, shared).refusal == ""
     for store in (private, MemoryStore()):
-        with pytest.raises(RemoteError, match="mounted and shared"):
+        with pytest.raises(RemoteError, match="share any file:// folder"):
             run(load, store)
 
 

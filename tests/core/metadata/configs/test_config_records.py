@@ -43,7 +43,7 @@ def test_valid_topic_configs_are_accepted(settings: dict[str, str]) -> None:
         ),
         (
             {"moldau.append.condition": "key-version", "cleanup.policy": "compact,delete"},
-            "moldau.append.condition=key-version needs all records of a key: cleanup.policy cannot have compact",
+            "moldau.append.condition=key-version needs all records of a key: cleanup.policy cannot include compact",
         ),
         (
             {"min.compaction.lag.ms": "100", "max.compaction.lag.ms": "5"},

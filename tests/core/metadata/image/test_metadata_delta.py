@@ -71,7 +71,7 @@ def test_inconsistent_changes_raise_corrupt_data() -> None:
     draft.add_topic("orders", ID)
     with pytest.raises(CorruptData, match="id that is in use"):
         draft.add_topic("other", ID)
-    with pytest.raises(CorruptData, match="not there"):
+    with pytest.raises(CorruptData, match="topic that does not exist"):
         draft.topic(b"x" * 16)
     draft.topic(ID).partitions.extend([None, PARTITION])
     with pytest.raises(CorruptData, match="no partition 0"):

@@ -48,10 +48,10 @@ def test_a_topic_with_moldau_settings_cannot_be_placed_on_a_kafka_broker(node: N
     placed, copied = create(
         node, NewTopic("a", configs=[OWN], assignments=[(0, [1, 3])]), NewTopic("b", 1, 2, configs=[OWN])
     )
-    says = "Broker 3 runs Apache Kafka, which does not know moldau.durability"
+    says = "Broker 3 runs Apache Kafka and does not support moldau.durability"
     assert placed == Refusal(ErrorCode.INVALID_REPLICA_ASSIGNMENT, says)
     assert isinstance(copied, Refusal)
-    assert "Apache Kafka's brokers do not know moldau.durability." in str(copied.message)
+    assert "Apache Kafka's brokers do not support moldau.durability." in str(copied.message)
     create(node, NewTopic("ours", 1, 1, configs=[OWN]))
     moves = [ReassignmentTarget("ours", 0, [3])]
     assert answer(node, node.controller.reassign(moves, factor_may_change=True)) == [placed]
@@ -67,6 +67,6 @@ def test_a_topic_on_a_kafka_broker_rejects_moldau_settings(node: Node) -> None:
     ]
     there, here = answer(node, node.controller.alter_configs(alterations, {}))
     assert there == Refusal(
-        ErrorCode.INVALID_CONFIG, "Broker 3 runs Apache Kafka, which does not know moldau.durability"
+        ErrorCode.INVALID_CONFIG, "Broker 3 runs Apache Kafka and does not support moldau.durability"
     )
     assert here is None

@@ -101,7 +101,7 @@ def test_a_node_takes_no_vote_in_a_cluster_whose_features_it_does_not_serve(
         broker.on_loop(lambda: controller.writer.append([FeatureLevelRecord(name="streams.version", feature_level=1)]))
         wait_until(lambda: "streams.version" in controller.image.features, "the feature is there")
         assert not controller.quorum.may_join()
-        assert "cannot become a voter (this release does not support the cluster's features: moldau " in caplog.text
+        assert "cannot become a voter (this release does not support the cluster's features; run moldau " in caplog.text
 
 
 def test_an_ended_process_is_known_by_its_directory(tmp_path: Path) -> None:

@@ -68,7 +68,7 @@ class Widening:
         # Without schema evolution, leave the column alone. Updates still work. If an insert fails, its error tells the
         # user which statement to run.
         while options.evolves and options.insert_mode != "update" and (column := self._dropped(table, records, keys)):
-            cause = f"the column {column} of the table {table.name} cannot be null, but its source lacks it"
+            cause = f"the column {column} of the table {table.name} cannot be null, but the source has no such column"
             table = self._tables.evolved(table, cause, alterations.allow_null(table, column))
         return table
 
@@ -113,17 +113,17 @@ class Widening:
             # which statement to run.
             is_left = table.traits.has_triggers and not self._options.evolves and self._db.family == "postgresql"
             if has_null and not is_left and column not in self._db.primary_key(table.name):
-                cause = f"{subject} cannot be null, but its source can"
+                cause = f"{subject} cannot be null, but its source column can"
                 return self._tables.evolved(table, cause, alterations.allow_null(table, column))
             if known and known[-1].name in _ENUMERATIONS:
                 texts = (value for row in rows if isinstance(value := row.get(field), str))
                 allowed = known[-1].parameters.get("allowed", "").split(",")
                 if statements := alterations.add_members(table, column, texts, allowed):
-                    return self._tables.evolved(table, f"{subject} lacks a member that its source has", statements)
+                    return self._tables.evolved(table, f"{subject} lacks an enum value of its source", statements)
             if known and is_from_mysql and self._db.family == "mysql":
                 present = (value for row in rows if (value := row.get(field)) is not None)
                 if (varying := self._varying(table, column, present, known[-1])) is not None:
-                    cause = f"{subject} cannot keep a value that its source has"
+                    cause = f"{subject} cannot store a source value exactly"
                     return self._tables.evolved(table, cause, alterations.retype(table, column, varying))
             for schema in reversed(known) if known else [None]:
                 if self._covers(table, column, schema):

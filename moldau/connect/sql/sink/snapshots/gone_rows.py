@@ -149,7 +149,7 @@ class GoneRows:
                 self._store.create()
                 self._has_store = True
             except CannotCreate as error:
-                self._obstacle = f"{error}; let its user create tables, restart it, and {_READ_AGAIN}"
+                self._obstacle = f"{error}; let its user create tables, restart the sink, and {_READ_AGAIN}"
                 # Start over, so that all tables are registered again, this time without snapshot tracking.
                 self._writers = TableWriters(self._db, self._connector)
         options = self._options
@@ -403,13 +403,13 @@ class GoneRows:
         elif not is_enabled:
             self._keep(followed, f"{setting}.enabled is false")
         elif options.insert_mode == "update" and not (is_truncate or options.removes_older_rows):
-            why = "insert.mode is update, so others insert its rows; moldau.reread.deletes=true deletes them"
+            why = "insert.mode is update, so the sink did not insert them; moldau.reread.deletes=true deletes them"
             self._keep(followed, why)
         elif options.insert_mode == "insert" and not is_empty:
             self._keep(followed, "insert.mode is insert; set it to upsert")
         # The topic's name may have a prefix if it was mirrored from another cluster.
         elif not (copy.topic == mark.topic or copy.topic.endswith(f".{mark.topic}")):
-            self._keep(followed, f"the records were captured for the topic {mark.topic}, so this topic may lack some")
+            self._keep(followed, f"the records were captured for the topic {mark.topic}; some may be missing here")
         elif reason := self._sharing(copy) or (None if is_truncate else self._older_rows(copy, is_routed=mark.routed)):
             self._keep(followed, reason)
         elif is_empty and not is_proof:
@@ -418,7 +418,7 @@ class GoneRows:
             if was_tracked or table is None or not self._db.has_rows(table.name):
                 self._remove(followed)
             elif options.pk_mode != "record_value" and (options.pk_mode != "record_key" or record.key is None):
-                self._keep(followed, f"it has no key, and this sink may have missed that it was emptied; {_READ_AGAIN}")
+                self._keep(followed, f"the table has no key, and the sink may have missed a truncation; {_READ_AGAIN}")
 
     def _older_rows(self, copy: Copy, *, is_routed: bool = False) -> str | None:
         """Return why the table may have older rows that a snapshot must not delete, or None."""
@@ -426,7 +426,7 @@ class GoneRows:
             return None
         reason = "truncate.enabled is set to false" if self._options.keeps_truncated_rows else None
         reason = reason or self._writers.older_rows(copy, is_routed=is_routed)
-        return reason and f"{reason}. If it is only a copy, set moldau.reread.deletes=true, and {_READ_AGAIN}"
+        return reason and f"{reason}. If the table is only a copy, set moldau.reread.deletes=true, and {_READ_AGAIN}"
 
     def _sharing(self, copy: Copy) -> str | None:
         """Return why other topics or source tables may also write to the table, or None."""
@@ -481,7 +481,7 @@ class GoneRows:
         names_fit = all(old == new or old not in table.columns for old, new in zip(progress.keys, types, strict=False))
         is_same = names_fit and list(types.values()) == list(progress.keys.values())
         if not columns or (progress.keys and not is_same):
-            self._keep(followed, f"its key has changed meanwhile; {_READ_AGAIN}")
+            self._keep(followed, f"the table's key has changed during the snapshot; {_READ_AGAIN}")
             return
         try:
             if not progress.keys:
@@ -491,7 +491,7 @@ class GoneRows:
             return
         progress.keys = types
         if not self._store.note_keys(followed.copy, progress.id, table, columns, keys):
-            self._keep(followed, f"the table with the keys that were read is missing; {_READ_AGAIN}")
+            self._keep(followed, f"the helper table with the snapshot's keys is missing; {_READ_AGAIN}")
 
     def _remove(self, followed: _Followed) -> None:
         """Finish a snapshot by deleting the rows that were not written during it, if that is still safe."""
@@ -503,7 +503,7 @@ class GoneRows:
         if reason := self._sharing(copy):
             self._keep(followed, reason)
         elif keys and not (table and table.columns.keys() >= {*keys} and self._store.has_keys(copy, progress.id)):
-            self._keep(followed, f"its key has changed meanwhile; {_READ_AGAIN}")
+            self._keep(followed, f"the table's key has changed during the snapshot; {_READ_AGAIN}")
         else:
             progress.phase = Phase.REMOVED
             count = 0 if table is None else self._delete(copy, table, progress.id, keys)
@@ -522,7 +522,7 @@ class GoneRows:
         except self._db.data_errors as error:
             reason = str(error).partition("\n")[0]
             raise UnusableTable(
-                f"the rows of {copy.table} that are gone from its source cannot be deleted ({reason}): fix that, "
+                f"the rows of {copy.table} that are gone from its source cannot be deleted ({reason}): fix the cause, "
                 "or keep the rows with moldau.reread.deletes=false"
             ) from None
 
@@ -540,7 +540,7 @@ class GoneRows:
         if len(progress.ended) >= self._partitions[topic] or progress.later > self._options.snapshot_wait_records:
             self._keep(
                 followed,
-                f"it has got only {progress.counted} of the snapshot's {progress.expected} records. The others were "
+                f"the sink got only {progress.counted} of the snapshot's {progress.expected} records. The others were "
                 f"deleted from the topic, filtered or rejected, or came before this sink began; {_READ_AGAIN}",
             )
 
@@ -589,8 +589,8 @@ class GoneRows:
         for copy, progress in self._unfinished().items():
             if progress.expected is not None:
                 logger.warning(
-                    "%s keeps the rows of %s that may be gone until it has all %d records of a snapshot, and has %d. "
-                    "If it has read all of %s, %s",
+                    "%s keeps the rows of %s that may be gone from the source: it needs all %d records of a "
+                    "snapshot, and has %d. If the sink has already read all of %s, %s",
                     *(self._connector, copy.table, progress.expected, progress.counted, copy.topic, _READ_AGAIN),
                 )
 
@@ -600,7 +600,7 @@ class GoneRows:
         for snapshot, topic in {(mark.id, mark.topic) for mark in marks} - self._incomplete:
             self._incomplete.add((snapshot, topic))
             logger.warning(
-                "%s skips a record of a snapshot in %s, and so will keep the rows that are gone; fix the cause, and %s",
+                "%s skips a record of a snapshot in %s, so it cannot delete stale rows; fix the cause, and %s",
                 *(self._connector, topic, _READ_AGAIN),
             )
 

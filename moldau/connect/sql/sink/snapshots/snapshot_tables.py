@@ -71,7 +71,7 @@ class SnapshotTables:
             with self._db.transaction():
                 # If the table exists now, another task has just created it, and the error is harmless.
                 if self._db.find(TableName(None, SNAPSHOTS_TABLE)) is None:
-                    raise CannotCreate(f"it cannot create {SNAPSHOTS_TABLE} ({_first_line(error)})") from None
+                    raise CannotCreate(f"the sink cannot create {SNAPSHOTS_TABLE} ({_first_line(error)})") from None
 
     def load(self, copy: Copy) -> SnapshotProgress | None:
         """Return the stored snapshot progress of a table and topic, or None."""
@@ -107,7 +107,7 @@ class SnapshotTables:
         elif name not in self._rejected:
             raise NeedsDdl(name, create)
         if name in self._rejected:
-            raise CannotCreate(f"it cannot create {name} ({self._rejected[name]})")
+            raise CannotCreate(f"the sink cannot create {name} ({self._rejected[name]})")
 
     def _create_keys(self, name: TableName, target: SqlTable, columns: Sequence[str]) -> None:
         """Create a table for a snapshot's keys, with the target's key types. Record a failure in `_rejected`."""

@@ -156,7 +156,7 @@ class TableWriters:
         select = sa.select(columns.connector, columns.topic)
         older = {text for _, text in self._db.connection.execute(select.where(columns.partition == number))}
         if _FOREIGN in older:
-            return "it had rows before this sink first wrote to it"
+            return "the table had rows before this sink first wrote to it"
         if is_routed and (_UNKNOWN in older or not any(text.startswith(WRITERS[1]) for text in older)):
             return f"other capture connectors may be routed to {copy.topic} too"
         if _UNKNOWN in older:
@@ -164,7 +164,7 @@ class TableWriters:
             rows = {(connector, text) for connector, text in self._db.connection.execute(others)}
             for connector, topic in sorted(rows):
                 if not (topic.startswith(("moldau:", _HEARTBEATS)) or (connector, _text(TOPIC_WRITER, topic)) in rows):
-                    return f"the connector {connector} may have written to it"
+                    return f"the connector {connector} may have written to the table"
         return None
 
     def lock(self, copy: Copy, *, is_shared: bool) -> Tracking:
@@ -201,18 +201,18 @@ class TableWriters:
         for kind, of_kind in sorted(names.items()):
             if len(of_kind) > 1:
                 return (
-                    f"it gets the records of more than one {kind.partition(':')[2]}: {', '.join(sorted(of_kind))}. If "
-                    f"it no longer has rows of the others, run DELETE FROM {OFFSETS_TABLE} WHERE "
-                    f"{self._db.quote('partition')} = {number} while the sink is stopped"
+                    f"the table gets the records of more than one {kind.partition(':')[2]}: "
+                    f"{', '.join(sorted(of_kind))}. If only one of them still has rows there, stop the sink and run "
+                    f"DELETE FROM {OFFSETS_TABLE} WHERE {self._db.quote('partition')} = {number}"
                 )
         texts = {text for text, _ in rows}
         for topic in sorted(texts - {copy.topic}):
             is_known = topic.startswith(("moldau:", _HEARTBEATS)) or _text(TOPIC_WRITER, topic) in texts
             if not is_known and may_write(topic):
                 return (
-                    f"it may also have rows of the topic {topic}. If that is this topic's former name, stop the sink, "
-                    f"remove the old topic from the sink's topics and from {OFFSETS_TABLE}, and send a "
-                    "snapshot signal"
+                    f"the table may also have rows of the topic {topic}. If that topic was only renamed, stop the "
+                    f"sink, remove the old name from the sink's topics and from {OFFSETS_TABLE}, and send a snapshot "
+                    "signal"
                 )
         return None
 

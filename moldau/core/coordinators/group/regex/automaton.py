@@ -76,7 +76,7 @@ class _Nfa:
     def _place(self, reads: int, after: int) -> int:
         """Add an NFA state that consumes one of the characters in `reads`, and return its bit."""
         if len(self.reads) > PLACES_MAX:
-            raise BadPattern(f"it has more than {PLACES_MAX} characters with its repetitions expanded")
+            raise BadPattern(f"it has more than {PLACES_MAX} characters once its repetitions are expanded")
         self.reads.append(reads)
         self.after.append(after)
         return 1 << (len(self.reads) - 1)
