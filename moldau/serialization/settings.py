@@ -96,7 +96,7 @@ class SerializerSettings:
         2000,
         at_least=0,
         at_most=INT_MAX,
-        doc="The delay before an unknown schema is requested again. A second miss is an error. Moldau only.",
+        doc="The delay before the only retry of an unknown schema. Moldau only.",
     )
     auto_register: bool = option(
         "auto.register.schemas", True, doc="Register the writer's schema. If false, it must be registered already."
@@ -200,7 +200,7 @@ class SerializerSettings:
             raise ConfigError(f"a private key needs its certificate: set {_SSL}certificate.location")
         if self.auto_register and (self.use_latest or self.schema_id >= 0):
             name = "use.latest.version" if self.use_latest else "use.schema.id"
-            raise ConfigError(f"{name} has no effect while schemas are registered: set auto.register.schemas=false")
+            raise ConfigError(f"{name} has no effect with auto-registration: set auto.register.schemas=false")
         if self.use_latest and self.schema_id >= 0:
             raise ConfigError("set use.latest.version or use.schema.id, not both")
 

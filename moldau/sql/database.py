@@ -268,8 +268,8 @@ class Database:
         while not ended.wait(_WATCH_S):
             if timeout_s is not None and time.monotonic() - started_s > timeout_s:
                 run.stop_reason = (
-                    f"the query has reached its time limit of {timeout_s:g} s; "
-                    "a condition _timestamp > TIME makes it read less, except with latest() and keyed tables"
+                    f"the query has reached its time limit of {timeout_s:g} s; to read less, add WHERE _timestamp > "
+                    "TIME (this does not help latest() or keyed tables)"
                 )
             if run.stop_reason:
                 self.duckdb.interrupt()

@@ -26,4 +26,4 @@ class ColumnsChanged(Exception):
 
 def require_sql_extra() -> None:
     if not all(map(find_spec, ("duckdb", "pyarrow", "polars", "numpy"))):
-        raise QueryError(f"SQL needs the extra sql: {install_command('sql', 'streams')}")
+        raise QueryError(f"SQL needs the `sql` extra: {install_command('sql', 'streams')}")

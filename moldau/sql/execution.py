@@ -117,7 +117,7 @@ class Execution:
     def _warn(self) -> None:
         """Warn if the statement uses `first` or `last` without an order, or reads DuckDB's own catalog."""
         if self._tables and (call := _UNORDERED.search(self._text)):
-            self._run.warn(f"{call[0]} takes the rows in no defined order; write {call[1]}(... ORDER BY TIME)")
+            self._run.warn(f"{call[0]} reads the rows in no defined order; write {call[1]}(... ORDER BY TIME)")
         if _DUCKDB_CATALOG.search(self._text):
             self._run.warn("DuckDB's catalog has no topics; use SHOW TABLES and DESCRIBE")
 
@@ -142,7 +142,7 @@ class Execution:
         """Open a table for the statement. Raise QueryError if the statement would change a topic."""
         is_written = re.search(rf'{_BEFORE_TARGET}{re.escape(name)}("|\s|\(|$)', self._text)
         if (self._kind in ("DROP", "ALTER") or (is_written and self._kind != "SELECT")) and self._catalog.has(name):
-            raise QueryError(f"{name} reads a topic, which SQL does not change; see moldau topic --help")
+            raise QueryError(f"SQL cannot change {name}, because its rows come from a topic; see moldau topic --help")
         table = self._tables[name] = self._catalog.open(self._run, name)
         if table.inference and _DESCRIBES.search(self._text):
             table.inference.complete()

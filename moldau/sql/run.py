@@ -82,7 +82,7 @@ class QueryRun(ScanReport):
             topics |= take_snapshots(self._with_live_servers_first, name, self.snapshots.is_missing, self.limits, self)
         if topics[name].taken_s > min(snapshot.taken_s for snapshot in topics.values()):
             self.warn(
-                f"{name} is read up to a later time than the other topics, because it is new or its name is computed"
+                f"{name} is read up to a later time than the other topics: it is new, or the query computes its name"
             )
         if topics[name].may_be_torn:
             self.warn(

@@ -30,7 +30,7 @@ def has_lasting_effects(text: str, kind: str) -> bool:
 
 def reject_piped_input(text: str) -> None:
     for path in filter(_is_pipe, _INPUT.findall(text)):
-        raise QueryError(f"{path} can be read only once, but a query over topics may start again; save it to a file")
+        raise QueryError(f"{path} can be read only once, but the query may need to reread it; save the input to a file")
 
 
 def _is_pipe(text: str) -> bool:

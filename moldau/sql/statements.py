@@ -50,7 +50,7 @@ def parse_statements(engine: duckdb.DuckDBPyConnection, text: str) -> list[State
         parsed = engine.extract_statements(part)
         kinds = [statement.type.name for statement in parsed]
         if kinds == ["TRANSACTION"]:
-            raise QueryError("transactions are not supported; the statements of one call read the same records anyway")
+            raise QueryError("transactions are not supported; all statements of one call already see the same records")
         if kinds:
             statements.append(Statement(part, " ".join(kinds), any(statement.named_parameters for statement in parsed)))
     return statements

@@ -62,7 +62,7 @@ class MissingSourceTopic(MoldauError):
 
     def __init__(self, topic: str, *, may_be_share: bool = False) -> None:
         share = ". If another tenant shared it, ask the cluster's operator to share it again instead"
-        advice = f"unless a connector or producer is about to write to it, create it with `moldau topic create {topic}`"
+        advice = f"let a connector or producer create it, or create it with `moldau topic create {topic}`"
         advice += f", or with `moldau eventstore create {topic}` for an event store"
         super().__init__(f"topic {topic} does not exist; {advice}{share if may_be_share else ''}")
 
@@ -118,9 +118,9 @@ class RepartitionedRecordsLost(MoldauError):
     def __init__(self, topic: str, partition: int, offset: int, log_start: int) -> None:
         super().__init__(
             f"offsets {offset} to {log_start - 1} of {topic}-{partition} were deleted before the program processed "
-            "them, so its results would be incomplete. That topic needs unlimited retention.ms and retention.bytes, "
-            "or enough to cover the program's longest downtime; a tenant's topic.max.retention.ms or "
-            "topic.max.retention.bytes limits them. Start from the beginning with `moldau streams reset PACKAGE:APP`"
+            "them, so its results would be incomplete. Raise the topic's retention.ms and retention.bytes to cover "
+            "the program's longest downtime (for a tenant, also check topic.max.retention.ms and "
+            "topic.max.retention.bytes). Start from the beginning with `moldau streams reset PACKAGE:APP`"
         )
 
 

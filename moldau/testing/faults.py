@@ -86,7 +86,7 @@ class Fault:
         """
         with self._met:
             if not self._met.wait_for(lambda: self.hits >= hits, timeout_s):
-                raise TimeoutError(f"{self.hits} of {hits} {self.api.name} requests came in {timeout_s} s")
+                raise TimeoutError(f"only {self.hits} of {hits} {self.api.name} requests came in {timeout_s} s")
 
     def cancel(self) -> None:
         """Stop affecting requests."""
@@ -152,7 +152,7 @@ class ErrorFault(Fault):
         if self.api.key == METADATA:
             response = _metadata(response, ctx, self.code)
         if response is None:
-            raise CloseConnection(f"{MESSAGE}: {self.code.name}, which {self.api.name} version {version} cannot carry")
+            raise CloseConnection(f"{MESSAGE}: {self.api.name} version {version} cannot carry {self.code.name}")
         return response
 
 
@@ -310,7 +310,7 @@ class Faults:
         fault = ErrorFault(_api(api), times, client_id)
         fault.code = error if isinstance(error, ErrorCode) else _code(error)
         if fault.code is ErrorCode.NONE:
-            raise ValueError("NONE is not an error: clients would take the dropped request for a success")
+            raise ValueError("NONE is not an error: clients would think that the dropped request succeeded")
         return self._set(fault)
 
     def delay(self, api: str | int, seconds: float, *, times: int | None = 1, client_id: str | None = None) -> Fault:

@@ -25,7 +25,7 @@ NAME_MAX = 100  # characters of a test's name used in its topic name; Kafka allo
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addini("moldau_config", "Settings of moldau_broker, a line KEY=VALUE each.", type="linelist", default=[])
+    parser.addini("moldau_config", "Settings of moldau_broker, one KEY=VALUE per line.", type="linelist", default=[])
     parser.addini("moldau_partitions", "Partitions of moldau_topic.", default="1")
 
 

@@ -93,7 +93,7 @@ class BrokerAuthenticator:
         """
         caller = self.log_in_any_tenant(authorization)
         if foreign_cluster_id(caller):
-            raise RestError(FORBIDDEN, "This server does not run in your tenant; use a login of the tenant it runs in")
+            raise RestError(FORBIDDEN, "This server does not run in your tenant; log in as a user of its tenant")
         return caller
 
     def log_in_any_tenant(self, authorization: str | None) -> Permissions:

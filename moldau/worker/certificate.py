@@ -55,7 +55,7 @@ class ReloadingCertificate:
         try:
             context.load_cert_chain(self._chain, self._key, password=lambda: self._password)
         except ssl.SSLError as error:
-            why = (error.reason or "it holds no key with its certificate, or the key has another password").lower()
+            why = (error.reason or "the private key or the certificate is missing, or the password is wrong").lower()
             raise ConfigError(f"certificate {self._path} cannot be used: {why.replace('_', ' ')}") from None
         except OSError as error:
             raise ConfigError(f"certificate {self._path}: {error.strerror}") from None

@@ -28,6 +28,7 @@ class RenamedFields:
     """Warns once for each field that seems to have been renamed. The warning never quotes a value."""
 
     def __init__(self, logger: str, advice: str) -> None:
+        """Set up warnings about renamed fields. They go to the logger named `logger`, and end with `advice`."""
         self._log, self._advice = logging.getLogger(logger), advice
         self._warned: set[tuple[type, str]] = set()
 
@@ -65,7 +66,7 @@ class RenamedFields:
         if unknown and missing:
             self._warned.update((kind, key) for key in missing)
             lacked, extra = (", ".join(sorted(map(repr, keys))) for keys in (missing, unknown))
-            problem = "%s lacks %s of the class %s, and has the unknown %.500s. If a field was renamed, %s"
+            problem = "%s lacks %s of the class %s, and has unknown fields: %.500s. If a field was renamed, %s"
             self._log.warning(problem, place, lacked, kind.__name__, extra, self._advice)
 
 

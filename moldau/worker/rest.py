@@ -120,5 +120,5 @@ def find_route(routes: Sequence[RestRoute], method: str, path: str) -> tuple[Res
                 return candidate.handler, {name: unquote(value) for name, value in match.groupdict().items()}
             allowed.add(candidate.method)
     if allowed:
-        raise RestError(405, f"{path} takes {', '.join(sorted(allowed))}, not {method}")
+        raise RestError(405, f"{path} allows {', '.join(sorted(allowed))}, not {method}")
     raise RestError(404, f"there is nothing at {path}")

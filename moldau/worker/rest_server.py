@@ -317,7 +317,7 @@ class _RestApplication:
             raise
         except Exception:
             logger.exception("%s %s failed", method, target)
-            reply = _error_reply(500, "internal error: the worker's log has it")
+            reply = _error_reply(500, "internal error: see the worker's log")
         return _response(reply, close=has_unread_body or not self._may_keep_alive())
 
     def _check_origin(self, headers: Headers) -> None:
@@ -325,7 +325,7 @@ class _RestApplication:
         host = headers.get("Host", "")
         name = urlsplit(f"//{host}").hostname or ""
         if not (name in self._names or "*" in self._names or _is_address(name)):
-            raise RestError(403, f"this worker is not called {name}: use its address, or start it with --name {name}")
+            raise RestError(403, f"unknown host {name}: use the worker's IP address, or start it with --name {name}")
         origin = headers.get("Origin")
         if origin is not None and urlsplit(origin).netloc != host:
             raise RestError(403, "a web page of another origin may not use this worker")

@@ -28,4 +28,4 @@ def test_a_change_event_that_is_read_as_a_row_names_the_missing_argument(read, v
 
 def test_an_edited_program_gives_each_reason_once():
     error = ProgramChanged("shop", {"step 'a'": "edited", "output 'b'": "new", "step 'c'": "edited"}, "")
-    assert "step 'a', step 'c': edited; output 'b': new. Compute it again" in str(error)
+    assert "step 'a', step 'c': edited; output 'b': new. Recompute the state" in str(error)

@@ -28,7 +28,7 @@ def test_a_stream_warns_once(caplog, kind, form):
         driver.send("orders", encode(fields))
     assert len(driver.read("copies")) == 4
     (warning,) = caplog.messages
-    assert f"orders lacks 'amount' of the class {kind.__name__}, and has the unknown 'total'." in warning
+    assert f"orders lacks 'amount' of the class {kind.__name__}, and has unknown fields: 'total'." in warning
 
 
 def test_a_lookup_warns(caplog):

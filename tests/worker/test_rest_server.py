@@ -117,12 +117,12 @@ def test_handlers_get_decoded_paths_queries_and_bodies(listener: RestServer) -> 
     [
         ("GET", "/refuse", 409, "it exists already"),
         ("GET", "/nowhere", 404, "there is nothing at /nowhere"),
-        ("DELETE", "/echo", 405, "/echo takes POST, not DELETE"),
+        ("DELETE", "/echo", 405, "/echo allows POST, not DELETE"),
         ("GET", "//refuse", 409, "it exists already"),
         ("OPTIONS", "/echo", 501, "the method OPTIONS is not supported"),
-        ("GET", "/exit", 500, "internal error: the worker's log has it"),
-        ("GET", "/break", 500, "internal error: the worker's log has it"),
-        ("GET", "/no-json", 500, "internal error: the worker's log has it"),
+        ("GET", "/exit", 500, "internal error: see the worker's log"),
+        ("GET", "/break", 500, "internal error: see the worker's log"),
+        ("GET", "/no-json", 500, "internal error: see the worker's log"),
     ],
 )
 def test_refusals_have_kafka_connects_shape(

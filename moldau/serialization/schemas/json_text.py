@@ -64,7 +64,7 @@ def too_deep() -> SchemaError:
 
 def _integer(digits: str) -> int:
     if len(digits) > _MAX_DIGITS:
-        raise SchemaError(f"a number of {len(digits):,} digits; the limit is {_MAX_DIGITS:,}")
+        raise SchemaError(f"a number has {len(digits):,} digits; the limit is {_MAX_DIGITS:,}")
     return int(digits)
 
 

@@ -98,7 +98,7 @@ def check_real(value: float, bits: int) -> None:
             return
     except (OverflowError, struct.error):
         pass
-    raise ValueError(f"a floating-point number of {bits} bits cannot hold it")
+    raise ValueError(f"a floating-point number of {bits} bits cannot hold this value")
 
 
 def check_finite(value: Any) -> None:
@@ -109,7 +109,7 @@ def check_finite(value: Any) -> None:
     elif not (
         value.is_finite() if isinstance(value, Decimal) else not isinstance(value, float) or math.isfinite(value)
     ):
-        raise ValueError(f"JSON has no number {value}")
+        raise ValueError(f"JSON cannot represent the number {value}")
 
 
 def decimal_of(unscaled: bytes, scale: int) -> Decimal:

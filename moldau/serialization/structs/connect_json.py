@@ -163,14 +163,14 @@ def _time_of(milliseconds: int) -> time:
 def _write_timestamp(text: str) -> int:
     at = datetime.fromisoformat(text)
     if at.tzinfo is None or at.microsecond % 1000:
-        raise ValueError(f"{text} is not a time with a time zone and whole milliseconds")
+        raise ValueError(f"{text} is not a valid timestamp: it must have a time zone and whole milliseconds")
     return shapes.epoch_milliseconds(at)
 
 
 def _write_time(text: str) -> int:
     at = time.fromisoformat(text)
     if at.tzinfo is not None or at.microsecond % 1000:
-        raise ValueError(f"{text} is not a time of day without a time zone and with whole milliseconds")
+        raise ValueError(f"{text} is not a valid time of day: it must have whole milliseconds and no time zone")
     return shapes.epoch_milliseconds(datetime.combine(values.EPOCH, at, values.EPOCH.tzinfo))
 
 

@@ -48,7 +48,7 @@ class MemoryRegistryClient(RegistryClient):
 
     def schema(self, schema_id: int, *, subject: str = "", form: str = "", topic: str = "") -> RegisteredSchema:  # noqa: ARG002
         if not 0 < schema_id <= len(self._schemas):
-            raise RegistryRejected(NOT_FOUND, _SCHEMA_NOT_FOUND, "it was not registered in this test")
+            raise RegistryRejected(NOT_FOUND, _SCHEMA_NOT_FOUND, "the schema was not registered in this test")
         return self._schemas[schema_id - 1]
 
     def schema_by_guid(self, guid: str, *, topic: str = "") -> RegisteredSchema:

@@ -91,14 +91,14 @@ class StructRegistry:
                     del self._unknown[schema_id]
             elif original is None or _content(original) != _content(self._schemas[schema_id]):
                 conflict = (
-                    f"dead letters from {topics.partition(TOPIC_SEPARATOR)[2]}, where schema id {schema_id} is another "
-                    "tenant's"
+                    f"dead letters copied from {topics.partition(TOPIC_SEPARATOR)[2]}, where schema id {schema_id} "
+                    "belongs to another tenant"
                     if is_copy
-                    else f"copies with another tenant's schema id {schema_id}, and other records with that id"
+                    else f"records copied from another tenant, and other records with the same schema id {schema_id}"
                 )
                 raise ConfigError(
-                    f"topic {self._topic} has {conflict}. A stream program reads a topic with one schema for each id: "
-                    f"convert the copies with `moldau consume {self._topic} --decode`"
+                    f"topic {self._topic} has {conflict}. A stream program needs each id in a topic to mean one "
+                    f"schema: convert the copied records with `moldau consume {self._topic} --decode`"
                 )
 
     def fetch(self, ids: Set[int | str]) -> None:

@@ -109,4 +109,4 @@ class VersionJoin:
             # A deleted row should appear as NULL. But a USING column must keep its real value, because the join
             # compares it. A query that reads this column would therefore see a value of the deleted row.
             if is_shared and column.table.lower() == self._alias.lower():
-                raise SqlError("to read this column of the keyed table, write the ASOF join with ON", column)
+                raise SqlError("this column of the keyed table cannot be read with USING: join with ON", column)

@@ -136,7 +136,7 @@ class Rewriter:
             is_pattern = function_name(node) == "columns" and not node.find(exp.Star)
             is_own = node.parent_select is select and node.find_ancestor(exp.Table, exp.Select) is select
             if (is_row or is_pattern) and is_own:
-                raise SqlError(f"this would include hidden columns of {table.alias}: use it in an outer query", node)
+                raise SqlError(f"this would include hidden columns of {table.alias}: move it to an outer query", node)
 
     def _source(self, source: exp.Expr, table: exp.Table) -> tuple[str | None, list[str]]:
         """Return the SQL that replaces `source`, and the hidden columns that this SQL adds.

@@ -135,5 +135,5 @@ class DeclaredSchema:
     def _open(self, run: QueryRun, name: str, form: str) -> ScannedTable:
         """Implement the internal table function through which rewritten queries read declared tables."""
         if name.lower() not in self._tables or form not in list(Form):
-            raise QueryError(f"{TABLE_FUNCTION} is internal; name the table in FROM")
+            raise QueryError(f"{TABLE_FUNCTION} is internal; write the table's own name in FROM")
         return self._tables[name.lower()].open(run, Form(form))

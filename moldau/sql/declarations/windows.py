@@ -113,13 +113,13 @@ def _grouped_rows(table: exp.Table, source: str, time: str) -> str:
         elif isinstance(item, exp.Alias) and not _aggregates(item, select):
             aliases.append(sql_of(item))
     if not select.args.get("group") or not any(_columns(key) & later for key in _group_keys(select)):
-        raise SqlError("sessions are formed for each group: add GROUP BY window_start, and the other keys", table)
+        raise SqlError("session() needs a grouping: add GROUP BY window_start and any other keys", table)
     keys = []
     for key in _group_keys(select):
         if not _columns(key) & later:
             keys.append(sql_of(key))
         elif _columns(key) - later:
-            raise SqlError("this key mixes a session's bound with other columns: group by them separately", key)
+            raise SqlError("this key mixes a session's start or end with other columns: group by them separately", key)
     where = select.args.get("where")
     early = [condition for condition in conjuncts(where.this) if not _columns(condition) & later] if where else []
     conditions = " AND ".join(["true", *(f"({sql_of(condition)})" for condition in early)])
@@ -133,7 +133,7 @@ def _group_keys(select: exp.Select) -> Iterator[exp.Expr]:
     """Yield the GROUP BY expressions of a session query, with ALL and column numbers resolved."""
     group, items = select.args["group"], select.expressions
     if special := group.find(exp.Rollup, exp.Cube, exp.GroupingSets):
-        raise SqlError("sessions need one list of keys: roll their results up in an outer query", special)
+        raise SqlError("sessions do not support ROLLUP, CUBE or GROUPING SETS: move that to an outer query", special)
     for key in (
         [item for item in items if not _aggregates(item, select)] if group.args.get("all") else group.expressions
     ):

@@ -124,7 +124,7 @@ def _with_nulls(values: pa.Array, present: Any) -> pa.Array:
 def _objects(shape: StructShape, values: ValueSpans) -> pa.Array:
     """Parse nested JSON objects into a struct array. Raise ValueError if they do not fit `shape`."""
     if (fields := flat_columns(values, shape.fields, list(shape.fields))) is None:
-        raise ValueError("an object does not fit")
+        raise ValueError("a nested object does not fit the inferred type")
     return pa.StructArray.from_arrays(fields, type=arrow_field("", shape).type)
 
 

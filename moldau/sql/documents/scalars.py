@@ -108,7 +108,7 @@ def _truncating(scalar: Scalar) -> Scalar:
         assert scalar.parse is not None
         return scalar.parse(pc.replace_substring_regex(texts, r"(\.\d{6})\d+", r"\1"))
 
-    return replace(scalar, parse=parse, caveat="is truncated to microseconds; records() has all digits")
+    return replace(scalar, parse=parse, caveat="is truncated to microseconds; records() shows all digits")
 
 
 def _time_type(name: str, arrow: pa.DataType, pattern: str) -> Scalar:

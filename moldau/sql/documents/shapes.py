@@ -29,7 +29,7 @@ from moldau.sql.documents.scalars import (
 
 DEPTH_MAX = 12  # values that are nested more deeply get the type JSON
 _FIELDS_MAX = 200  # an object with more fields becomes a MAP instead of a STRUCT
-HOW_TO_DECLARE = "with CREATE TABLE (not in the console); a PRIMARY KEY then takes the place of latest()"
+HOW_TO_DECLARE = "with CREATE TABLE (not in the console), and use a PRIMARY KEY instead of latest()"
 _JSON_MARK = {"ARROW:extension:name": "arrow.json", "ARROW:extension:metadata": ""}
 
 

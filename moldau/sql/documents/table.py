@@ -85,7 +85,7 @@ class DocumentTable:
         count = 0
         for batch in self._read(Scan(self._fixed.names)):
             if count >= self._run.limits.describe_records_max:
-                self._run.warn(f"{self._name}: these are the columns of {count:,} records; a query may find more")
+                self._run.warn(f"{self._name}: these columns come from {count:,} records; a query may find more")
                 return
             count += sum(size for size, _ in self._converted(batch, list(self._columns.shapes)))
 
@@ -126,7 +126,7 @@ class DocumentTable:
                 break
         readable = [value for value in values if type(value) is not Unreadable]
         if values and not readable and not self._columns.shapes:
-            advice = f"records('{self._name}') has the values of any format as text"
+            advice = f"use records('{self._name}') to read the values as text"
             raise QueryError(f"{self._name} cannot be read: {values[0].reason}; {advice}")
         if 2 * sum(type(value) is dict for value in readable) < len(readable) or not (values or self._columns.shapes):
             self._columns.shapes.setdefault(VALUE, UNKNOWN)

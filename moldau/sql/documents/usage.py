@@ -49,7 +49,7 @@ class FieldUsage:
         """Yield warnings if the inferred type of a field, or of a nested field, may give surprising results."""
         path = prefix + field
         if isinstance(shape, StructShape) and shape.fields and self._reads_as_json(field):
-            yield f"{path} is a STRUCT with the fields and types of all records; records() has the JSON as written"
+            yield f"{path} is a STRUCT that merges the fields of all records; use records() for the original JSON"
         if isinstance(shape, Scalar):
             if shape.caveat and (shape.arrow != pa.string() or self._uses_unconverted(field, shape)):
                 yield f"{path} {shape.caveat}"
@@ -66,7 +66,7 @@ class FieldUsage:
         """Yield a warning if the query names a field whose column had to be given a different name."""
         for field, name in sql_names.items():
             if field and field != name and self.names(field) and not self.names(name):
-                yield f"the field {prefix}{field} is in the column {prefix}{name}, because another column has its name"
+                yield f"the field {prefix}{field} is in the column {prefix}{name}, because its own name is taken"
 
     def may_mistake_for_row(self, table: str) -> bool:
         """Return whether a query with LIMIT uses the table's name as a column.
@@ -81,7 +81,7 @@ class FieldUsage:
         """Yield a warning if the query looks in `_other` for a field that has its own column."""
         for field in fields:
             if field and self.names(field, before=r"""_other"?\s*(\.|(->>?|\[|,)\s*'(\$\.|/)?)"?"""):
-                yield f"{field} is a column, and not in _other; name it directly, and leave _other out of the query"
+                yield f"{field} is a column, and not in _other; use that column, and leave _other out of the query"
 
     def moved_warnings(self, values: Sequence[Any]) -> Iterator[str]:
         """Yield a warning for each queried field whose values a connector has moved to `other_fields`."""

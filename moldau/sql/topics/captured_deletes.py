@@ -76,7 +76,7 @@ class CapturedDeletes:
             is_truncated = event.order is not None and event.order < self._truncates.get(event.table, (0, 0))
             are_gone[index] |= event.row is None or is_truncated
         if any(_has_omitted(value) for index, value in values.items() if not are_gone[index]):
-            _warn(batch, "have a placeholder for a large value that their last update did not change")
+            _warn(batch, "have a placeholder instead of a large value, because their last update omitted it")
         if self._renames and set(compress(_renames(batch), ~are_gone)) - {self._renames}:
             _warn(batch, "were written before a column was renamed or dropped, and have the old columns")
         return are_gone

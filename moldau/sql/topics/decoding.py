@@ -164,7 +164,7 @@ class TopicDecoder:
         # Also warn if a whole object was masked, because the table then has no columns for its fields.
         if is_used or (name == "_value" and type(value) is dict and not has_fields):
             part = f"a part of {name}" if has_fields else name
-            self._run.warn(f"{self._topic}: {part} is masked, so conditions, joins and aggregates see the mask")
+            self._run.warn(f"{self._topic}: {part} is masked, so conditions, joins and aggregates use masked values")
 
     def _described(self, value: Any, types: ColumnType, is_avro: bool, headers: RowHeaders) -> Any:
         """Apply the column types and exact values in a CDC record's headers to its value."""

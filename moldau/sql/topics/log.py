@@ -126,7 +126,7 @@ class TopicLog:
                 raise OffsetsUnknown(f"{error}; WHERE _partition <> {partition} reads the other partitions") from error
             if self.ranges.setdefault(partition, range(start, end)):
                 self._report.warn(
-                    f"{self.name}: partition {partition} was offline at the start, so it is read up to a later time"
+                    f"{self.name}: partition {partition} was offline, so it is read up to a later time than the others"
                 )
 
     def _warn_of_open_transactions(self, ranges: Mapping[int, range]) -> None:
@@ -135,8 +135,8 @@ class TopicLog:
         ends = self._offsets(partitions, LATEST) if partitions else {}
         if blocked := [partition for partition, end in ends.items() if end <= self.ranges[partition].stop]:
             self._report.warn(
-                f"{self.name}: the records after the start of an open transaction are not read, "
-                f"from offset {ends[blocked[0]]} of partition {blocked[0]}; run the query again after that transaction"
+                f"{self.name}: an open transaction hides the records from offset {ends[blocked[0]]} of partition "
+                f"{blocked[0]}; run the query again after that transaction ends"
             )
 
     def _narrowed(self, condition: RecordFilter) -> dict[int, range]:
@@ -234,7 +234,7 @@ class TopicLog:
         """
         is_suspect = part.first_gap is not None and part.first_gap < self.ranges[part.partition].stop < part.end
         if is_suspect and time.monotonic() - self._snapshot.taken_s >= _COMPACTION_MIN_S:
-            report.warn(f"{self.name}: if compaction has run during the query, keys updated meanwhile may be missing")
+            report.warn(f"{self.name}: keys updated during the query may be missing, if compaction has run meanwhile")
 
     def _next_parts(self, reader: BulkReader) -> list[FetchedPartition]:
         """Wait for the next fetched batches, skipping deleted offsets. Raise ReadStalled if none arrive."""

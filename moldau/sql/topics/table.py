@@ -63,7 +63,7 @@ class TopicReader:
             are_own = [key is not None and key.startswith(prefixes) for key in records.keys.to_list()]
             if any(are_own):
                 self.run.warn(
-                    f"{self.log.name}: the event store's own records are left out, because the topic is masked"
+                    f"{self.log.name}: the event store's internal records are left out, because the topic is masked"
                 )
                 records = selected(records, ~np.array(are_own))
         if len(records):
@@ -180,7 +180,7 @@ def topic_table(run: QueryRun, topic: str, mask: RecordMask | None) -> ScannedTa
                 advice = "declare the view WITH (updating = true) and a new topic, and read that topic with latest()"
                 # Keys need not be unique: several rows of a join can inherit the same key from an input.
                 if not batch.records.keys.null_count():
-                    advice = f"latest('{topic}') applies them by key. If several rows share a key, {advice}"
+                    advice = f"latest('{topic}') applies corrections by key. If several rows share a key, {advice}"
                 run.warn(f"{topic}: corrections of earlier results count as rows; {advice}")
             elif not scan.is_sample and (is_compacted or (is_compacted is None and _repeats_keys(batch))):
                 run.warn(
@@ -189,7 +189,7 @@ def topic_table(run: QueryRun, topic: str, mask: RecordMask | None) -> ScannedTa
                     + (
                         ""
                         if is_compacted
-                        else ". The topic seems compacted because its keys repeat; you may not read its cleanup.policy"
+                        else ". The topic seems compacted because its keys repeat (access to its configs was denied)"
                     )
                 )
             yield batch

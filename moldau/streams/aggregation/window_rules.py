@@ -133,8 +133,8 @@ class WindowRules:
 
     def warn_expired(self, records: int, first_window: int, now_ms: int) -> None:
         self._warnings.warn(
-            "table %s: %d records expired: their windows (the first begins at %d) can no longer be corrected. "
-            "To keep windows longer after idleness closes them, increase revise_for or revise_bytes in window()",
+            "table %s: %d records expired: their windows (the first begins at %d) can no longer be corrected. To "
+            "correct windows that closed while the input was idle, increase revise_for or revise_bytes in window()",
             *(self._name, records, first_window),
             now_ms=now_ms,
         )

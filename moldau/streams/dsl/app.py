@@ -246,7 +246,7 @@ class App:
         source = table_source(topic, value_type(value), format, timestamp, (history, history_rows))
         source = _with_decoding(source, key_format, key_type, changes, renames)
         if partitioned_by_key and timestamp is not None and format in REGISTRY_FORMATS:
-            raise ValueError(f"a table in {format} with timestamp= must be copied: remove partitioned_by_key")
+            raise ValueError(f"a table in {format} with timestamp= must be repartitioned: remove partitioned_by_key")
         _check_errors(errors, dead_letters)
         source = replace(
             source,

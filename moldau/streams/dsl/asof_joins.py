@@ -104,7 +104,7 @@ def add_asof_join(
     if not isinstance(revise_bytes, int) or revise_bytes < 0:
         raise ValueError(f"revise_bytes must be a number of bytes, not {revise_bytes!r}")
     if grace is not None and comparison.startswith("<"):
-        raise ValueError(f"with comparison={comparison!r} a partner may come at any later time: remove grace=")
+        raise ValueError(f"with comparison={comparison!r}, a match may arrive at any later time: remove grace=")
     if grace is not None and not (left.has_event_time and right.has_event_time):
         raise ValueError(f"{TIMELESS} have no event time: remove grace=")
     order = _order(by[0], left), _order(by[0] if by[1] is None else by[1], right)
@@ -181,6 +181,6 @@ def check_event_time(compared: object, time_ms: int) -> None:
         is_same = to_milliseconds(f"{compared}T00:00Z" if is_day else compared) == time_ms
     if not is_same:
         raise ValueError(
-            f"with grace=, an as-of join compares event times, but it got {compared!s:.60} for a record whose "
-            f"timestamp is {time_ms}: read that time with timestamp=, or remove by= or grace="
+            f"with grace=, an as-of join compares event times, but {compared!s:.60} differs from the record's "
+            f"timestamp {time_ms}: pass the compared field as the stream's timestamp=, or remove by= or grace="
         )

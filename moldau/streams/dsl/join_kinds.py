@@ -71,8 +71,8 @@ def _by_key(step: Step, register: Register) -> Step:
         return step
     if step.follows_table and not step.is_rekeyed:
         raise ValueError(
-            f"all items from one row of {step.label} have the same key, so they cannot be joined as a table: "
-            "set unique keys using with_key(...), or call as_table(NAME) if a row has at most one item"
+            f"the items that were split from one row of {step.label} have the same key, so they cannot be joined as a "
+            "table: set unique keys using with_key(...), or call as_table(NAME) if a row has at most one item"
         )
     return add_keyed_rows(step, "", register)
 

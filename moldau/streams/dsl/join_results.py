@@ -45,7 +45,7 @@ def pair_condition(predicate: Expr | None, left: ValueType, right: ValueType, pr
     if type_of(predicate, pair.schema) is not FieldType.BOOL:
         raise TypeError(f"a join needs a condition, but {predicate!r} is not boolean")
     if any(name.startswith(RECORD_MARK) for name in fields_of(predicate)):
-        raise ValueError("a join's condition reads only fields: add a key, timestamp or header with with_columns first")
+        raise ValueError("a join's condition reads only fields: copy record metadata into a field using with_columns()")
     return PairCondition(predicate, pair, combine)
 
 

@@ -85,7 +85,7 @@ def check_key_order(step: Step, key_type: type) -> None:
     """
     names, parts = [field.name for field in fields_of_class(key_type) or ()], _key_names(step)
     if any(name != part and name in parts for name, part in zip(names, parts, strict=False)):
-        raise ValueError(f"the fields of {key_type.__name__} must have the order of the key: {', '.join(parts)}")
+        raise ValueError(f"the fields of {key_type.__name__} must be in the order of the key: {', '.join(parts)}")
 
 
 def _key_names(step: Step) -> list[str]:

@@ -95,6 +95,6 @@ def _all_columns(value: ValueType, call: str) -> Sequence[str]:
     """Return the names of all fields. Raise TypeError unless every field can be read as a column."""
     if value.schema.is_open or value.union or not all(kind.has_column for kind in value.schema.values()):
         raise TypeError(
-            f"{call} needs values of one class with field types that expressions support: use select() first"
+            f"{call} needs values of one class, and every field must be usable in expressions: use select() first"
         )
     return list(value.schema)

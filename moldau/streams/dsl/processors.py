@@ -149,16 +149,16 @@ def add_processor(
         _check_function(on_timer, "on_timer", "(ctx)")
     _check_state_type(state)
     if not isinstance(migrate, Mapping | None):
-        raise TypeError('migrate= needs the name of the lost field, as in migrate={"old_name": function}')
+        raise TypeError('migrate= must map old field names to functions, as in migrate={"old_name": function}')
     for path, function in (migrate or {}).items():
         _check_function(function, f"migrate[{path!r}]", "(state)")
     if len({tuple(group.kinds.values()) for _, group in groups}) > 1:
         types = " and ".join(_key_types(group.kinds) for _, group in groups)
         raise TypeError(f"{name}: cogroup needs keys of the same type, not {types}")
     if any(group.has_nulls for _, group in groups):
-        raise ValueError(f"{name}: a processor cannot take with_nulls(); group by col(...).fill_null(...) instead")
+        raise ValueError(f"{name}: a processor cannot use with_nulls(); group by col(...).fill_null(...) instead")
     if any(group.window is not None for _, group in groups):
-        raise ValueError(f"{name}: process takes no window; use a timer")
+        raise ValueError(f"{name}: process() does not support windows; use a timer")
     ttl_ms = None if ttl is None else milliseconds(ttl, "ttl", 1)
     first = groups[0][1]
     by = ", ".join(map(repr, first.by.values())) or "key"

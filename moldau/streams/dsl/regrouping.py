@@ -94,10 +94,10 @@ def _check_retractable(source: Step, what: AggregationNode) -> None:
         raise ValueError(f"{name} cannot have windows: {TIMELESS} have no event time")
     for column, call in what.aggregates.items():
         if call.accumulator is not None and not hasattr(call.accumulator, "retract"):
-            raise ValueError(f"{name} aggregates updated results, so {column}={call!r} needs a method retract")
+            raise ValueError(f"{name} aggregates updated results, so {column}={call!r} needs a retract method")
         if call.kind in ("first", "last") and not source.has_event_time:
             raise ValueError(
-                f"{column}={call!r} needs event time, which the input of {name} lacks: use top or bottom with by="
+                f"{column}={call!r} needs event time, but the input of {name} has none: use top() or bottom() with by="
             )
 
 

@@ -93,7 +93,7 @@ def _check_clock_columns(table: Step, step: Step, columns: set[str]) -> None:
         columns = kept | passed | {name for name, expr in what.computed.items() if columns & _columns_of([expr])}
     elif columns & _columns_read(step):
         raise ValueError(
-            f"`{what}` depends on record_timestamp() of table {table.label}, which is the clock's time and is not "
+            f"`{what}` depends on record_timestamp() of table {table.label}. That is a wall-clock time and is not "
             'stored, so an updated row could not be retracted. Use a field, or call as_table("NAME") on the table first'
         )
     elif isinstance(what, MapNode | RecordMapNode):

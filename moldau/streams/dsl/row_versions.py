@@ -177,7 +177,7 @@ def exact_versions(step: Step, name: str, register: Callable[[str], None], histo
     `step` must be a table that is read from a topic, possibly filtered or mapped. Otherwise raise ValueError.
     """
     if topic_table(step) is None:
-        raise ValueError("as_of needs a topic's table, which may be filtered or mapped: write this table to a topic")
+        raise ValueError("as_of needs a table that is read from a topic: write this table to a topic first")
     return _Builder(name, register, history, is_exact=True).versions(step, Backdating.NONE)
 
 

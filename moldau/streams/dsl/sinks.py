@@ -120,7 +120,7 @@ def created_topic(
         raise ValueError(f"partitions={partitions!r} must be a positive number, and needs create=True")
     is_table = step.is_table or (step.follows_table and step.is_rekeyed)
     if retention is not None and (is_table or not create):
-        raise ValueError("retention needs create=True, and does not apply to a table, whose topic keeps all rows")
+        raise ValueError("retention needs create=True, and does not apply to a table: a table's topic keeps all rows")
     retention_ms = -1 if retention is None else milliseconds(retention, "retention")
     has_row_keys = is_table or _has_chosen_keys(step) or tombstones
     return NewTopic(partitions, is_table, has_row_keys, retention_ms) if create else None

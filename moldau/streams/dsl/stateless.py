@@ -250,7 +250,7 @@ def _selected_field(name: str, expr: Expr, value: ValueType) -> ValueField:
         return ValueField(name, name, value.schema[expr.name].python | None, None)
     kind = type_of(expr, value.schema)
     if not kind.has_column:
-        raise TypeError(f"{name}={expr!r} has a type that expressions cannot use: use map()")
+        raise TypeError(f"expressions cannot use the type of {name}={expr!r}: use map() instead")
     return ValueField(name, name, kind.python | None, None)
 
 

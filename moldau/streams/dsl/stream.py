@@ -984,7 +984,7 @@ class Grouped:
             {'coupon': None, 'n': 1}
         """
         if not self._group.by:
-            raise ValueError("with_nulls() needs the fields of group_by(), but the records are grouped by key")
+            raise ValueError("with_nulls() needs group_by() with fields, but the records are grouped by key")
         return Grouped(self._step, self._register, replace(self._group, has_nulls=True))
 
     def window(

@@ -83,18 +83,18 @@ class JoinOptions:
     def check_for_table(self) -> None:
         """Raise ValueError if an argument was given that applies only to a join of two streams."""
         if self.is_bounded or self.right_on is not None or (self.grace is not None and self.as_of is None):
-            raise ValueError("a table is joined by its key: right_on, within, window, ttl and grace need a stream")
+            raise ValueError("right_on, within, window, ttl and grace need two streams; a table is joined by its key")
         if self.where is not None or self.timestamp != "later":
-            raise ValueError("where and timestamp need two streams; join_current takes a condition for tables")
+            raise ValueError("where= and timestamp= need two streams; to join tables on a condition, use join_current")
 
     def reject_lookup_options(self) -> None:
         """Raise ValueError if `history` or `as_of` was given. They apply only to lookups in a stored table."""
         if self.history != (None, None):
             raise ValueError(
-                "history= applies only when a stream joins a computed table; for a topic's table, set it in app.table()"
+                "history= applies only when a stream joins a computed table; otherwise set it in app.table()"
             )
         if self.as_of is not None:
-            raise ValueError("as_of is for a stream that looks up a table")
+            raise ValueError("as_of applies only when a stream looks up a table")
 
 
 @dataclass(frozen=True, slots=True)
@@ -267,7 +267,7 @@ def join_key(on: JoinKey, value: ValueType, like: Sequence[FieldType] = ()) -> t
     """
     parts = [] if on is None else [on] if isinstance(on, str | Expr) else list(on)
     if on is not None and not parts:
-        raise ValueError("a join key needs a field; without on= it is the record key")
+        raise ValueError("a join key needs a field; to join on the record key, omit on=")
     wanted = [kind.value if kind.value in DECLARABLE else "str" for kind in like] + ["str"] * len(parts)
     exprs = [inferred(as_expr(part), value.schema, kind) for part, kind in zip(parts, wanted, strict=False)]
     kinds = [type_of(expr, value.schema) for expr in exprs]
@@ -311,7 +311,7 @@ def join_streams(left: Step, right: Step, options: JoinOptions, register: Callab
     if not is_eager and not (left.has_event_time and right.has_event_time):
         raise ValueError(
             f"{TIMELESS} have no event time, so within= and window= cannot pair them: "
-            "give that step a window or a bound, or join with ttl=None"
+            "give that table a window or that join a time bound, or join with ttl=None"
         )
     sides = join_sides(steps, (options.on, options.right_on), how, prefix)
     value, combine = result_type(left.value, right.value, how, prefix)
@@ -344,8 +344,8 @@ def _warn_of_session_times(node: StreamJoinNode, steps: tuple[Step, Step]) -> No
     for side, reach_ms in (LEFT, node.bound.before_ms), (RIGHT, node.bound.after_ms):
         if delays[side] - delays[1 - side] > reach_ms + node.bound.size_ms - 1:
             logger.warning(
-                "join %s cannot pair a session of %s with a record from the time of its activity, because a session's "
-                "timestamp is one gap after its last record: use session(gap, timestamp='last_record')",
+                "join %s cannot pair a session of %s with records from during that session. A session's timestamp is "
+                "the time of its last record plus the gap: use session(gap, timestamp='last_record')",
                 *(node.name, steps[side].label),
             )
 

@@ -229,7 +229,7 @@ def _checked(
     if stream.is_updating and not stream.has_event_time:
         raise ValueError(
             f"{TIMELESS} cannot look up a table, because they have no event time: "
-            "join a table itself with an app.table(...), or write the results into a topic first"
+            "use a table-table join with app.table(...), or write the results into a topic first"
         )
     by, _ = join_key(options.on, stream.value, kinds)
     return by, combined_type(stream.value, table, options.prefix, right_optional=options.how == "left")

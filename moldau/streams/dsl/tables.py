@@ -114,7 +114,7 @@ def join_tables(left: Step, right: Step, options: JoinOptions, register: Registe
     by, kinds = join_key(options.on, left.value)
     if by and how not in ("inner", "left"):
         raise ValueError(
-            f"a join by foreign key is 'inner' or 'left', not {how!r}: its rows have the left table's keys"
+            f"a join by foreign key must be 'inner' or 'left', not {how!r}: its rows have the left table's keys"
         )
     if FieldType.BOOL in kinds and len(kinds) == 1:
         raise TypeError(f"{by[0]!r} cannot be a foreign key: its type is bool")

@@ -77,14 +77,14 @@ def with_options(source: Step, group: Grouping, ttl: timedelta | None = None, em
     """
     if emit is not None:
         if group.window is not None:
-            raise ValueError("a table with windows takes emit= in window()")
+            raise ValueError("for a table with windows, set emit= in window()")
         if emit not in (ON_UPDATE, ON_RECORD):
             raise ValueError(f"without windows, emit must be {ON_UPDATE!r} or {ON_RECORD!r}, not {emit!r}")
         group = replace(group, emits_each=emit == ON_RECORD)
     if ttl is None:
         return group
     if group.window is not None:
-        raise ValueError("ttl is for tables without windows; window(keep=) says how long a window is kept")
+        raise ValueError("ttl is for tables without windows; use window(keep=) to set how long a window is kept")
     if source.is_updating and not source.becomes_final:
         raise ValueError("an aggregation of updated results cannot have a ttl: set the ttl on the input table")
     return replace(group, ttl_ms=milliseconds(ttl, "ttl", least=1))

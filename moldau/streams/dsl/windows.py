@@ -296,7 +296,7 @@ def calendar(unit: str, zone: str | ZoneInfo = "UTC") -> Calendar:
         TypeError: The zone is neither a name nor a named `ZoneInfo`.
     """
     if unit not in _LONGEST_DAYS:
-        raise ValueError(f"a calendar window is a 'day', a 'week' or a 'month', not {unit!r}")
+        raise ValueError(f"a calendar window must be a 'day', a 'week' or a 'month', not {unit!r}")
     name = zone.key if isinstance(zone, ZoneInfo) else zone
     if not isinstance(name, str):
         raise TypeError(f"the zone must be a name such as 'Europe/Berlin', not {zone!r}")
@@ -371,7 +371,7 @@ W = TypeVar("W", bound=Window)
 def timed(window: W, time: str, grace_ms: int) -> W:
     """Validate `time`, and return a copy of the window that uses "event" or "processing" time."""
     if not isinstance(window, Window):
-        raise TypeError(f"a window is made by tumbling, hopping, calendar, session or sliding, not {window!r}")
+        raise TypeError(f"a window must come from tumbling, hopping, calendar, session or sliding, not {window!r}")
     if time not in ("event", "processing"):
         raise ValueError(f"time must be 'event' or 'processing', not {time!r}")
     if time == "processing" and grace_ms:

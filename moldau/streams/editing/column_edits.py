@@ -68,14 +68,14 @@ class ColumnEdit:
         changes = [f"column {name} is new" for name in self.added]
         changes += [f"column {name} was removed with its values" for name in self.removed]
         changes += [f"column {old} is now named {new}" for old, new in self.kept.items() if old != new]
-        return _SQL_SUFFIX.sub("", ", ".join(changes)) or "its columns have another order"
+        return _SQL_SUFFIX.sub("", ", ".join(changes)) or "its columns were reordered"
 
     @property
     def loss(self) -> str:
         """The text that tells the user what `--keep-state` would lose."""
-        losses = [f"column {name} counts only from now on" for name in self.added]
+        losses = [f"column {name} counts only future records" for name in self.added]
         if self.added and not all(isinstance(step.what, SinkNode) for step in self._stage.step.next):
-            losses.append("also in later steps that use it")
+            losses.append("as do later steps that use the column")
         losses += [f"the values of column {name} are dropped" for name in self.removed]
         return _SQL_SUFFIX.sub("", ", ".join(losses)) or "rows that were written keep their columns until they change"
 
@@ -84,18 +84,18 @@ class ColumnEdit:
         old, new, node = self._old.shape, self._new.shape, self._stage.what
         # SQL names a column after its aggregate, so an edited aggregate looks like a removed and an added one.
         if not self._is_comparable or (self.added and self.removed and self._stage.step.label in graph.plan.sql_stages):
-            advice = " (count_distinct, quantile and collect have another kind of state: aggregate them separately)"
+            advice = " (count_distinct, quantile and collect use a different kind of state: aggregate them separately)"
             has_moved = bool(_GROWS.search(old)) != bool(_GROWS.search(new))
             return f"it holds {old}, and the program needs {new}{advice * has_moved}"
         for name, text in self._before.items():
             if self._now.get(name, text) != text:
                 return (
-                    f"it holds {name}={text}, and the program needs {self._now[name]} (a new name starts a new column)"
+                    f"it holds {name}={text}, and the program needs {self._now[name]} (rename the column to start anew)"
                 )
         if self.added and isinstance(node, StoredAggregationNode) and node.takes_retractions:
-            return f"{self}, and it would retract input rows that it has not added"
+            return f"{self}, and the new column would subtract input rows that it never counted"
         if _misuses_added(self._stage.step, set(self.added), set(self.kept.values())):
-            return f"{self}, and a filter, HAVING or formula would be wrong without its earlier records"
+            return f"{self}, and a filter, HAVING or formula would be wrong, as the new column lacks earlier records"
         if not self._stored_cells():
             return f"{self}, and the type of a removed sum is unknown (start the unedited program once to record it)"
         if isinstance(self._stage, OperatorPlan) and not self._reads_earlier_records() and has_waiting_records():

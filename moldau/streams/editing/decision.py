@@ -105,7 +105,7 @@ class Decision:
         except HistoryMissing as error:
             losses = "" if severity is Severity.UNUSABLE else kept_losses(self.comparison)
             if not self.comparison.at_least(Severity.MEANING):
-                losses = "the edit applies from now on, as it does in a start without an option"
+                losses = "the edit applies from now on, as it does after a normal start"
             may_keep = bool(losses) or not self.comparison.at_least(Severity.UNUSABLE)
             self.rebuild_less(HistoryMissing(error.reason, losses, may_keep=may_keep))
 
@@ -122,7 +122,7 @@ def kept_losses(comparison: Comparison) -> str:
     kept = comparison.at_least(Severity.FORWARD, rebuilt)
     losses = {name: difference.loss for name, difference in kept.items() if difference.loss}
     for topic in sorted(scope.table_outputs) if scope else ():
-        losses[f"output {topic!r}"] = "its rows are replaced by the results of the kept state"
+        losses[f"output {topic!r}"] = "its rows are recomputed from the kept state"
     return by_text(losses)
 
 

@@ -51,18 +51,18 @@ Progress = Mapping[tuple[str, int], TaskProgress]
 _INTEGERS = ("TINYINT", "SMALLINT", "INTEGER", "BIGINT", "HUGEINT")
 _DECIMAL = re.compile(r"DECIMAL\((?P<digits>\d+),(?P<scale>\d+)\)")
 _REMOVED = "removed"  # stored as the fingerprint of an output that the program no longer writes
-RECREATED = Difference(Severity.FORWARD, "it was deleted, with the rows that it had")
+RECREATED = Difference(Severity.FORWARD, "it was deleted, together with its rows")
 EDITED_STREAM = (
-    "its query or its steps have changed, but the rows that were written stay. To get only new rows, "
-    "write to a new topic and rebuild. That topic then lacks the results of expired records"
+    "its query or its steps have changed, but the old rows stay in the topic. To get only new rows, write to a new "
+    "topic and rebuild. The new topic will lack the results of expired input records"
 )
-DOWNGRADED = "it lacks the records that an earlier release has read meanwhile"
+DOWNGRADED = "it lacks the records that were read while Moldau was downgraded"
 _UNKNOWN = Difference(Severity.UNKNOWN, "it has no fingerprint yet")
 _DROPPED = "the waiting records are dropped"
-_OLD_RESULTS = "it keeps what the earlier code has computed for each row, until that row changes"
-_WRONG_RETRACTIONS = "it keeps its rows, and becomes wrong if its upstream steps now give other results"
+_OLD_RESULTS = "each row keeps the old code's result until that row changes"
+_WRONG_RETRACTIONS = "it keeps its rows, and becomes wrong if its upstream steps now give different results"
 _OUTDATED = Difference(Severity.UNUSABLE, "the stored results of an upstream function are outdated")
-_REPLACED = Difference(Severity.UNUSABLE, "it was computed from another table, which it no longer reads")
+_REPLACED = Difference(Severity.UNUSABLE, "it was computed from another table than the one it now reads")
 _UNFINISHED = Difference(Severity.UNUSABLE, "its rebuild has not finished")
 
 
@@ -262,7 +262,7 @@ class Comparison:
             if has_changed and any(self._storage.extent(topic).partitions):
                 before, now = ("appended", "updates") if is_table else ("updated", "appends")
                 raise ConfigError(
-                    f"topic {topic} has {before} rows, but the program now {now} them, so the old rows would stay. "
+                    f"topic {topic} has {before} rows, but the program now {now} rows, so the old rows would stay. "
                     f"Write to another topic, or run `moldau topic delete {topic}`. Then rebuild"
                 )
 
@@ -362,7 +362,7 @@ class Comparison:
         sources = (step for step in self.graph.before(remembered) if not self.graph.inputs[step])
         if recreated := self._recreated.intersection(map(topic_read_by, sources)):
             reason = f"it was computed from topic {min(recreated)}, which was deleted and created again"
-            return Difference(Severity.MEANING, reason, "it keeps the deleted topic's results, and adds the new one's")
+            return Difference(Severity.MEANING, reason, "it mixes the results of the deleted and the new topic")
         is_query_edited = old.query not in ("", new.query) and bool(new.query)
         if old.meaning != new.meaning and is_query_edited:
             return Difference(Severity.UNUSABLE, "its query has changed, so its rows could not be updated")
@@ -373,7 +373,7 @@ class Comparison:
             return _of_sql_columns(stage.step, set(old.columns[-1]), set(new.columns[-1]))
         if old.meaning != new.meaning:
             loss = self._loss_after_table(remembered)
-            return Difference(Severity.MEANING, "a step, function, type or topic that leads to it has changed", loss)
+            return Difference(Severity.MEANING, "an upstream step, function, type or topic has changed", loss)
         if remembered != self.graph.inputs[stage.step]:
             if old.logic != new.logic and self.has_waiting_records(stage):
                 return Difference(Severity.FORWARD, "the steps before it have changed while records wait in it")
@@ -384,7 +384,7 @@ class Comparison:
         # A mixture of old and new state would be wrong for both versions of the query.
         if old.logic != new.logic and name in self.graph.plan.sql_stages:
             reason = "its query, or a table, schema or function that it reads, has changed"
-            return Difference(Severity.MEANING, reason, "earlier records still count as the earlier query read them")
+            return Difference(Severity.MEANING, reason, "earlier records keep the results of the old query")
         if old.logic != new.logic:
             return Difference(Severity.FORWARD, "a function, an option or a step on its stream has changed")
         if corrected := self._corrected_columns([stage.step]):
@@ -408,7 +408,7 @@ class Comparison:
             self.stages[step] = difference.including(self.stages.get(step))
         for step, table in holders_of_rows(self.graph, self.column_edits).items():
             if step.label in self.stored.stages:
-                self.stages[step] = Difference(Severity.UNUSABLE, f"it holds rows with other columns of {table.label}")
+                self.stages[step] = Difference(Severity.UNUSABLE, f"its rows have the old columns of {table.label}")
 
     def _corrected_columns(self, ends: list[Step]) -> list[str]:
         """Find the edited SQL columns whose old declarations may have rejected records. Return these declarations.
@@ -443,19 +443,19 @@ class Comparison:
         if isinstance(stage, JoinPlan):
             topic = stage.what.table.topic
             if stage.copied and stage.table not in self.stored.topics and topic in self._consumed:
-                return Difference(Severity.UNUSABLE, f"it is new, and would miss the rows of {topic} that were read")
+                return Difference(Severity.UNUSABLE, f"it is new, and would miss the earlier rows of {topic}")
         missed = [sent for sent in self.graph.remembered_inputs(stage.step) if self.has_read([sent])]
         # The stage would get retractions of rows that it never had.
         if tables := [sent for sent in missed if sent.is_table or (sent.is_updating and not sent.has_event_time)]:
-            return Difference(Severity.UNUSABLE, f"it is new, and would miss the rows that {tables[0].label} has")
+            return Difference(Severity.UNUSABLE, f"it is new, and would miss the existing rows of {tables[0].label}")
         if missed and isinstance(stage.what, RowVersionsNode) and stage.what.table.label in self.stored.stages:
-            reason = f"it is new, and would miss the rows that {stage.what.table.label} has"
+            reason = f"it is new, and would miss the existing rows of {stage.what.table.label}"
             return Difference(Severity.UNUSABLE, reason)
         if missed:
             loss = "it starts empty"
             if self.stored.stages.keys() - self.current.stages.keys():
-                loss += " (to keep a renamed step's state, deploy only its new name first)"
-            return Difference(Severity.MEANING, "it is new, and would miss the records that were read", loss)
+                loss += " (to keep a renamed step's state, deploy the rename before other edits)"
+            return Difference(Severity.MEANING, "it is new, and would miss the records already read", loss)
         shape = self.current.stages[stage.step.label].shape
         for name, old in self.stored.stages.items():
             if name not in self.current.stages and old.shape == shape and self.has_read([stage.step]):
@@ -475,18 +475,18 @@ class Comparison:
                 return Difference(Severity.MEANING, reason, _DROPPED)
         if topic not in self.stored.outputs and current.logic and self.has_read(self.graph.sinks[topic]):
             loss = "it gets only the results of later records"
-            return Difference(Severity.MEANING, "it is new, and would miss the records that were read", loss)
+            return Difference(Severity.MEANING, "it is new, and would miss the records already read", loss)
         if old == new and topic in self.recreated_outputs:
             return RECREATED
         if old == new or not self.has_read(self.graph.table_sinks(topic)):
             return None
         if old is None:
             loss = "it gets a row only when that row changes"
-            return Difference(Severity.MEANING, "it is new, and would miss the rows that its table has", loss)
+            return Difference(Severity.MEANING, "it is new, and would miss the existing rows of its table", loss)
         has_same_writer = stored.direct == current.direct != ""
         if has_same_writer and (edit := self.column_edits.get(self.graph.task_root(self.graph.sinks[topic][0]))):
             severity = Severity.MEANING if edit.has_new_names else Severity.FORWARD
-            return Difference(severity, "its rows have other columns", "each row keeps its columns until it changes")
+            return Difference(severity, "its columns have changed", "each row keeps its old columns until it changes")
         is_direct = stored.direct and current.direct
         loss = _OLD_RESULTS if is_direct else self._loss_after_table(self.graph.table_sinks(topic))
         return Difference(Severity.MEANING, "its rows were computed in another way", loss) if old else _UNKNOWN
@@ -558,7 +558,7 @@ def _of_sql_columns(step: Step, old: set[str], new: set[str]) -> Difference:
     gained = ", ".join(sorted(new - old))
     loss = f"its rows have NULL in {gained} until they change" if gained else "its rows keep their other columns"
     severity = Severity.MEANING if stores_topic_rows(step, or_versions=True) else Severity.UNUSABLE
-    return Difference(severity, "its stored rows have other columns", loss)
+    return Difference(severity, "its stored columns have changed", loss)
 
 
 def _fits(old: str, new: str | None) -> bool:

@@ -97,20 +97,20 @@ def inexact_results(topic: str, comparison: Comparison, replaced: set[Step]) -> 
     graph = comparison.graph
     for step in sorted(replaced & graph.before(graph.stream_sinks(topic)), key=lambda step: step.number):
         if isinstance(step.what, ProcessNode) and step in comparison.stages:
-            yield f"if {step.label} now emits later or sooner, its results around the stop may be repeated or missing"
+            yield f"if {step.label} now emits later or sooner, results near the restart may be repeated or missing"
         if step.is_updating and step.has_event_time and step in _around_final_results(comparison):
             yield f"the latest results of {step.label} may be repeated, if it waits longer than the old version did"
         if (group := grouping_of(step)) is None or group.window is None:
             continue
         if _has_other_sessions(step, comparison):
-            yield f"the sessions of {step.label} that were open may overlap written ones, or lack their results"
+            yield f"the open sessions of {step.label} may be missing, or may overlap sessions already written"
         elif _has_other_windows(step, comparison):
             yield (
-                f"the new windows of {step.label} may overlap the written ones, so that records count twice. "
-                "For consistent results, write to a new topic and rebuild"
+                f"the new windows of {step.label} may overlap the windows already written, so records may count "
+                "twice. For consistent results, write to a new topic and rebuild"
             )
         if group.early_ms is not None:
-            yield f"the early results of {step.label} stay, also for windows and groups that no longer exist"
+            yield f"the early results of {step.label} stay, even for windows and groups that no longer exist"
 
 
 def _frontiers(names: Collection[str], comparison: Comparison) -> list[Frontier]:

@@ -87,14 +87,14 @@ class ProgramEditor:
         for topic in first.edited_streams:
             logger.warning("output %r: %s", topic, EDITED_STREAM)
         for topic in () if keeps else comparison.recreated_outputs:
-            logger.warning("output %r: %s. --rebuild writes them again", topic, RECREATED.reason)
+            logger.warning("output %r: %s. --rebuild writes the rows again", topic, RECREATED.reason)
         for topic in self.graph.sinks.keys() - {ANY_TOPIC}:
             if len(self.graph.table_sinks(topic)) > 1:
                 logger.warning("several tables write to %s, so one may delete another's row: merge them first", topic)
         if moved := comparison.moved_inputs:
             logger.warning(
-                "the offsets of %s were set by hand. If they went back, the state counts records twice: repair it with "
-                "--rebuild-all",
+                "the offsets of %s were set by hand. If they were moved back, the state counts records twice: repair "
+                "it with --rebuild-all",
                 ", ".join(moved),
             )
         return manifest
@@ -148,15 +148,15 @@ def _log_changes(comparison: Comparison, *, keeps: bool) -> None:
             logger.warning("%s: %s; it is accepted because of --keep-state%s", name, difference.reason, loss)
         elif difference not in (MIXED, RECREATED):
             logger.warning(
-                "%s: %s. That applies from now on; --rebuild applies it to earlier records, if they still exist",
+                "%s: %s. The change applies from now on; --rebuild applies it to earlier records, if they still exist",
                 name,
                 difference.reason,
             )
     for log in sorted(set(comparison.partly_sent).difference(comparison.stored.sent)):
         if (table := comparison.graph.plan.sent[log].path[0]).is_table:
             logger.warning(
-                "the functions after %r have no stored results for its present rows, and run again to retract them. "
-                "If such a function can give another result for the same row, start once with --rebuild-all",
+                "when an existing row of %r changes, later functions run again on the old row to retract its result. "
+                "If any of those functions is not deterministic, start once with --rebuild-all",
                 table.label,
             )
     if any(change.severity is Severity.UNKNOWN for change in comparison.stages.values()):
@@ -196,6 +196,6 @@ def _log_removals(comparison: Comparison) -> None:
         logger.info("step %r is now named %r, and keeps its state", old_name, name)
     for name in sorted(comparison.stored.stages.keys() - comparison.current.stages.keys()):
         topics = ", ".join(sorted(set(comparison.stored.stages[name].topics) - comparison.current.topics))
-        logger.warning("step %r was removed, with any records that waited in it; unused now: %s", name, topics)
+        logger.warning("step %r was removed, with any records that waited in it; topics unused now: %s", name, topics)
     for topic in comparison.removed_outputs:
-        logger.warning("the program no longer writes to %s, which keeps its rows", topic)
+        logger.warning("the program no longer writes to %s; the old rows stay in that topic", topic)

@@ -14,12 +14,12 @@ REBUILD = "moldau streams run PACKAGE:APP --rebuild"
 KEEP_STATE = "moldau streams run PACKAGE:APP --keep-state"
 RESET = "moldau streams reset PACKAGE:APP"
 NOT_KEPT_ADVICE = (
-    "Try deploying the edits one at a time. A changed step on a stream can also start empty: give it a new name, and "
+    "Try deploying the edits one at a time. Or let a changed step on a stream start empty: give it a new name, and "
     f"use `{KEEP_STATE}`"
 )
 RESET_ADVICE = (
-    f"`{RESET}` deletes all state, so the results then lack the expired records; a captured table can send its rows "
-    "again after a snapshot signal"
+    f"`{RESET}` deletes all state, so the results then lack the expired records. A CDC connector can resend a table's "
+    "rows if you send it a snapshot signal"
 )
 
 
@@ -34,9 +34,9 @@ class ProgramChanged(StateMismatch):
         self, app: str, reasons: Mapping[str, str], losses: str, obstacle: HistoryMissing | None = None
     ) -> None:
         # Recommend the rebuild first, because keeping the state after a real change leaves wrong results.
-        keep = f". Or keep it with `{KEEP_STATE}`; then {losses}" if losses else ""
+        keep = f". Or keep the state with `{KEEP_STATE}`; then {losses}" if losses else ""
         text = f"the stored state of {app} does not fit the program: {by_text(reasons)}"
-        advice = f"Moldau {obstacle}" if obstacle else f"Compute it again with `{REBUILD}`{keep}"
+        advice = f"Moldau {obstacle}" if obstacle else f"Recompute the state with `{REBUILD}`{keep}"
         MoldauError.__init__(self, f"{text}. {advice}")
 
 
@@ -77,9 +77,9 @@ class OffsetsLost(StateMismatch):
     def __init__(self, app: str) -> None:
         MoldauError.__init__(
             self,
-            f"group {app} has lost its offsets, which expire after offsets.retention.minutes without a running "
-            f"process. The stored state would count old records again. Start from the beginning with `{RESET}`, "
-            f"or, if the inputs hold only new records, go on with `{KEEP_STATE}`",
+            f"group {app} has lost its offsets (they expire after offsets.retention.minutes of downtime), so the "
+            f"stored state would count old records again. Start from the beginning with `{RESET}`. If the inputs hold "
+            f"only new records, you can instead go on with `{KEEP_STATE}`",
         )
 
 

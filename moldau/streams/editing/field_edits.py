@@ -128,7 +128,7 @@ class FieldEdits:
         if step.is_table and (required := ", ".join(sorted(lacking & self._fields.required_by(step)))):
             return Difference(Severity.UNUSABLE, f"its stored rows lack the field {required} (give it a default)")
         if lacking and (needed := ", ".join(sorted(lacking & self._fields.needed_by(step)))):
-            rows = "its stored rows" if step.is_table else "the records that wait or are stored in it"
+            rows = "its stored rows" if step.is_table else "its waiting or stored records"
             reason = f"{rows} may lack the field {needed}"
             loss = f"{rows} get the default of {needed} instead of their own value"
             loss += "" if step.is_table else ", or fail if there is no default"

@@ -73,28 +73,28 @@ class Rebuild:
     def losses(self) -> Iterator[str]:
         """Yield warnings about how the results will differ from a run that always had the new code."""
         if self.history.expired:
-            yield "written windows stay, but queries and new outputs lack the closed windows whose records have expired"
+            yield "closed windows whose records have expired stay in old outputs, but queries and new outputs lack them"
         if not self.scope.has_versions:
-            yield "a table's topic has lost its history, so older records look up the table's current rows"
+            yield "a table's topic has lost its old row versions, so older records look up the table's current rows"
         tables = {topic_read_by(step) for step in self.scope.graph.inputs if reads_table(step)} - {""}
         known = {topic for topic, _ in self._comparison.progress}.union(self._comparison.stored.inputs)
         for topic in filter(self._has_lost_rows, sorted(tables - known)):
             yield (
                 f"retention has deleted records of the new table {topic}, so a join drops the results that need those "
-                "rows. Write its rows again, as capture does after a snapshot signal"
+                "rows. Write the rows again, for example by sending the CDC connector a snapshot signal"
             )
         routed = self._storage.routed_topics() if ANY_TOPIC in self.scope.table_outputs else set()
         for topic in sorted(self.scope.table_outputs - {ANY_TOPIC} | routed):
             if self._has_lost_rows(topic):
                 yield (
-                    f"retention has deleted records of {topic}. If one of those rows is gone now, it gets no tombstone "
-                    "and stays in the topic's copies, such as a SQL table. For a correct copy, write to a new topic "
-                    "with cleanup.policy=compact, rebuild, and copy that topic into an empty table"
+                    f"retention has deleted records of {topic}, so the rebuild cannot write tombstones for their "
+                    "keys. Outdated rows may stay in a sink, such as a SQL table. To avoid that, write to a new "
+                    "topic with cleanup.policy=compact, rebuild, and copy that topic into an empty table"
                 )
         for topic in self.scope.outputs_read_again():
             yield (
-                f"the program reads its own output {topic}, and a rebuild does not pass through a topic: the steps "
-                "after the topic keep the earlier results. Let those steps read the stream itself instead of the topic"
+                f"the program reads its own output {topic}. The steps that read this topic are not rebuilt, and keep "
+                "the earlier results. Let those steps read the stream itself instead of the topic"
             )
         for topic in self._continued_streams():
             for problem in inexact_results(topic, self._comparison, self.scope.replaced):

@@ -124,4 +124,4 @@ def _reject_clocks(scope: RebuildScope) -> None:
     """Raise HistoryMissing if a step to rebuild depends on the wall clock."""
     for step in scope.replaced:
         if option := clock_option(step):
-            raise HistoryMissing(f"{step.label} has {option}, and no topic says when its records were processed")
+            raise HistoryMissing(f"{step.label} has {option}, and the original processing times were not stored")

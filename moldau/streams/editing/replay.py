@@ -136,7 +136,7 @@ class Replay:
         self._replay_streams(history.streams, stored)
         for (name, _), task in engine.operators.items():
             if isinstance(task.operator, ProcessOperator) and any(task.operator.states.due(WALL_TIMERS, FUTURE, 1)):
-                raise HistoryMissing(f"{name} sets wall-clock timers, and no topic says which of them have fired")
+                raise HistoryMissing(f"{name} sets wall-clock timers, and there is no record of which have fired")
 
     def finish(
         self, stored: Mapping[Partition, TaskProgress], written: Mapping[Step, int], since: Mapping[str, int | None]
@@ -185,7 +185,7 @@ class Replay:
             topic = chunk.place[0]
             records = current_records(chunk, self._store) if topic in history.grown else chunk.records
             if len(records) < len(chunk.records) and topic in history.gapless:
-                raise HistoryMissing(f"added partitions have moved the keys of {topic}, whose versions are looked up")
+                raise HistoryMissing(f"added partitions have moved the keys of {topic}, and a join needs its old rows")
             self._feed(chunk.place, records, chunk.end)
             if not self.engine.is_replayed(topic):
                 self._position.tables[chunk.place] = chunk.end

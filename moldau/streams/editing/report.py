@@ -41,9 +41,9 @@ def edit_report(comparison: Comparison, storage: ProgramStorage, resources: Repl
         notes = ["The program does not start without an option."]
     except StateMismatch as error:  # not caused by an edit; the message already names the options
         return EditReport([], [f"The program does not start: {error}."])
-    advice = [f"It starts with `{KEEP_STATE}`. Then {losses}."] if (losses := kept_losses(comparison)) else []
+    advice = [f"You can start it with `{KEEP_STATE}`. Then {losses}."] if (losses := kept_losses(comparison)) else []
     if not losses and after_kept_tables(comparison):
-        advice = [f"It starts with `{KEEP_STATE}`, which computes the changed steps from the stored tables."]
+        advice = [f"You can start it with `{KEEP_STATE}`, which computes the changed steps from the stored tables."]
     try:
         decision = Decision(comparison, storage, OnEdit.REBUILD, resources)
     except HistoryMissing as error:
@@ -56,7 +56,7 @@ def edit_report(comparison: Comparison, storage: ProgramStorage, resources: Repl
             scope, warnings = rebuild.scope, [*warnings, *rebuild.losses()]
             notes.append(f"A rebuild reads {rebuild.history.size:,} offsets of the input topics: {REBUILD}")
             if outputs := sorted(scope.outputs):
-                notes.append(f"With ACLs, it needs read on {', '.join(outputs)}.")
+                notes.append(f"With ACLs, the rebuild needs read access to {', '.join(outputs)}.")
         notes += [f"With --rebuild: {warning}." for warning in warnings]
     return EditReport([*_step_rows(comparison, scope), *_output_rows(comparison, scope)], notes + advice)
 
@@ -94,7 +94,7 @@ def _step_rows(comparison: Comparison, scope: RebuildScope) -> Iterator[tuple[st
 def _output_rows(comparison: Comparison, scope: RebuildScope) -> Iterator[tuple[str, str, str]]:
     """Return a report row for each affected output: its name, what a rebuild does to it, and why."""
     rows = {topic: ("changed", difference.reason) for topic, difference in comparison.outputs.items()}
-    rows |= dict.fromkeys(scope.table_outputs, ("correct", "it gets the rows that differ"))
+    rows |= dict.fromkeys(scope.table_outputs, ("correct", "the rows that differ are rewritten"))
     for topic in scope.stream_outputs:
         is_known = topic in comparison.stored.outputs and topic not in comparison.unfilled_streams
         rows[topic] = ("keep", "its results stay") if is_known else ("fill", "it is new")

@@ -84,9 +84,9 @@ class Switch:
             partitions = self._storage.extent(topic).partitions
             if gone and len(partitions) > 1 and results.has_new_keys(topic):
                 logger.warning(
-                    "%s has lost keys and gained others, and its partitions are read in any order. If a consumer takes "
-                    "an old and a new key for the same row, as a database does with 21 and 21.0, it may delete that "
-                    "row. In that case, write the table to a new topic",
+                    "the rebuild deleted some keys of %s and added others. A consumer may treat an old and a new key "
+                    "as equal, as a database does with 21 and 21.0. The old key's tombstone could then delete the "
+                    "new row. If you have such a consumer, write the table to a new topic",
                     topic,
                 )
         for topic in sorted(results.streams):
@@ -96,13 +96,13 @@ class Switch:
         """Return why an output's obsolete keys must not get tombstones, or "" if they may."""
         output = topic if topic in self._scope.graph.sinks else ANY_TOPIC
         if self._scope.graph.stream_sinks(output):
-            return "streams write to it too"
+            return "streams write to the topic too"
         formats = {getattr(sink.what, "key_format", None) for sink in self._scope.graph.table_sinks(output)}
         if formats.intersection(REGISTRY_FORMATS) and results.has_other_key_schemas(topic):
-            return "they have another schema, so consumers may take them for current keys. Use a new topic"
+            return "the key schema has changed, so their tombstones might delete current rows. Use a new topic"
         known = self._comparison.stored.outputs
         if known.get(topic, known.get(ANY_TOPIC, StoredOutput())).meaning is None:
-            return "this program has not written a table to it before"
+            return "this program has not written a table to the topic before"
         return ""
 
     def _write(self, records: Iterable[Write]) -> int:

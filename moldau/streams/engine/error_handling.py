@@ -55,7 +55,7 @@ RECORD_ERRORS = cast(tuple[type[Exception], ...], (Exception, PanicException, Ca
 
 _HINT = '; errors="skip" skips such records, dead_letters="TOPIC" keeps them'
 _INTERMEDIATE_HINT = (
-    "; a view also computes intermediate answers, even for empty input, so use TRY_CAST, or nullif(n, 0) as a divisor"
+    "; an intermediate result of a view can fail too, even for empty input: use TRY_CAST, or divide by nullif(n, 0)"
 )
 _CHANGES_HINT = '; the record is a change event, so read its topic with changes="debezium"'
 _CAPTURE_HINT = '; if the topic has change events, read it with changes="debezium"'
@@ -132,7 +132,7 @@ class ErrorPolicy:
             hint = _changes_hint(record, self.source) if isinstance(error, Broken) and not self.source.changes else ""
             if self.has_intermediate_rows and not isinstance(error, Broken | Unwritable):
                 hint = _INTERMEDIATE_HINT
-            owner = "" if record.topic == self.source.topic else f" (set it on the input {self.source.topic})"
+            owner = "" if record.topic == self.source.topic else f" (set either on the input {self.source.topic})"
             raise _task_failed(record, describe_failure(error) + hint + _HINT + owner) from error
         kind, text, stack = type(error).__name__, error_text(error), ""
         example = text if isinstance(error, Broken) else f"{kind}: {text}"
@@ -151,7 +151,7 @@ class ErrorPolicy:
             raise _task_failed(
                 record,
                 f"{message}; its dead letter would be read again forever, "
-                "so dead_letters= must name another topic than the stream's own",
+                "so dead_letters= must differ from the stream's own topic",
             )
         details = {"exception": exception, "message": message[:_MESSAGE_MAX], "topic": record.topic}
         details |= {"partition": str(record.partition), "offset": str(-1 if record.offset is None else record.offset)}

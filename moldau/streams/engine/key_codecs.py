@@ -88,7 +88,7 @@ def in_one_order(read: PayloadReader) -> PayloadReader:
         key, types = read(data)
         if isinstance(key, dict) and list(key) != known:
             if key.keys() == set(known):
-                raise ValueError(f"earlier keys have the order {', '.join(known)}; all producers must use one order")
+                raise ValueError(f"earlier keys have the field order {', '.join(known)}; producers must use one order")
             known[:] = key
         return key, types
 
@@ -114,7 +114,7 @@ def captured_key(with_schema: PayloadReader | None, data: bytes) -> Payload:
     if data.startswith((b"\0", b"\1")):
         raise ValueError('it is binary; set key_format, for example to "avro" or "long"')
     if data.startswith(b"Struct{"):
-        raise ValueError("Java's StringConverter has lost its types; change the connector's key.converter")
+        raise ValueError("Java's StringConverter wrote it without types; change the connector's key.converter")
     if data and data[0] in _MSGPACK_MAPS:
         return msgpack_payload(data)
     return msgspec.Raw(data), UNKNOWN_TYPE  # a plain key, for example a column extracted by a transform

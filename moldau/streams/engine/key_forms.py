@@ -78,9 +78,9 @@ class KeyForms:
                     self.is_decided = True
                     side = "the left side" if own is self._spellings[0] else "the table"
                     logger.warning(
-                        "%s: equal keys may not match, because %s spells them like %r and the other side like %r. "
-                        "For a field, convert its value in on=, because key_type does not apply to fields. For a "
-                        "record key, read %s with key_type=%s, or a tuple of types for a key with several parts",
+                        "%s: equal keys may not match, because %s spells them like %r and the other side like %r. If "
+                        "you join on a field, convert its value in on=. If you join on the record key, read %s with "
+                        "key_type=%s (use a tuple of types for a key with several parts)",
                         *(self._join, side, key[:_SHOWN_BYTES], other[None][:_SHOWN_BYTES], side, kind),
                     )
                     return
@@ -121,7 +121,7 @@ def _advice(key: bytes) -> str:
     if form == _QUOTED:
         return 'read that topic with key_format="json"'
     if form.startswith(_ARRAY):
-        return "give on= one field for each part of the table's key, in its order and with its type; a Decimal is a str"
+        return "give on= one field for each part of the table's key, with the same order and types (str for a Decimal)"
     formats = []
     if len(key) in _JAVA_NUMBERS:
         formats.append(f'key_format="{_JAVA_NUMBERS[len(key)]}" for Java\'s numbers')

@@ -53,7 +53,7 @@ class _FieldSearch:
 
     def warn(self) -> None:
         logger.warning(
-            "the aggregation %s reads the field %r, which none of %d records had, so it counts as null. %s",
+            "the aggregation %s reads the field %r as null, because none of %d records had that field. %s",
             *(self.aggregation, self.name, self.records),
             f"Did you mean {self.correction!r}?"
             if self.correction

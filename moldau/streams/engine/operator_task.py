@@ -163,7 +163,7 @@ class OperatorTask:
             message = shuffle_format.decode_message(value or b"")
             sender = Sender(message.input, message.partition)
             if sender.input not in self.plan.inputs:
-                raise StateMismatch(self.plan.what.name, "its repartition topic has records of an input that is gone")
+                raise StateMismatch(self.plan.what.name, "its repartition topic has records of a removed input")
             if isinstance(message, ShuffleProgress):
                 # Keep the highest partition count, because a sender may not know about added partitions yet.
                 self._partitions[sender.input] = max(message.partitions, self._partitions.get(sender.input, 0))
@@ -219,7 +219,7 @@ class OperatorTask:
             frame = with_added_fields(frame, aggregation)
         if missing := set([VALUE] if fields is None else fields).difference(frame.columns):
             lacking = "whole values" if fields is None else ", ".join(sorted(missing))
-            reason = f"records that an earlier version of the program has repartitioned lack {lacking}"
+            reason = f"records repartitioned by an earlier version of the program lack {lacking}"
             raise StateMismatch(self.plan.what.name, f"{reason}; run that version with --once first")
         return frame
 

@@ -18,9 +18,9 @@ _EXPLANATIONS = {
     "unmatched": "the joined table has no row for its key",
     "duplicate": "it repeats an earlier record",
     "duplicate-key": "several rows of a re-keyed table have this key, and only one is visible",
-    "repeated": "capture has read the row again; set repeated_rows=True to keep such rows",
+    "repeated": "the CDC connector has read the row again; set repeated_rows=True to keep such rows",
     "late": "its grace had passed",
-    "expired": "the window or the history that it needs was deleted",
+    "expired": "the window or the table version that it needs was deleted",
     "future": "its timestamp is too far ahead of the clock",
     "broken": "it cannot be decoded, processed or written",
 }

@@ -57,8 +57,8 @@ class TableRows:
         """
         if not self._warnings.logged and not {CARRIER, REPEATED_TABLE}.isdisjoint(kinds.values()):
             self._warnings.warn(
-                "the source table of %s-%d was emptied or read again, and this program keeps the rows that are "
-                'gone. To remove them, read the topic as a table with changes="debezium"',
+                "the source table of %s-%d was emptied or read again, but this program keeps the rows that were "
+                'deleted there. To remove them, read the topic as a table with changes="debezium"',
                 *self._place,
             )
         return without(records, [index for index, kind in kinds.items() if kind == CARRIER])

@@ -180,7 +180,7 @@ class SentResults:
             try:
                 stored = msgspec.convert([record.get(name) for record in records], list[kind.stored | None])  # type: ignore[name-defined]
             except msgspec.ValidationError as error:
-                raise StateMismatch(self.plan.path[0].label, f"it has sent {name} as another type: {error}") from None
+                raise StateMismatch(self.plan.path[0].label, f"its field {name} has another type: {error}") from None
             columns[name] = pl.Series(stored, dtype=DTYPES[kind])
         frame = with_keys(frame, columns[KEY]).with_columns(**columns)
         # Use an explicit retraction if the key is null, because a new value cannot then replace the old one.

@@ -334,7 +334,7 @@ def _topic_name(result: object) -> str:
     """Validate the result of a routing function, and return it as a topic name."""
     name = result.value if isinstance(result, Enum) else result
     if not isinstance(name, str):
-        raise TypeError(f"the function of to must return the name of a topic, not {result!r:.60}")
+        raise TypeError(f"the function passed to to() must return the name of a topic, not {result!r:.60}")
     name.encode()  # raises for a lone surrogate, which a column cannot hold
     return name
 

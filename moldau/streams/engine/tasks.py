@@ -389,7 +389,7 @@ def _are_valid(timestamps: Timestamps) -> bool:
 
 def _checked(timestamp: int | None) -> int:
     if timestamp is None:
-        raise ValueError("the timestamp is None: the field that timestamp= names is null or missing")
+        raise ValueError("the timestamp is None: the field given in timestamp= is null or missing")
     if not isinstance(timestamp, int) or not 0 <= timestamp <= _LAST_MS:
         raise ValueError(f"the timestamp is {timestamp}, not a time in milliseconds since 1970")
     return timestamp

@@ -147,10 +147,10 @@ class FinalResults:
     def _reject(self, result: HeldResult) -> None:
         """Report a result that changed after it was emitted as final."""
         error = ResultRevised(
-            f"the result for key {result.key!r} at {result.time} has changed, but {self._reader} has processed it and "
-            "cannot take it back. Its window closed while the input was idle, and more records for it came later. "
-            "To prevent this, set idle=None on the stream, or a longer grace, and start once with --rebuild-all. "
-            "To continue without the correction, set dead_letters= or errors='skip' on the stream"
+            f"the result for key {result.key!r} at {result.time} has changed, but {self._reader} has already "
+            "processed the old result. The window closed while the input was idle, and more records arrived later. "
+            "To prevent this, set idle=None on the stream, or a longer grace, and start once with --rebuild-all. To "
+            "continue without the correction, set dead_letters= or errors='skip' on the stream"
         )
         self._context.fail(0, dict(zip(_SCHEMA, result, strict=True)), error)
 

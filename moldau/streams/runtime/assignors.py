@@ -29,7 +29,7 @@ def checked_strategy(settings: Mapping[str, str]) -> str:
     """Return the configured assignment strategy. Raise ConfigError if stream programs do not support it."""
     chosen = settings.get(STRATEGY, COOPERATIVE)
     if chosen not in (EAGER, COOPERATIVE):
-        raise ConfigError(f"{STRATEGY} of a stream program is {EAGER} or {COOPERATIVE}, not {chosen!r}")
+        raise ConfigError(f"{STRATEGY} of a stream program must be {EAGER} or {COOPERATIVE}, not {chosen!r}")
     return chosen
 
 
@@ -75,6 +75,6 @@ class TaskAssignor:
                 theirs, ours = (f"the partitions of {topic or 'each topic'}" for topic in (other, self.anchor))
                 raise KafkaError(
                     ErrorCode.INCONSISTENT_GROUP_PROTOCOL,
-                    f"the process at {member.host} divides the tasks by {theirs}, and this one by {ours}: "
-                    "this process starts when the processes of the program's other version have stopped",
+                    f"the process at {member.host} divides the tasks by {theirs}, but this process uses {ours}: "
+                    "waiting until all processes of the program's other version have stopped",
                 )

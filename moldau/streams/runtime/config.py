@@ -81,7 +81,7 @@ class StreamsConfig:
         "moldau.rebuild.wait.ms",
         600_000,
         at_least=0,
-        doc="How long a rebuild that is ready to take over waits for the program's other processes to stop.",
+        doc="How long a finished rebuild waits for the program's other processes to stop.",
     )
     rebuild_checkpoint_ms: int = option(
         "moldau.rebuild.checkpoint.ms",

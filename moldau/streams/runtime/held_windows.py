@@ -36,8 +36,8 @@ def warn_of_held_windows(engine: StreamEngine) -> None:
     for place, minutes in sorted(lags.items()):
         if minutes >= _LAG_MINUTES:
             logger.warning(
-                "%s-%d ends %d minutes before another partition, so the later results wait for it. To get them, run "
-                "without --once, or write a newer record to that partition",
+                "%s-%d is %d minutes behind another partition in event time, so later results are held back. To get "
+                "them, run without --once, or write a newer record to the partition that is behind",
                 *(*place, minutes),
             )
 

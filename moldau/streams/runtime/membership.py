@@ -208,9 +208,8 @@ class GroupMembership:
             self._rejected_s = time.monotonic()
             self.problem = (
                 f"group {self._app} is being rebuilt, or has members that do not use "
-                f"{STRATEGY}={self._assignor.strategy}: "
-                "this process starts when they have stopped. To run beside them, give this process their strategy. "
-                "Do not do that if they run release 0.2"
+                f"{STRATEGY}={self._assignor.strategy}: this process starts when they have stopped. If they run a "
+                "later release than 0.2, you can join them now by giving this process their strategy"
             )
             logger.warning("%s", self.problem)
         elif time.monotonic() - self._rejected_s > _REJECTED_S:

@@ -59,9 +59,9 @@ class OutputPartitionWatch:
         for topic, count in counts.items():
             if count > self._checked[topic] and self._has_moved(topic, count):
                 logger.warning(
-                    "%s has gained partitions, so a table's old rows are in other partitions than their updates. A "
-                    "sink that lags or reads the topic again may apply an old row last. Write the table to a new "
-                    "topic, and start the program with --rebuild",
+                    "%s has gained partitions, so a row and its update may be in different partitions. A sink that "
+                    "lags or reads the topic again may apply an old row last. Write the table to a new topic, and "
+                    "start the program with --rebuild",
                     topic,
                 )
             self._checked[topic] = count

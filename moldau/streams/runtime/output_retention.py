@@ -58,7 +58,7 @@ class RetentionWatch:
 def _warning(topic: str, age_ms: int, retention_ms: int | None) -> str:
     limit = f"its retention.ms={retention_ms}"
     if retention_ms is None:
-        limit = "the default retention.ms of 7 days (the topic's own cannot be read)"
+        limit = "the default retention.ms of 7 days (the topic's own setting cannot be read)"
     return (
         f"records written to {topic} have timestamps from {timedelta(seconds=age_ms // 1000)} ago, which exceeds "
         f"{limit}, so the broker may delete them within minutes. To keep them, run "

@@ -43,9 +43,9 @@ def prepare_outputs(cluster: Admin, plan: ExecutionPlan, *, warns: bool = True) 
 def _warn_of_added_partitions(topic: str, actual: int, wanted: int) -> None:
     if actual > wanted:
         logger.warning(
-            "%s has %d partitions instead of %d. If partitions were added, a row and its correction may be in "
-            "different ones, and a reader may apply the old row last: write the view to a new topic. Otherwise, "
-            "give the view the option partitions = %d",
+            "%s has %d partitions instead of %d. If partitions were added, a reader may get a correction before the "
+            "row that it corrects: write the view to a new topic. If none were added, give the view the option "
+            "partitions = %d",
             *(topic, actual, wanted, actual),
         )
 
@@ -75,8 +75,8 @@ def check_cleanup(topic: str, wanted: NewTopic, configs: Mapping[str, str], *, w
             _warn_of_retention(topic, wanted.retention_ms, int(configs.get("retention.ms") or -1))
         return
     raise ConfigError(
-        f"topic {topic} has cleanup.policy={policy}, so {loss}. Write to another topic, or delete this one if it has "
-        f"the rows of another query. Otherwise run `moldau topic alter {topic} --set cleanup.policy={needed}`"
+        f"topic {topic} has cleanup.policy={policy}, so {loss}. If the topic holds another query's rows, delete it or "
+        f"write to another topic. Otherwise run `moldau topic alter {topic} --set cleanup.policy={needed}`"
     )
 
 

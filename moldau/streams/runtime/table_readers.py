@@ -214,7 +214,7 @@ class GlobalTableReader:
             self._retry_s = time.monotonic() + _RETRY_S
             return
         if lost := lost or [place for place in current if current[place] != self._fingerprints[place]]:
-            reason = f"the global table {lost[0][0]} has rows that its topic has lost, as after a restore from a backup"
+            reason = f"the topic of the global table {lost[0][0]} has lost rows, perhaps in a restore from a backup"
             raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE, reason)
         self._checked_interruptions = self._reader.interruptions
 

@@ -67,7 +67,7 @@ class TransactionTimeout:
             logger.warning("%s: set it higher", problem)
         else:
             self.ms = min(_FACTOR * self.ms, _LONGEST_MS)
-            logger.warning("%s: using %d until commits are quick again", problem, self.ms)
+            logger.warning("%s: using a timeout of %d ms until commits are quick again", problem, self.ms)
 
     def reset(self) -> None:
         self._overruns = 0

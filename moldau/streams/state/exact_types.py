@@ -182,8 +182,8 @@ class ExactTypes:
                 return name
         if name not in self._warnings.logged:
             self._warnings.warn(
-                "processor %s: its state uses %s, which cannot be restored, so it is read back as plain data. Declare "
-                "its type in state=, or use a built-in type or a record class that is defined at the top of a module",
+                "processor %s: its state uses %s. That type cannot be restored, so it is read back as plain data. "
+                "Declare the type in state=, or use a built-in type or a record class defined at module level",
                 *(self._owner, name),
                 key=name,
             )

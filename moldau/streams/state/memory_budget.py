@@ -136,7 +136,7 @@ class MemoryBudget:
         if str(error).startswith("Corruption"):
             if self._directory:  # Delete spilled snapshots too, because they may hard-link the corrupt file.
                 state_dir.remove_snapshot_directories(self._directory)
-            self._failure = SpillCorrupt(f"spilled state is corrupt and is restored from its changelog: {error}")
+            self._failure = SpillCorrupt(f"spilled state is corrupt and will be restored from its changelog: {error}")
         else:
             self._failure = SpillFailed(self._directory or tempfile.gettempdir(), error)
         return self._failure

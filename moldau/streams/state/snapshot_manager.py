@@ -243,11 +243,11 @@ def _why_unconfirmed(header: SnapshotFileHeader, extent: ChangelogExtent, finger
     """
     place, offset = (header.topic, header.partition), header.offset - 1
     if current := header.last_record and fingerprints({place: offset}).get(place):
-        reason = f"the changelog has another record at offset {offset}, as after a restore from a backup"
+        reason = f"the changelog has another record at offset {offset}, perhaps after a restore from a backup"
         return "" if current == header.last_record else reason
-    reason = f"its last record, at offset {offset}, is removed or unknown, so it may predate a restore from a backup"
+    reason = f"its last record, at offset {offset}, cannot be verified against the changelog"
     if extent.first:  # Use the snapshot anyway, because it may hold rows that retention has deleted from the topic.
-        logger.warning("the snapshot of %s-%d is used although %s. Delete the snapshot after a restore", *place, reason)
+        logger.warning("the snapshot of %s-%d is used although %s. Delete it if you restored a backup", *place, reason)
     if not header.last_record:
         reason = "it lacks the fingerprint of its last record, which is normal after an upgrade"
     return reason if header.offset and not extent.first else ""

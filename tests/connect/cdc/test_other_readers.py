@@ -248,7 +248,7 @@ def test_a_stream_skips_repeated_rows_and_a_table_only_carriers(caplog: pytest.L
     assert [len(driver.read(topic)) for topic in ("events", "all")] == [2, 5]
     assert len({record.key for record in driver.read("latest")}) == 3
     assert driver.dropped == {"repeated": 3}
-    assert caplog.text.count("this program keeps the rows that are gone") == 2
+    assert caplog.text.count("this program keeps the rows that were deleted") == 2
 
 
 @pytest.mark.parametrize(

@@ -582,7 +582,7 @@ def copying_worker(served: Served, topic: str, stopping: ShutdownFlag, *, once: 
 def test_a_stream_program_stops_at_a_dead_letter_with_another_tenants_schema(served: Served) -> None:
     colliding_payments(served)
     dead_letter(served, "red-pay")
-    with pytest.raises(ConfigError, match="dlq has dead letters from red-pay"):
+    with pytest.raises(ConfigError, match="dlq has dead letters copied from red-pay"):
         copying_worker(served, "dlq", ShutdownFlag(), once=True).run()
 
 
@@ -606,7 +606,7 @@ def test_a_stream_program_does_not_read_an_unmarked_record_with_the_schema_of_a_
     share_payments(served)
     dead_letter(served, "red-pay")
     produce_form.send(served.connection(served.blue), "dlq", b"key", PAYMENT, [])
-    with pytest.raises(ConfigError, match="and other records with that id"):
+    with pytest.raises(ConfigError, match="and other records with the same schema id"):
         copying_worker(served, "dlq", ShutdownFlag(), once=True).run()
 
 

@@ -17,7 +17,7 @@ def test_comments_and_byte_order_marks_are_skipped() -> None:
         ('{"a": }', "invalid JSON: Expecting value in line 1, column 7"),
         ("NaN", "NaN is not valid JSON"),
         ("1e999", "the number 1e999 is too large"),
-        ("1" * 5000, "a number of 5,000 digits"),
+        ("1" * 5000, "a number has 5,000 digits"),
         ("[" * 100_000, "nested deeper"),
         ("[" * 250 + "]" * 250, "nested deeper than 200 levels"),
         ('"\ud800"', "surrogate"),

@@ -180,5 +180,5 @@ def test_first_follows_the_event_time_and_a_dropped_table_is_a_topic_again(datab
     rows(database, "CREATE TABLE prices (since BIGINT, cents INT) WITH (timestamp = 'since')")
     assert rows(database, "SELECT first(cents), last(cents) FROM prices") == [(1, 3)]
     assert rows(database, 'DROP TABLE "Prices"; SELECT count(*) FROM prices') == [(6,)]
-    with pytest.raises(QueryError, match="SQL does not change"):
+    with pytest.raises(QueryError, match="SQL cannot change"):
         rows(database, "DROP TABLE prices")

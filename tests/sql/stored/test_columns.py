@@ -181,7 +181,7 @@ def test_invalid_unicode_and_writes_to_a_topic_are_named(topics, database) -> No
     topic = topics.new([{"m": ""}, {"m": "cut \ud83d"}])
     assert "surrogate" in database.query(f"FROM {topic}").warnings[0]
     for statement in (f"DELETE FROM {topic}", f"INSERT INTO {topic}(m) VALUES ('')"):
-        with pytest.raises(sql.QueryError, match="SQL does not change"):
+        with pytest.raises(sql.QueryError, match="SQL cannot change"):
             database.query(statement)
 
 

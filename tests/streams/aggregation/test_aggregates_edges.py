@@ -203,7 +203,7 @@ def test_tables_of_topics_and_joins_are_queried_by_key():
         (lambda rows: s.accumulate(Inverses), "takes an instance"),
         (lambda rows: rows.explode("n"), "needs a list"),
         (lambda rows: rows.group_by("n").aggregate("t", a=s.count(where=col("x"))), "needs a condition"),
-        (lambda rows: rows.group_by("n").aggregate("t", a=s.accumulate(Inverses(), "x")), "needs a method retract"),
+        (lambda rows: rows.group_by("n").aggregate("t", a=s.accumulate(Inverses(), "x")), "needs a retract method"),
     ],
 )
 def test_mistakes_are_found_when_the_program_is_built(build, message):

@@ -117,7 +117,7 @@ def test_options_that_do_not_apply_are_rejected():
     rows = rows_of(App("app"))
     with pytest.raises(ValueError, match="grouped by key"):
         rows.group_by_key().with_nulls()
-    with pytest.raises(ValueError, match="cannot take with_nulls"):
+    with pytest.raises(ValueError, match="cannot use with_nulls"):
         rows.group_by("name").with_nulls().process("p", lambda _value, _context: None)
     with pytest.raises(ValueError, match="initial_row"):
         rows.group_all(initial_row=True).aggregate("t", n=count(), ttl=SECOND)

@@ -169,7 +169,7 @@ def test_a_processor_gets_the_field_of_waiting_records(waits) -> None:
     driver.restart(processed(Wide))
     using = processed(Wide, lambda row, ctx: ctx.emit({"cents": row.cents}))
     if waits:
-        with pytest.raises(StateMismatch, match="the records that wait or are stored in it may lack the field cents"):
+        with pytest.raises(StateMismatch, match="its waiting or stored records may lack the field cents"):
             driver.restart(using)
     else:
         driver.advance(timedelta(minutes=1))

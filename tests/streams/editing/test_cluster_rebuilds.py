@@ -262,7 +262,7 @@ def test_a_created_output_is_filled_when_it_is_new_or_was_deleted(cluster, caplo
     cluster.admin.delete_topic("out")
     cluster.put(e=("x", 1000))
     cluster.run(program(100))
-    assert "--rebuild writes them again" in caplog.text
+    assert "--rebuild writes the rows again" in caplog.text
     cluster.run(program(100), OnEdit.REBUILD)
     assert sorted(cluster.output("cents")) == [("b", 200), ("d", 300), ("e", 1000)]
 

@@ -164,7 +164,7 @@ def test_an_aggregation_of_a_table_may_lose_a_column_but_computes_a_new_one_from
     driver.send("in", None, key="1")
     assert sell(driver, 3, "low kinds") == [2, 2]
     added = sales("stored", source=App.table, cents=CENTS)
-    with pytest.raises(StateMismatch, match="would retract"):
+    with pytest.raises(StateMismatch, match="would subtract"):
         driver.restart(added)
     driver.restart(added, keep_state=True)
     assert sell(driver, 4, "cents") == [9]
@@ -181,7 +181,7 @@ def test_a_later_aggregation_continues_or_is_computed_from_the_kept_table() -> N
     driver.restart(sales(then=summed, cents=CENTS, n=N), keep_state=True)
     assert sell(driver, 2, "n") == [2]
     driver = started(sales(then=ranked, n=N))
-    with pytest.raises(StateMismatch, match="'all': it holds rows with other columns of totals"):
+    with pytest.raises(StateMismatch, match="'all': its rows have the old columns of totals"):
         driver.restart(sales(then=ranked, cents=CENTS, n=N))
     driver.restart(sales(then=ranked, cents=CENTS, n=N), keep_state=True)
     ((best,),) = sell(driver, 2, "best")
@@ -191,7 +191,7 @@ def test_a_later_aggregation_continues_or_is_computed_from_the_kept_table() -> N
 @pytest.mark.parametrize(
     ("engine", "columns", "message"),
     [
-        ("partial", {"n": CENTS}, "a new name starts a new column"),
+        ("partial", {"n": CENTS}, "rename the column to start anew"),
         ("partial", {"n": N, "kinds": KINDS}, "aggregate them separately"),
         ("stored", {"n": N, "last": s.last()}, "with --once first"),
         ("stored", {"n": N, "unknown": s.count(where=col("weight").is_null())}, "with --once first"),
@@ -232,7 +232,7 @@ def test_the_loss_is_named_and_a_step_that_rejects_its_state_keeps_its_layout() 
     driver, editor = started(sales(n=N)), ProgramEditor(sales(cents=CENTS, n=N).plan())
     storage = MemoryStorage(1, driver._log, None, None, {}, set(), ProgramEditor(driver._plan).manifest, ())
     comparison = editor.compare(storage)
-    assert [difference.loss for difference in comparison.stages.values()] == ["column cents counts only from now on"]
+    assert [difference.loss for difference in comparison.stages.values()] == ["column cents counts only future records"]
     storage.save(comparison.accepted())
     editor.distrust(storage, "totals")
     assert editor.compare(storage).accepted().layouts["totals"].cells == ("n", "cents")

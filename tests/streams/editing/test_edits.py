@@ -127,7 +127,7 @@ def test_a_step_after_a_stored_table_starts_from_its_rows() -> None:
 
     driver = started(program(lambda app: build(app, regroups=False)))
     edited = program(lambda app: build(app, regroups=True))
-    with pytest.raises(StateMismatch, match="would miss the rows that counts has"):
+    with pytest.raises(StateMismatch, match="would miss the existing rows of counts"):
         driver.restart(edited)
     for records in driver._log("in"):
         records[:] = [each._replace(value=b"unreadable") for each in records]
@@ -211,7 +211,7 @@ def test_a_lookup_that_is_added_later_has_the_earlier_rows(is_filtered) -> None:
         app.stream("visits").join(table, name="visited").to("out")
 
     driver = started(program(lambda app: app.table("in", value=Account, name="accounts")))
-    with pytest.raises(StateMismatch, match="would miss the rows"):
+    with pytest.raises(StateMismatch, match="would miss the existing rows"):
         driver.restart(program(build))
     driver.restart(program(build), rebuild=True)
     driver.send("visits", {}, key="b")
@@ -367,7 +367,7 @@ def test_keys_with_an_earlier_schema_are_not_deleted(caplog) -> None:
     driver = started(keyed(str))
     driver.restart(keyed(str | None), rebuild=True)
     assert [each.value is not None for each in driver.read("out")] == [True] * 4
-    assert "they have another schema" in caplog.text
+    assert "the key schema has changed" in caplog.text
 
 
 def test_a_tombstone_goes_to_each_partition_that_has_the_row() -> None:
@@ -442,6 +442,6 @@ def test_old_spellings_of_keys_are_deleted_first_or_warned_about(partitions: int
 
     driver = started(by_cents(int), partitions)
     driver.restart(by_cents(float), rebuild=True)
-    assert ("has lost keys and gained others" in caplog.text) == (partitions > 1)
+    assert ("the rebuild deleted some keys of" in caplog.text) == (partitions > 1)
     if partitions == 1:
         assert [record.value is None for record in driver.read("out")] == [True] * 4 + [False] * 4

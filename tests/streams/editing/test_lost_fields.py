@@ -75,7 +75,7 @@ def test_unreadable_state_can_be_migrated_but_not_kept():
 
 
 def test_a_migration_must_name_its_field():
-    with pytest.raises(TypeError, match="needs the name of the lost field"):
+    with pytest.raises(TypeError, match="must map old field names to functions"):
         program("balance", MIGRATE["saldo"])
 
 

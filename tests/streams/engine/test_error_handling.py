@@ -96,7 +96,7 @@ def test_a_dead_letter_never_goes_back_into_its_own_stream() -> None:
     app.stream("in", value=Row, dead_letters="in").to("out")
     driver = TestDriver(app)
     driver.put("in", "not JSON")
-    with pytest.raises(TaskFailed, match=r"in-0, offset 0: .*must name another topic"):
+    with pytest.raises(TaskFailed, match=r"in-0, offset 0: .*must differ from the stream's own topic"):
         driver._feed("in", 0, 0, driver.read("in"))  # once: `run` would never end without the check
 
 

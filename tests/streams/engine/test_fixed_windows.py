@@ -249,7 +249,7 @@ def test_an_interval_emits_the_groups_that_changed_also_across_a_restart():
         (lambda: hopping(timedelta(days=1), every=ms(1)), "raise every"),
         (lambda: calendar("year"), "a 'day', a 'week' or a 'month'"),
         (lambda: calendar("day", "Europe/Nowhere"), "unknown time zone"),
-        (lambda: counting(ms(10)), "a window is made by tumbling"),
+        (lambda: counting(ms(10)), "a window must come from tumbling"),
         (lambda: counting(tumbling(ms(10)), emit="always"), "emit must be"),
         (lambda: counting(tumbling(ms(10)), time="wall"), "time must be"),
         (lambda: counting(tumbling(ms(10)), time="processing", grace=ms(1)), "needs no grace"),

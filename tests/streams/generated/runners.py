@@ -155,9 +155,9 @@ class DriverRunner:
             return Outcome.STARTED
         loses_values = self._reads_extra and "get the default" in notes
         keeps = edit.may_keep_state and not loses_values and (self._prefers_keeping or not can_rebuild)
-        if needs_option and starts("It starts with" in notes, keeps, keep_state=True):
+        if needs_option and starts("You can start it with" in notes, keeps, keep_state=True):
             return Outcome.KEPT
-        is_partial = "has lost its history" in notes or ("not rebuilt" in notes and edit.may_apply_from_now)
+        is_partial = "has lost its old row versions" in notes or ("not rebuilt" in notes and edit.may_apply_from_now)
         if starts(can_rebuild, not is_partial, rebuild=True):
             return Outcome.REBUILT
         return Outcome.DECLINED if can_rebuild else Outcome.STOPPED

@@ -66,7 +66,7 @@ def test_a_revision_stops_the_program():
     driver = processing(*counted())
     output(driver, 1)
     driver.advance(6 * TEN)
-    with pytest.raises(TaskFailed, match=r"p has processed it.*idle=None"):
+    with pytest.raises(TaskFailed, match=r"p has already processed the old result.*idle=None"):
         output(driver, 2)
 
 

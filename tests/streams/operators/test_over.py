@@ -242,10 +242,10 @@ def test_a_rebuild_neither_repeats_nor_loses_rows_that_are_ordered_by_time():
     [
         ({"price": rank()}, {}, "another name"),
         ({"x": streams.count()}, {}, "must be a window function"),
-        (TOTAL, {"limit": ("x", 1)}, "the column of a rank"),
+        (TOTAL, {"limit": ("x", 1)}, "a rank column"),
         (TOTAL, {"grace": SECOND}, "grace needs"),
         ({"x": rank(), "y": streams.lead("price")}, {"limit": ("x", 1)}, "use filter"),
-        ({"x": streams.lead("price")}, BY_TIME, "never final"),
+        ({"x": streams.lead("price")}, BY_TIME, "would wait forever"),
         ({"x": running(streams.count(), Frame(-1, 0, "range"))}, {"order_by": "item"}, "does not fit"),
     ],
 )

@@ -248,7 +248,7 @@ def test_mistakes_are_found_when_the_program_is_built():
         (lambda: grouped.process("p", on_bid, state=complex), "state= must be a type"),
         (lambda: grouped.process("p", on_bid, state=0), "state= must be a type"),
         (lambda: grouped.cogroup(bids.group_by("item")).process("p", on_bid), "keys of the same type"),
-        (lambda: grouped.window(tumbling(timedelta(seconds=1))).process("p", on_bid), "takes no window"),
+        (lambda: grouped.window(tumbling(timedelta(seconds=1))).process("p", on_bid), "does not support windows"),
     ]:
         with pytest.raises((TypeError, ValueError), match=message):
             build()

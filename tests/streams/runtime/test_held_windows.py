@@ -25,4 +25,4 @@ def test_a_partition_that_ends_much_earlier_is_named(step, minutes, warnings, ca
     for partition in 0, 1:
         driver.send("views", {"page": "a"}, at=1 + partition * minutes * 60_000, partition=partition)
     warn_of_held_windows(driver._engine)
-    assert caplog.text.count(f"views-0 ends {minutes} minutes before") == warnings
+    assert caplog.text.count(f"views-0 is {minutes} minutes behind") == warnings

@@ -239,7 +239,7 @@ def test_a_joining_process_takes_only_its_share_of_all_topics(
     ("settings", "is_stateless", "message"),
     [
         ({STRATEGY: "range"}, False, "has members that do not use partition.assignment.strategy=cooperative-sticky"),
-        ({}, True, "by the partitions of each topic, and this one by the partitions of test-counts-repartition"),
+        ({}, True, "by the partitions of each topic, but this process uses the partitions of test-counts-repartition"),
     ],
     ids=["assignor", "anchor"],
 )

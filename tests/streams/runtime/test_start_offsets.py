@@ -131,7 +131,7 @@ def test_it_waits_for_a_missing_input_and_reads_all_of_it(cluster: Cluster, monk
 
     def create_input(_timeout_s: float) -> None:
         assert worker.problem is not None
-        assert "waiting for an input: topic in does not exist; unless a connector" in worker.problem.message
+        assert "waiting for an input: topic in does not exist; let a connector" in worker.problem.message
         monkeypatch.delattr(stopping, "wait")
         cluster.create("in", 1)
 

@@ -138,7 +138,7 @@ def test_with_once_an_order_within_the_grace_waits_for_a_later_run():
 
 
 def test_versions_with_a_timestamp_column_are_not_found_by_their_records_timestamps():
-    with pytest.raises(ValueError, match="their times in since"):
+    with pytest.raises(ValueError, match="timestamp column of this table is since"):
         shop(condition="placed >= p._timestamp")
 
 

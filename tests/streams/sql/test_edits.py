@@ -61,7 +61,7 @@ def test_a_new_view_without_state_is_filled_and_an_edited_one_warns(script, capl
     with pytest.raises(StateMismatch, match="program: output 'prices': it is new"):
         driver.restart(app_of(script))
     driver.restart(app_of(script), rebuild=True)
-    assert (driver.read("totals"), "rows that were written stay" in caplog.text) == ([], False)
+    assert (driver.read("totals"), "the old rows stay in the topic" in caplog.text) == ([], False)
     driver.restart(app_of(script.replace("price AS p", "-price AS p")))
     assert "output 'prices': its query or its steps have changed" in caplog.text
     driver.send("bids", {"price": 100})
@@ -98,7 +98,7 @@ def test_offsets_that_a_release_without_sql_has_committed_need_a_rebuild(caplog,
     driver.restart(app_of(script))  # stores a manifest
     monkeypatch.setattr(driver._engine, "frontiers", lambda *_: {})
     driver.run()
-    with pytest.raises(StateMismatch, match="an earlier release has read"):
+    with pytest.raises(StateMismatch, match="read while Moldau was downgraded"):
         driver.restart(app_of(script))
     assert "output 'v': it lacks the records" in caplog.text
     driver.restart(app_of(script), rebuild=True)

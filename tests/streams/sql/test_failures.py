@@ -21,7 +21,7 @@ def run(query):
 @pytest.mark.parametrize(
     ("query", "advice"),
     [
-        ("SELECT note::INT * stock AS n FROM items JOIN notes USING (id)", "set it on the input items"),
+        ("SELECT note::INT * stock AS n FROM items JOIN notes USING (id)", "set either on the input items"),
         ("SELECT (count(stock) / count(*))::INT AS n FROM items", "even for empty input.*nullif"),
     ],
 )

@@ -175,8 +175,8 @@ def test_an_edited_join_is_rebuilt(kind):
         ("ASOF JOIN asks a ON b.item = a.item", "needs an inequality"),
         ("ASOF JOIN asks a ON b.seq > a.seq AND price <> amount", "move this condition to WHERE"),
         ("ASOF FULL JOIN asks a ON b.seq > a.seq", "use ASOF LEFT JOIN"),
-        ("ASOF JOIN items i ON item = id AND price >= stock", "a stream's event time"),
-        ("ASOF JOIN items i ON item = seller AND placed >= i._timestamp", "one = for each of id"),
+        ("ASOF JOIN items i ON item = id AND price >= stock", "as its event time"),
+        ("ASOF JOIN items i ON item = seller AND placed >= i._timestamp", "one equality for each of id"),
         ("ASOF JOIN items i ON item = id AND placed >= i._timestamp AND stock > 0", "cannot skip versions"),
     ],
 )

@@ -113,8 +113,8 @@ def test_processing_time_closes_by_the_clock():
         ("tumble(bids, placed, INTERVAL 0 SECONDS)", "positive"),
         ("tumble(bids, placed, 60)", "constant duration"),
         ("hop(bids, placed, INTERVAL 2 HOURS, INTERVAL 1 HOUR)", "slide is longer"),
-        ("session(bids, seq, INTERVAL 1 HOUR)", "needs the event time"),
-        ("session(bids, placed, INTERVAL 1 HOUR) WHERE placed > window_start", "from an aggregation"),
+        ("session(bids, seq, INTERVAL 1 HOUR)", "rows and their event time"),
+        ("session(bids, placed, INTERVAL 1 HOUR) WHERE placed > window_start", "only after aggregation"),
         ("tumble(items, proctime(), INTERVAL 1 HOUR)", "not updated"),
     ],
 )

@@ -96,7 +96,7 @@ def test_a_changed_state_type_applies():
 
 def test_a_class_that_cannot_be_restored_is_reported(caplog, monkeypatch):
     assert read(stored(dict, defaultdict(lambda: 0, a=(1,))), dict) == {"a": (1,)}
-    assert "<lambda>, which cannot be restored" in caplog.text
+    assert "<lambda>. That type cannot be restored" in caplog.text
     store = stored(list, [Box(1)])
     monkeypatch.delitem(globals(), "Box")
     with pytest.raises(StateMismatch, match="no longer has the class"):

@@ -132,7 +132,7 @@ def test_a_full_disk_is_logged_and_the_next_snapshot_succeeds(caplog: pytest.Log
         ("a", "a", 0, True, ""),
         ("a", "b", 0, False, "another record at offset 49"),
         ("a", "b", 10, False, "another record at offset 49"),
-        ("a", None, 0, False, "is removed or unknown"),
+        ("a", None, 0, False, "cannot be verified"),
         (None, "b", 0, False, "normal after an upgrade"),
         ("a", None, 50, True, "is used although"),
     ],

@@ -106,7 +106,7 @@ def _unknown(fields: Any) -> dict[str, list[Any]]:
 def encode(linked: LinkedFile, value: Any) -> bytes:
     indexes, value = _chosen(linked, value)
     if not isinstance(value, dict):
-        raise SchemaError(f"a message is an object, not {excerpt(value)}")
+        raise SchemaError(f"a message must be an object, not {excerpt(value)}")
     descriptor = linked.paths.candidates(indexes)[0]
     message = message_factory.GetMessageClass(descriptor)()
     try:
@@ -122,7 +122,7 @@ def read_indexes(payload: bytes) -> tuple[list[int], int]:
     if count == 0:
         return [0], position
     if not 0 < count <= limits.MAX_DEPTH:
-        raise SchemaError("the data does not start with the path to a message: it was written in another format")
+        raise SchemaError("the data does not start with Protobuf message indexes: it was written in another format")
     indexes = []
     for _ in range(count):
         index, position = _read(payload, position)

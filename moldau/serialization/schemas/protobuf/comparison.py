@@ -61,7 +61,7 @@ class _ProtobufComparison:
             if short in by_short_name:
                 self._waiting.append((by_short_name[short], name))
             else:
-                why = "the data may have messages of this type; keep it"
+                why = "the data may have messages of this type; keep the type"
                 yield SchemaDifference("MESSAGE_REMOVED", f"#/{excerpt(short)}", why, written=excerpt(short))
         while self._waiting:
             pair = self._waiting.pop()
@@ -170,5 +170,5 @@ def _oneofs(ours: Any, theirs: Any, message: str) -> Iterator[SchemaDifference]:
     for field in theirs.field:
         if field.number in old and field.number not in kept:
             oneof = excerpt(old[field.number][1])
-            why = f"the data may have this field as its value of {oneof}; keep the field"
+            why = f"the data may use this field of the oneof {oneof}; keep the field"
             yield _difference("ONEOF_FIELD_REMOVED", message, field, why, oneof)

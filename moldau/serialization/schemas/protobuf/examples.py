@@ -37,7 +37,7 @@ def example(linked: LinkedFile, now_ms: int) -> Any:
     try:
         return _ProtobufExample(now_ms).message(first, "")
     except _RecursiveMessage:
-        raise SchemaError("no value fits the schema: a message requires itself") from None
+        raise SchemaError("no value fits the schema: a message contains itself through required fields") from None
 
 
 class _ProtobufExample:

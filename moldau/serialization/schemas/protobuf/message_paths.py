@@ -92,7 +92,7 @@ class MessagePaths:
         countings = sorted(Counting, key=lambda counting: counting is not self._counting)
         names = list(dict.fromkeys(filter(None, (self._name_at(path, counting) for counting in countings))))
         if not names:
-            raise SchemaError(f"the data names message {excerpt(list(path))}, which the schema does not have")
+            raise SchemaError(f"the schema has no message at the data's message indexes {excerpt(list(path))}")
         return [self._pool.FindMessageTypeByName(name) for name in (names[:1] if self._is_certain else names)]
 
     def choose(self, candidates: Sequence[Any], data: bytes) -> Any:

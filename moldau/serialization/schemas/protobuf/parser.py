@@ -55,7 +55,7 @@ class _ProtoParser:
             tokens.expect("=")
             syntax = tokens.string()
             if syntax not in ("proto2", "proto3"):
-                tokens.fail(f'syntax is "proto2" or "proto3", not {excerpt(syntax)!r}')
+                tokens.fail(f'syntax must be "proto2" or "proto3", not {excerpt(syntax)!r}')
             if syntax == "proto3":
                 self.file.syntax = syntax
             tokens.expect(";")
@@ -157,7 +157,7 @@ class _ProtoParser:
             case _:
                 if self.file.syntax not in ("proto3", "editions"):
                     tokens.fail(
-                        f"{excerpt(follows.text)}: a field of proto2 starts with optional, required or repeated"
+                        f"{excerpt(follows.text)}: a proto2 field must start with optional, required or repeated"
                     )
                 self._field(message.field.add(label=Field.LABEL_OPTIONAL), message.nested_type, follows.text)
 
@@ -198,7 +198,7 @@ class _ProtoParser:
         number = self._tokens.integer()
         if not 1 <= number <= MAX_FIELD or 19_000 <= number <= 19_999:
             self._tokens.fail(
-                f"{excerpt(field.name)}: a field's number is from 1 to {MAX_FIELD:,}, without 19,000 to 19,999"
+                f"{excerpt(field.name)}: a field's number must be from 1 to {MAX_FIELD:,}, excluding 19,000 to 19,999"
             )
         field.number = number
         self._options(field.options, field)
@@ -219,7 +219,7 @@ class _ProtoParser:
         key = entry.field.add(name="key", number=1, label=Field.LABEL_OPTIONAL)
         self._type(key, tokens.take().text)
         if key.type in (0, Field.TYPE_FLOAT, Field.TYPE_DOUBLE, Field.TYPE_BYTES) or key.type_name:
-            tokens.fail("the key of a map is a string, a whole number or a bool")
+            tokens.fail("the key of a map must be a string, a whole number or a bool")
         tokens.expect(",")
         self._type(entry.field.add(name="value", number=2, label=Field.LABEL_OPTIONAL), tokens.take().text)
         tokens.expect(">")
@@ -256,7 +256,7 @@ class _ProtoParser:
                 tokens.expect("=")
                 number = tokens.integer()
                 if not -MAX_ENUM - 1 <= number <= MAX_ENUM:
-                    tokens.fail(f"{excerpt(name)}: a value of an enum has 32 bits")
+                    tokens.fail(f"{excerpt(name)}: an enum value must fit in 32 bits")
                 value.number = number
                 self._options(value.options)
             tokens.expect(";")
@@ -284,7 +284,7 @@ class _ProtoParser:
             first = tokens.integer()
             last = first if not tokens.maybe("to") else most if tokens.maybe("max") else tokens.integer()
             if not -MAX_ENUM - 1 <= first <= last <= most:
-                tokens.fail("a range goes from a smaller to a larger number")
+                tokens.fail("a range must go from a smaller to a larger number")
             ranges.add(start=first, end=last + beyond)
 
     def _method_option(self, method: Any) -> None:
@@ -387,10 +387,10 @@ class _ProtoParser:
         word = tokens.name()
         if field.enum_type is not None:
             if word not in field.enum_type.values_by_name:
-                tokens.fail(f"{field.name} is one of {', '.join(field.enum_type.values_by_name)}, not {excerpt(word)}")
+                tokens.fail(f"{field.name} must be {' or '.join(field.enum_type.values_by_name)}, not {excerpt(word)}")
             return field.enum_type.values_by_name[word].number
         if word not in ("true", "false"):
-            tokens.fail(f"{field.name} is true or false, not {excerpt(word)}")
+            tokens.fail(f"{field.name} must be true or false, not {excerpt(word)}")
         return word == "true"
 
     def _custom_value(self, option: Any) -> None:

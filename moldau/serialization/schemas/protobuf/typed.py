@@ -67,7 +67,7 @@ class TypedMessageReader:
         try:
             message = message_class.FromString(data[start:])
             if not message.IsInitialized():
-                raise ValueError(f"it lacks the required {', '.join(message.FindInitializationErrors())}")
+                raise ValueError(f"required fields are missing: {', '.join(message.FindInitializationErrors())}")
             return load(message)
         except (DecodeError, json_format.Error, ValueError, OverflowError, RecursionError) as error:
             name = message_class.DESCRIPTOR.full_name
@@ -145,7 +145,7 @@ def typed_writer(linked: LinkedFile, name: str) -> Callable[[Any], bytes]:
     """Return a function that encodes Python values as the message `name`, by default the first one."""
     indexes = linked.paths.path_of(name) if name else [0]
     if indexes is None:
-        raise SchemaError(f"it has no message {excerpt(name)}")
+        raise SchemaError(f"the schema has no message {excerpt(name)}")
     descriptor = linked.paths.candidates(indexes)[0]
     return partial(_write, message_factory.GetMessageClass(descriptor), codec.write_indexes(indexes))
 
@@ -196,7 +196,7 @@ def _set(message: Any, field: Any, value: Any) -> None:
     """Set one field of a Protobuf message. Raise ValueError if another field of its oneof is already set."""
     oneof = field.containing_oneof
     if oneof is not None and (other := message.WhichOneof(oneof.name)):
-        raise ValueError(f"{other} is set too, and {oneof.name} holds only one of them")
+        raise ValueError(f"{other} is set too, but the oneof {oneof.name} allows only one field")
     if is_map(field):
         entry, target = field.message_type.fields_by_name["value"], getattr(message, field.name)
         for key, item in _expect(value, Mapping, "a dict").items():

@@ -134,7 +134,7 @@ def fail_part(aggregator: Aggregator, policy: ErrorPolicy, part: dict[str, Any],
     value = first if aggregator.what.reduces and isinstance(first, bytes) else msgspec.json.encode(values)
     key = key_of([part[name] for name in aggregator.group])
     if part[RECORDS] > 1:
-        error.args = (f"{error} (in the aggregate of {part[RECORDS]} records of key {key!r} from this offset on)",)
+        error.args = (f"{error} (in the aggregate of {part[RECORDS]} records of key {key!r}, starting at this offset)",)
     policy.fail(OriginalRecord(policy.source.topic, part[PARTITION], part[OFFSET], key, value, None), error)
     policy.dropped[BROKEN] += part[RECORDS]
 

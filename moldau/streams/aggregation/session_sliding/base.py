@@ -369,8 +369,8 @@ class DynamicWindows(ABC):
             return
         self._context.drop(EXPIRED, frame)
         self._warnings.warn(
-            "table %s: %d records expired: the windows that end up to %d can no longer be corrected. "
-            "To keep windows longer after idleness closes them, increase revise_for or revise_bytes in window()",
+            "table %s: %d records expired: windows that end at or before %d can no longer be corrected. To correct "
+            "windows that closed while the input was idle, increase revise_for or revise_bytes in window()",
             *(self._what.name, frame.height, self._retention.horizon),
             now_ms=self._context.clock.now_ms,
         )

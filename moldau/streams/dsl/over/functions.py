@@ -183,7 +183,7 @@ def running(aggregate: Aggregate, frame: Frame = _UP_TO_THE_ROW) -> WindowFuncti
         {'customer': 'ann', 'cents': 50, 'total': 300, 'previous': 250}
     """
     if not isinstance(aggregate, Aggregate) or aggregate.ties or (aggregate.kind in ("first", "last") and aggregate.n):
-        raise ValueError(f"running takes an aggregate without ties=, and first or last without n=, not {aggregate!r}")
+        raise ValueError(f"running takes an aggregate (except ties=, first(n=) and last(n=)), not {aggregate!r}")
     if aggregate.kind in ("first", "last"):
         return WindowFunction("nth_value", aggregate, frame, 1 if aggregate.kind == "first" else -1, ignores_nulls=True)
     exact = replace(aggregate, kind=aggregate.kind.removeprefix("approx_"), error=None)

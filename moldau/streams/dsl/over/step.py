@@ -125,7 +125,7 @@ class OverNode(OperatorNode):
         if not offset or (unit != "range" and isinstance(offset, int)):
             return offset if offset is None or isinstance(offset, int) else 0
         if not 1 <= len(self.order) <= 1 + self.is_ordered_by_time:
-            raise ValueError("a range needs exactly one key in the order")
+            raise ValueError("a range needs exactly one key in order_by")
         key = self.order[-1].of
         kind = type_of(key, self.of.schema)
         if isinstance(offset, timedelta):
@@ -137,7 +137,7 @@ class OverNode(OperatorNode):
             return float(offset)
         elif kind.family in ("int", "decimal") and (units := Fraction(offset) * 10**kind.scale).denominator == 1:
             return int(units)
-        raise ValueError(f"a range of {abs(offset)} does not fit the order by {key!r}, which is {kind.value}")
+        raise ValueError(f"a range of {abs(offset)} does not fit the sort key {key!r}, whose type is {kind.value}")
 
     @property
     def shape(self) -> str:
@@ -258,9 +258,9 @@ def _checked_limit(limit: tuple[str, int] | None, columns: Mapping[str, WindowFu
             return None
         case (str(name), int(maximum)) if name in columns and columns[name].kind in RANKS and maximum > 0:
             if not all(map(allows_limit, columns.values())):
-                raise ValueError("with a limit, no function may read later rows or peers: use filter() afterwards")
+                raise ValueError("with a limit, no function may read later or tied rows: use filter() instead")
             return columns[name].kind, maximum
-    raise ValueError(f'limit takes the column of a rank and its maximum, as in ("place", 3), not {limit!r}')
+    raise ValueError(f'limit must be a rank column and its maximum, as in ("place", 3), not {limit!r}')
 
 
 def _check_time(node: OverNode, source: Step) -> None:
@@ -272,12 +272,12 @@ def _check_time(node: OverNode, source: Step) -> None:
     if node.is_timed and not (source.has_event_time and (source.becomes_final or not source.is_updating)):
         raise ValueError(f"{node.name} cannot wait for the watermark: {TIMELESS} have no event time")
     if node.is_ordered_by_time and node.window is None and any(map(looks_ahead, node.functions.values())):
-        raise ValueError("a function that reads later rows is never final: order by a field, or give a window")
+        raise ValueError("a function that reads later rows would wait forever: order by a field, or set window=")
     for expr in node.expressions if source.is_updating else ():
         # The timestamp is allowed here, because a retraction repeats the original record's timestamp.
         is_repeated = node.is_timed and _is_timestamp(expr)
         if not is_repeated and any(name.startswith(RECORD_MARK) for name in fields_of(expr)):
-            raise ValueError(f"{node.name} has updated input, so {expr!r} must be a field: add it using with_columns()")
+            raise ValueError(f"rows in {node.name} can change, so {expr!r} must be a field: use with_columns() first")
 
 
 def _is_timestamp(expr: Expr) -> bool:

@@ -96,7 +96,7 @@ class Expr:
         return OperationExpr("~", (self,))
 
     def __bool__(self) -> bool:
-        raise TypeError("an expression is neither true nor false: write & for and, | for or, ~ for not")
+        raise TypeError("an expression is neither true nor false: write &, | and ~ instead of `and`, `or` and `not`")
 
     def is_null(self) -> Expr:
         """Return a condition that is true where the value is null."""
@@ -686,7 +686,7 @@ def header(name: str, type: Any = str) -> Expr:
 def _textual(type: Any) -> str:
     """Return the type name for reading a key or header. Raise TypeError unless it is `str` or `bytes`."""
     if type not in (str, bytes):
-        raise TypeError(f"a key or header is read as str or bytes, not {type!r}: use cast() to convert the string")
+        raise TypeError(f"a key or header must be read as str or bytes, not {type!r}: use cast() to convert the string")
     return _declared(type)
 
 

@@ -91,7 +91,7 @@ def decodable(annotation: Any) -> Any:
 def require_one_type(field: ValueField) -> Any:
     """Return the type of a field that a step passes on. Raise TypeError if it is `MixedType`."""
     if MixedType in _members(field.type):
-        raise TypeError(f"the classes of a union give the field {field.name!r} different types: map() to one class")
+        raise TypeError(f"the field {field.name!r} has different types in the union's classes: map() to one class")
     return field.type
 
 

@@ -123,8 +123,8 @@ class _EventDecoder:
         for field in sorted(self._seen.difference(fields, self._dropped)):
             self._dropped.add(field)
             logger.warning(
-                "%s no longer has the column %s, but stored rows keep their values. If it was dropped, send the source "
-                "a snapshot signal for the table",
+                "%s no longer has the column %s, but stored rows keep their values. If the column was dropped, send "
+                "the connector a snapshot signal for the table",
                 *(self._source.topic, field),
             )
         for field in sorted(self._unreported.difference(fields, self._dropped)):
@@ -159,8 +159,8 @@ class _EventDecoder:
             renames = [*declared, *((rename.old, rename.new, time) for rename in error.renames)]
             raise TaskFailed(
                 f"{self._source.topic}: the column {error.field} had another name or did not exist in earlier events, "
-                f"so their rows lack its values. Pass renames={renames} to the table, give the field a default if the "
-                "column was added later, and run the program with --rebuild"
+                f"so older rows lack its values. Pass renames={renames} to the table. If the column was added later, "
+                "also give the field a default. Then run the program with --rebuild"
             ) from None
         except UNREADABLE as error:
             hint = "" if self._source.format in REGISTRY_FORMATS else format_hint(record.value or b"")
@@ -234,15 +234,15 @@ class TableChanges:
         writer, mark, *_ = _capture_headers(record.cell)
         if mark is not None and mark.state is SnapshotState.KEPT:
             self._warnings.warn(
-                "%s: its source table was emptied or read again, but the connector's transforms drop or rewrite "
-                "deletes, so the table keeps the rows that are gone. Set delete.tombstone.handling.mode=tombstone",
+                "%s: its source table was emptied or read again. Deleted rows stay in this table, because the "
+                "connector's transforms drop or rewrite deletes. Set delete.tombstone.handling.mode=tombstone",
                 self._topic,
             )
         if mark is None or f".{self._topic}".endswith(f".{mark.topic}"):  # a mirrored topic has a prefix
             return writer, mark
         self._warnings.warn(
-            "%s has copies of records of %s, whose source table was emptied or read again. The copies may be "
-            "incomplete, so the table keeps the rows that are gone. To remove them, read that topic instead",
+            "%s has records copied from %s, whose source table was emptied or read again. Deleted rows stay in this "
+            "table, because the copy may be incomplete. To remove them, read the original topic instead",
             *(self._topic, mark.topic),
         )
         return writer, None

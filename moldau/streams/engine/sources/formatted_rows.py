@@ -88,7 +88,7 @@ class RowsWithKeys:
         """Decode a record's key into the values of the primary key's columns."""
         columns = ", ".join(self._format.key_columns)
         if data is None:
-            raise ValueError(f"the record has no key, but the primary key ({columns}) is read from it")
+            raise ValueError(f"the record has no key to read the primary key ({columns}) from")
         try:
             key, types = self._read_key(data)
             return self._format.key((key, types if headers is None else effective_type(types, headers.key_type)))

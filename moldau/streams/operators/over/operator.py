@@ -88,6 +88,7 @@ class OverOperator:
         return times
 
     def _window_start(self, time: int) -> int:
+        """Return the start of the window that contains `time`, or `time` itself if the step has no window."""
         return max(UNKNOWN, time if self._node.window is None else self._node.window.start(time))
 
     def _without(self, reason: str, frame: pl.DataFrame, is_dropped: pl.Series) -> pl.DataFrame:

@@ -301,7 +301,7 @@ def _first_rows(table: QueriedTable, query: RowQuery, rows: list[Row]) -> list[R
             reverse=not query.ascending,
         )
     except TypeError:
-        raise ValueError(f"the values of column {by!r} have no order") from None
+        raise ValueError(f"the values of column {by!r} cannot be sorted") from None
     return rows[: query.first]
 
 

@@ -42,7 +42,7 @@ def bind_from(binder: QueryBinder, select: exp.Select) -> Rows:
 def unnested(node: Node, arguments: Sequence[exp.Expr], like: str, at: exp.Expr, translation: Translation) -> Unnest:
     """Return a node that expands a list into one row per item. The item's field is named after `like`."""
     if len(arguments) != 1 or translation.type_of(arguments[0]).id not in ("list", "array"):
-        raise unsupported("this unnest", at, "it takes one list; for a STRUCT, write NAME.*")
+        raise unsupported("this unnest", at, "pass exactly one list; for a STRUCT, write NAME.*")
     kind = translation.type_of(filled("items[1]", items=arguments[0]))
     return Unnest(node, bare(arguments[0]), translation.new_field(like, kind))
 
@@ -106,7 +106,7 @@ def _with_joins(binder: QueryBinder, rows: Rows, owner: exp.Expr) -> Rows:
         if kind is None or join.method not in ("", "ASOF", "NATURAL"):
             raise unsupported("this kind of join", join)
         if follows_comma and (kind in ("right", "outer") or join.method == "NATURAL"):
-            raise SqlError("after a comma, this join needs parentheses around its two tables", join)
+            raise SqlError("this join follows a comma, so it needs parentheses around its two tables", join)
         has_condition = join.args.get("on") or join.args.get("using") or join.method == "NATURAL"
         if not has_condition and not join.meta.get("is_cross"):
             if not join.meta.get("is_comma"):

@@ -78,7 +78,7 @@ class Names:
             base = self.windows[name.name.lower()].copy()
             for clause in "partition_by", "order", "spec":
                 if full.args.get(clause) and base.args.get(clause):
-                    raise SqlError(f"a clause of the window {name.name} cannot be replaced", name)
+                    raise SqlError(f"the window {name.name} already has this clause, and it cannot be replaced", name)
                 full.set(clause, full.args.get(clause) or base.args.get(clause))
         return full
 

@@ -131,7 +131,7 @@ class Binder:
         try:
             return self.translation.scalars.connection.sql(query).types[0]
         except DuckDBError:
-            raise SqlError(f"the column {name} has the types {' and '.join(kinds)}: cast them to one", at) from None
+            raise SqlError(f"the column {name} has the types {' and '.join(kinds)}: cast to one type", at) from None
 
 
 def _operands(query: exp.SetOperation) -> list[exp.Expr]:

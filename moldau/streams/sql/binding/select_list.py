@@ -65,7 +65,7 @@ def _expanded(entry: exp.Expr, scope: Scope, names: Names, translation: Translat
             raise unknown("column", name.name, (column.name for column, _ in columns), name)
     merged = [name for name in excluded for column in scope.columns if column.is_merged and _names(name, column)]
     if entry is star and any(name.table for name in merged):
-        raise SqlError("exclude a column of USING without the name of its table", merged[0])
+        raise SqlError("this column is in USING: exclude it without the name of its table", merged[0])
     for column, value in columns:
         if any(_names(name, column) for name in excluded):
             continue

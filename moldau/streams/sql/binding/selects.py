@@ -97,7 +97,7 @@ class SelectBinder:
         term = bare(term)
         if term.is_int:
             if not 1 <= term.to_py() <= len(self._items):
-                raise SqlError(f"the number of a column must be from 1 to {len(self._items)}", term)
+                raise SqlError(f"a column number must be from 1 to {len(self._items)}", term)
             return self._items[int(term.to_py()) - 1].value
         if prefers_items and isinstance(term, exp.Column) and not term.table:
             name = term.name.lower()

@@ -71,7 +71,7 @@ class Subqueries:
         if kind != EXISTS and len(query.columns) != (len(operands) or 1):
             raise SqlError(f"the subquery has {len(query.columns)} columns, but needs {len(operands) or 1}", at)
         if kind != VALUE and query.when_empty is not None:
-            raise unsupported("this use of a correlated aggregate", at, "it has one row, so compare its value")
+            raise unsupported("this use of a correlated aggregate", at, "compare its single value instead")
         if len(operands) > 1 and kind != "=":
             raise unsupported("this comparison of several columns", at, "use EXISTS")
         self._queries.append(query)
@@ -160,7 +160,7 @@ class Subqueries:
         """Join a subquery to the rows. Raise SqlError if a condition uses a column that neither side has."""
         for condition in conditions:
             if not fields_in(condition) <= {*self.node.fields, *right.fields}:
-                reason = "a subquery can use only columns of the query directly around it that survive any GROUP BY"
+                reason = "a subquery can use only columns of the query directly around it (after GROUP BY, only keys)"
                 raise SqlError(reason, condition)
         checked = [as_condition(condition, self._translation) for condition in conditions]
         self.node = joined(Join(self.node, right, kind, [], at), checked)

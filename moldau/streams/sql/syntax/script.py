@@ -114,7 +114,7 @@ class _DeclarationParser(VerbatimParser):
             return None
         spellings = {column.name.lower(): column.name for column in columns}
         if columns and (unknown := [part for part in key if part.lower() not in spellings]):
-            raise SqlError(f"the primary key has {unknown[0]}, which is not a column of {name}", whole.start)
+            raise SqlError(f"the primary key column {unknown[0]} is not a column of {name}", whole.start)
         key = [spellings.get(part.lower(), part) for part in key]
         return CreateTable(whole.text, whole.start, name, columns, key, options)
 

@@ -29,6 +29,6 @@ class FieldCheck:
             raise ValueError("it is a change event: declare its table WITH (changes = 'debezium')")
         names = self._names
         if self._unreported and names.isdisjoint(value) and names.isdisjoint(folded(str(name)) for name in value):
-            text = "a record has none of the columns %s, so they are NULL. Compare them with its fields: %.200s"
+            text = "a record has none of the columns %s, so they are NULL. The record has these fields: %.200s"
             logger.warning(text, ", ".join(self._unreported), ", ".join(map(str, value)))
             self._unreported = []

@@ -68,7 +68,7 @@ def registered_columns(
     try:
         schema = _latest_schema(options["topic"], registry)
     except (ConfigError, RegistryUnavailable) as error:
-        reason = f"the columns of {statement.name} cannot be read from the registry: {error}. Otherwise, {advice}"
+        reason = f"the columns of {statement.name} cannot be read from the registry: {error}. Alternatively, {advice}"
         raise (SqlError if isinstance(error, ConfigError) else SchemaUnavailable)(reason, statement.start) from None
     row = schema_type(schema)
     if "changes" in options and members(row).keys() >= ENVELOPE_FIELDS:

@@ -164,9 +164,7 @@ class DeclaredTable:
         """Return the table's format. If it is "text", remove it from `options`, because the DSL does not know it."""
         if (form := str(self.options.get("format", JSON))) == TEXT:
             if len(self._statement.columns) != len(self.primary_key) + 1 or "changes" in self.options:
-                reason = (
-                    "format = 'text' needs one column besides the primary key, as in (line TEXT), and no option changes"
-                )
+                reason = "format = 'text' needs one column besides the key, as in (line TEXT), and no 'changes' option"
                 raise SqlError(reason, self._statement.options["format"].start)
             del self.options["format"]
         return form
@@ -195,7 +193,7 @@ class DeclaredTable:
         for column in self.columns:
             if folded(column) == folded(name):
                 return column
-        advice = "" if self._statement.columns else ". For a field that only the key has, declare all columns"
+        advice = "" if self._statement.columns else ". To use a field of the record key, declare all columns"
         raise SqlError(f"{self._statement.name} has no column {name}; it has {', '.join(self.columns)}{advice}", start)
 
     def _time_column(self, name: str, start: int | None) -> str | None:

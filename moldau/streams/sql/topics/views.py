@@ -74,7 +74,7 @@ class WrittenTopics:
             topic = table.options["topic"]
             if (view := self._views.get(topic)) and (topic in self.appended or not table.primary_key):
                 raise SqlError(
-                    f"a table over the topic of the view {view} would keep outdated rows after a rebuild: "
+                    f"a table that reads the topic of the view {view} would keep outdated rows after a rebuild: "
                     f"select from {view} itself, or use an updating view and a table with a PRIMARY KEY"
                     + (f". {COMPUTED_TIME}" if table.time_column else "")
                 )
@@ -145,7 +145,7 @@ def _key_type(statement: CreateView, relation: Relation, columns: Mapping[str, s
         raise SqlError("key_format needs a view with key columns, such as those of GROUP BY: remove the option", start)
     if text.lower() in JAVA_NUMBERS:
         if [field_type(result.types[field]) for field in relation.key] not in ([FieldType.INT], [FieldType.FLOAT]):
-            raise SqlError(f"key_format = {text!r} needs a key of one number: use 'json' or 'avro'", start)
+            raise SqlError(f"key_format = {text!r} needs a single numeric key column: use 'json' or 'avro'", start)
         return str
     names = {field: column for column, field in reversed(list(columns.items()))}
     types = {names.get(field, f"_{field}"): result.types[field] for field in relation.key}

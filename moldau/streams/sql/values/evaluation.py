@@ -127,7 +127,7 @@ class DuckDbFunction:
             if explained == _EXPLAINED_FAILURES:
                 cells = zip(self._input.schema.names, row, strict=True)
                 values = ", ".join(f"{name} = {cell.to_list()[0]!r:.200}" for name, cell in cells)
-                reasons[position] = f"{self.sql:.200}: it fails for {values}"
+                reasons[position] = f"{self.sql:.200}: the expression fails for {values}"
                 continue
             try:
                 self(*row)

@@ -91,7 +91,7 @@ def _annotations(name: str, function: Callable[..., Any]) -> tuple[dict[str, Any
         elif parameter.default is parameter.empty:
             raise SqlError(f"SQL cannot pass the parameter {parameter.name} of {name}: make it a plain positional one")
     if not parameters:
-        raise SqlError(f"{name} needs a parameter, because its result must follow from its arguments")
+        raise SqlError(f"{name} needs a parameter, because its result must depend only on its arguments")
     return parameters, signature.return_annotation
 
 

@@ -63,7 +63,7 @@ def test_message_indexes_round_trip() -> None:
     [
         ({"id": "x"}, "not a valid shop.Order: "),
         ({"colour": 1}, 'has no field named "colour"'),
-        ([], "a message is an object, not []"),
+        ([], "a message must be an object, not []"),
         ({"at": "yesterday"}, "not a valid shop.Order"),
     ],
 )

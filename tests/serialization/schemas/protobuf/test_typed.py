@@ -64,7 +64,7 @@ def test_a_value_is_not_changed_to_fit(value: Any, problem: str) -> None:
 def test_proto2_has_defaults_and_required_fields() -> None:
     schema = parse("PROTOBUF", "message A { required int32 id = 1; optional string unit = 2 [default = 'kg']; }")
     assert schema.typed_reader(ReadOptions())(b"\0\x08\1", 0) == {"id": 1, "unit": "kg"}
-    with pytest.raises(SchemaError, match="lacks the required id"):
+    with pytest.raises(SchemaError, match="required fields are missing: id"):
         schema.typed_reader(ReadOptions())(b"\0", 0)
     with pytest.raises(SchemaError, match="id"):
         schema.typed_writer()({})

@@ -20,5 +20,5 @@ def test_the_fields_of_an_expression_are_collected() -> None:
 
 
 def test_and_or_and_not_on_an_expression_raise() -> None:
-    with pytest.raises(TypeError, match="write & for and"):
+    with pytest.raises(TypeError, match=r"write &, \| and ~ instead of"):
         bool((col("a") > 1) and (col("b") > 1))

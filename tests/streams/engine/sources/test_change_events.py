@@ -252,7 +252,7 @@ def test_a_large_value_that_a_skipped_event_replaced_is_not_kept(use: str, notes
 
 def test_kept_rows_cause_a_warning(caplog: pytest.LogCaptureFixture) -> None:
     Harbour("output").send(12, "c", 2, mark("kept"), town="b")
-    assert "keeps the rows that are gone" in caplog.text
+    assert "Deleted rows stay in this table" in caplog.text
 
 
 def test_a_rewritten_delete_removes_its_row() -> None:

@@ -118,7 +118,7 @@ def test_an_edited_view_is_rebuilt(rest):
     ("options", "message"),
     [
         ("format = 'avro'", "not a valid field name"),
-        ("key_format = 'long'", "one number"),
+        ("key_format = 'long'", "a single numeric key"),
         ("topic = 't'", "could loop"),
         ("keep = '1h'", "keeps all"),
     ],

@@ -78,10 +78,10 @@ def _average(call: AggregateCall) -> exp.Expr:
 def _list_size(call: AggregateCall, index: int) -> int:
     """Return the validated `n` of a call such as `max(x, n)`, which is the argument at `index`."""
     if call.is_distinct:
-        raise call.error(f"{call.function} with a number of values cannot have DISTINCT: use SELECT DISTINCT before it")
+        raise call.error(f"{call.function}(..., n) cannot have DISTINCT: use SELECT DISTINCT in a subquery")
     size = call.constant(index)
     if not isinstance(size, int) or not 1 <= size <= _LIST_SIZE_MAX:
-        raise call.error(f"the number of values of {call.function} must be between 1 and {_LIST_SIZE_MAX}")
+        raise call.error(f"in {call.function}(..., n), n must be between 1 and {_LIST_SIZE_MAX}")
     return size
 
 
@@ -169,7 +169,7 @@ def _statistic(text: str, call: AggregateCall) -> exp.Expr:
     if call.is_distinct and len(call.arguments) == 1:
         return _from_list(call)
     if call.is_distinct:
-        raise call.error(f"{call.function} cannot have DISTINCT: use SELECT DISTINCT before it")
+        raise call.error(f"{call.function} cannot have DISTINCT: use SELECT DISTINCT in a subquery")
     y, x = _as_double(call, call.value), _as_double(call, call.arguments[-1])
     pair = x
     if len(call.arguments) > 1:

@@ -143,7 +143,7 @@ def _warn_of_growth(node: Aggregation, source: Relation, columns: AggregateColum
         stored = "an aggregate keeps all its values" if stores_values else "it keeps a row for each group"
         advice = (
             "to limit that, read FROM tumble(...) or hop(...) over the table's timestamp column, and add window_start "
-            "to GROUP BY. Name the column itself there, without a cast or a function around it. After a join, the "
+            "to GROUP BY. Pass the timestamp column without a cast or a function around it. After a join, the "
             "window usually needs the timestamp column of the left table"
         )
         translation.warn_of_growth(f"{stored}; {advice}", node.at)

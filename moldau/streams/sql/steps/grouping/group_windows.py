@@ -131,9 +131,9 @@ def _windowed_input(
     relation = translation.build(source.input, _fields_before(steps, needed) | fields_in(source.time))
     delay_ms = timestamp_delay_ms(source, window, relation)
     if delay_ms is None and isinstance(window, Session):
-        reason = "a session needs the event time of rows that are not updated: use the table's timestamp column"
+        reason = "a session needs append-only rows and their event time: use the table's timestamp column"
         if relation.changes is Changes.UPDATES:
-            reason += ". These rows are updated: give a deduplicated table a grace, and join a keyed one with ASOF"
+            reason += ". These rows are updated: set grace on a deduplicated table, or use ASOF to join a keyed table"
         raise SqlError(reason, source.time)
     groups = _direct_groups(node, source, steps, read)
     if groups is not None and delay_ms is not None and (isinstance(window, Session) or not delay_ms % slide_ms(window)):

@@ -84,9 +84,9 @@ def build_time_windows(node: TimeWindows, needed: set[str], translation: Transla
     window, kept = window_of(node, translation), needed - {node.start, node.end}
     if isinstance(window, Session) or node.time is None:
         raise SqlError(
-            "sessions and windows of proctime() get their bounds from an aggregation: add GROUP BY window_start, "
-            "and do not use the bounds inside an aggregate, or in one expression with other columns. Join after "
-            "that aggregation, or with ASOF JOIN in a subquery that is the window's first argument",
+            "in a session or proctime() window, window_start and window_end exist only after aggregation: add GROUP "
+            "BY window_start. Do not use them inside an aggregate, or in one expression with other columns. Put any "
+            "join after the aggregation, or pass the window a subquery with an ASOF JOIN",
             node.at,
         )
     if kept == needed and not isinstance(window, Hopping):

@@ -32,7 +32,7 @@ from moldau.streams.sql.topics.tables import DeclaredTable
 from moldau.streams.sql.translation import Translation
 from moldau.streams.sql.values.types import field_type
 
-_GROWTH = "this ASOF JOIN stores every row of a stream. Compare the timestamp columns of two streams, with >= or >"
+_GROWTH = "this ASOF JOIN stores every row of a stream. To limit that, compare both timestamp columns with >= or >"
 _ONLY_CURRENT_ROWS = (
     "this ASOF JOIN sees only the current rows of its right side, so an update changes earlier results, and its state "
     "grows without bound. To see earlier versions, declare the topic with CREATE TABLE and a PRIMARY KEY, and "
@@ -42,7 +42,7 @@ _PYTHON_TABLE = (
     "an ASOF JOIN cannot see the earlier versions of a Python table: declare its topic with CREATE TABLE and a "
     "PRIMARY KEY, or use join() in Python"
 )
-_LATEST_ROWS = "it keeps the latest right row of each key; with a PRIMARY KEY on that table, tombstones delete rows"
+_LATEST_ROWS = "it keeps the latest right row of each key; to let tombstones delete rows, declare a PRIMARY KEY"
 _AS_STREAM = "or declare the table without PRIMARY KEY, so that each record is a row"
 
 
@@ -212,12 +212,12 @@ def _version_time(order: Comparison, left: Relation, scan: _KeyedScan, translati
     column = scan.column(uncast(order.right))
     if column is None or not _looks_back(order, translation) or uncast(order.left).name not in left.times:
         raise SqlError(
-            "an ASOF JOIN with a keyed table needs a stream's event time >= or > a column of the same type: name the "
-            f"stream's column in WITH (timestamp = '...'), {_AS_STREAM}",
+            "an ASOF JOIN with a keyed table needs STREAM.time >= TABLE.time (or >), with equal types: declare the "
+            f"stream's column as its event time in WITH (timestamp = '...'), {_AS_STREAM}",
             order.condition,
         )
     if column in scan.table.hidden_columns and (declared := scan.table.time_column):
-        raise SqlError(f"this table's versions have their times in {declared}: compare that column", order.condition)
+        raise SqlError(f"the timestamp column of this table is {declared}: compare that column", order.condition)
     return column
 
 
@@ -228,13 +228,13 @@ def _look_up(
     order, table = match.order, scan.table
     if scan.filter is not None:
         raise SqlError(
-            f"an ASOF JOIN cannot skip versions of a keyed table: filter after it, {_AS_STREAM}", scan.filter
+            f"an ASOF JOIN cannot skip versions of a keyed table: filter after the join, {_AS_STREAM}", scan.filter
         )
     values = {scan.column(equality.right): equality.left for equality in match.equalities if equality.operator == "="}
     if values.keys() != set(table.primary_key) or len(values) < len(match.equalities):
         raise SqlError(
-            f"an ASOF JOIN with a keyed table needs one = for each of {', '.join(table.primary_key)}, with a "
-            f"value of that column's type: move other conditions to WHERE, {_AS_STREAM}",
+            f"an ASOF JOIN with a keyed table needs one equality for each of {', '.join(table.primary_key)}, with the "
+            f"same type on both sides: move other conditions to WHERE, {_AS_STREAM}",
             node.at,
         )
     # The lookup time can be earlier than the record's timestamp, for example if it is the start of a window. Extend the

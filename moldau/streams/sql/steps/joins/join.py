@@ -26,7 +26,7 @@ from moldau.streams.sql.steps.joins.time_bounds import time_bound, window_size
 from moldau.streams.sql.translation import Translation
 
 _GROWTH = (
-    "this join stores every row of a stream. Limit the difference of the sides' timestamp columns in both directions, "
+    "this join stores every row of a stream. Limit the difference between the two timestamp columns with BETWEEN, "
     "join on window_start, or look up a keyed table with ASOF JOIN"
 )
 
