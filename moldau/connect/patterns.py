@@ -49,7 +49,7 @@ class PatternTimeout(ValueError):
     """Raised when a match exceeds its time limit. The message never includes the matched text."""
 
 
-def timeout_setting(name: str = "regex.timeout.ms", outcome: str = "A slower record is a bad record.") -> Setting[int]:
+def timeout_setting(name: str = "regex.timeout.ms", outcome: str = "A timeout causes a bad record.") -> Setting[int]:
     """Return the declaration of a setting that limits the time for one regular expression match."""
     doc = f"The processor time that a regular expression may take for one text. {outcome}"
     return Setting(name, int, DEFAULT_TIMEOUT_MS, least=1, doc=doc)

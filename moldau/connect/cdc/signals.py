@@ -82,7 +82,7 @@ def parse_signal(connector: CaptureSource, kind: str, data: str | bytes | None) 
             raise ValueError(f"the types are {', '.join(_TYPES)}")
         request = load_struct(data or "{}", _Data)
         if request.type.lower() not in ("incremental", "blocking"):
-            raise ValueError("the type of a snapshot is incremental or blocking")
+            raise ValueError("the type of a snapshot must be incremental or blocking")
         if kind == "execute-snapshot" and not request.data_collections:
             raise ValueError("data-collections names no table")
         conditions = [(Patterns([entry.data_collection]), entry.filter) for entry in request.additional_conditions]

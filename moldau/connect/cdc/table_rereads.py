@@ -132,8 +132,8 @@ class TableHistory:
         """
         self._is_taken_over, self._position = True, None
         logger.warning(
-            "%s continues from an offset of Debezium or of an earlier release, so it may not notice a migration or a "
-            "restore from before this start. `moldau connect verify` shows whether a copy differs",
+            "%s continues from an offset of Debezium or of an earlier release, so it may not notice an earlier "
+            "migration or restore. Run `moldau connect verify` to compare the sinks' tables with the source",
             self._connector.name,
         )
 
@@ -192,8 +192,8 @@ class TableHistory:
             return f"copies may have values for its new column {column} from before the connector started anew"
         if self._is_taken_over:
             logger.warning(
-                "%s: %s has the new column %s. If such a column was dropped under Debezium or an earlier release, "
-                "copies still have its values; a snapshot signal removes them",
+                "%s: %s has the new column %s. If a column of that name was dropped under Debezium or an earlier "
+                "release, sinks still hold the old values; send a snapshot signal to remove them",
                 *(self._connector.name, table, column),
             )
         return None
@@ -328,7 +328,7 @@ class TableHistory:
         if is_new and not self._shared_with(table):
             self.lose_past(table)
         if is_filtered:
-            self._warn_of_kept_rows(table, "it is read again, but a condition or statement selects the rows")
+            self._warn_of_kept_rows(table, "it is read again, but a condition or statement filters the snapshot")
             return []
         is_marked = self._may_remove_rows(table, "it is read again")
         if not (is_marked and events.key_fields):
@@ -534,7 +534,7 @@ class TableHistory:
     def _warn_of_kept_rows(self, table: TableId, why: str) -> None:
         self._connector.counts["unreported_removals"] += 1
         self._warnings.warn(
-            "%s: copies of %s keep the rows that are gone: %s. To correct a copy, delete the rows that "
+            "%s: sinks keep the rows that were removed from %s: %s. To correct a sink's table, delete the rows that "
             "`moldau connect verify` lists",
             *(self._connector.name, table, why),
             key=(table, why),

@@ -60,7 +60,7 @@ class ClusterContext:
         if partitions != 1:
             raise ConfigError(
                 f"config.storage.topic: topic {settings.config_topic} has {partitions} partitions, but its records "
-                "must stay in order: name a topic with one partition, or one that does not exist yet"
+                "must stay in order: choose a topic with one partition, or a new topic"
             )
         self._ensure_status_topic()
 
@@ -77,9 +77,9 @@ class ClusterContext:
 
     def _lost_configs(self) -> str:
         return (
-            f"topic {self.configs.name} was deleted, and with it the cluster's connectors. Running tasks continue "
-            "until a worker starts, which creates the topic empty; then create the connectors again, and they continue "
-            "from their offsets"
+            f"topic {self.configs.name} was deleted, so the cluster's connectors are lost. Running tasks continue "
+            "until the next worker starts and recreates the topic. After that, create the connectors again; they "
+            "continue from their offsets"
         )
 
     def _report_lost_configs(self) -> None:

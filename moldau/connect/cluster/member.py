@@ -63,8 +63,8 @@ class ClusterMember:
             membership.describe()
         if both := sorted(state.connectors.keys() & set(files)):
             raise ConfigError(
-                f"the cluster already has a connector {both[0]}, and the one in the file would share its offsets: "
-                "rename or remove the file's connector, or delete the cluster's connector"
+                f"the cluster already has a connector {both[0]}, and a file defines another with the same name. They "
+                "would share offsets: rename or remove the file's connector, or delete the cluster's connector"
             )
         # As in Kafka Connect, a level applies to the workers that are running when it is set.
         self._level_offset = max((offset for offset, _ in dict(state.levels).values()), default=-1)

@@ -156,7 +156,7 @@ class Membership:
             self._member_until_s = -math.inf
             raise ConfigError(
                 f"topic {self._settings.config_topic} belongs to the cluster with group.id={other}, which runs on "
-                f"{', '.join(workers)}: use that group.id to join it, or other config, status and offset topics"
+                f"{', '.join(workers)}: join with that group.id, or choose other config, status and offset topics"
             )
 
     def _ask(self, name: str) -> frozenset[str]:
@@ -172,8 +172,8 @@ class Membership:
         if group.protocol_type == _KAFKA_CONNECT and group.members:
             hosts = ", ".join(sorted({member.client_host.lstrip("/") for member in group.members}))
             raise ConfigError(
-                f"Kafka Connect is running in group {name}, on {hosts}. Its workers and Moldau's cannot share a "
-                "cluster: stop all of them first, or use another group.id and other topics"
+                f"Kafka Connect is running in group {name}, on {hosts}, and cannot share a cluster with Moldau: stop "
+                "all Kafka Connect workers first, or use another group.id and other topics"
             )
         return frozenset(member.client_id for member in group.members if member.client_id.startswith(self._prefix))
 

@@ -51,7 +51,7 @@ class BinaryDataConverter(ByteArrayConverter):
         if self._delegate is None:
             raise ConversionFailed(
                 f"{type(self).__name__} writes bytes, not {type(value).__name__}; "
-                f"for other records, such as heartbeats, set its {_DELEGATE.name}"
+                f"for other records, such as heartbeats, set the converter's {_DELEGATE.name}"
             )
         return self._delegate.encode(value, schema)
 

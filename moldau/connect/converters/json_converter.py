@@ -88,7 +88,7 @@ class JsonConverter(Converter):
         Raise ConversionFailed for a `BitString`, because its length needs a header.
         """
         if (schema.items or schema).name == BITS and value is not schema.default and any(bit_lengths(value)):
-            raise ConversionFailed("the length of a bit string needs a header")
+            raise ConversionFailed("a bit string cannot be written without a header that stores its length")
         fill = self._filler(schema)
         return to_json(value if fill is None else fill(value), self._numeric, schema, self._with_schemas)
 
@@ -133,7 +133,7 @@ class JsonConverter(Converter):
         try:
             written = msgspec.json.encode(schema_to_json(schema, self._numeric))
         except (TypeError, ValueError) as error:
-            raise ConversionFailed(f"its schema cannot be written as JSON: {error}") from None
+            raise ConversionFailed(f"the record's schema cannot be written as JSON: {error}") from None
         if key is not None:
             if len(self._written) >= self._known_max:
                 self._written.clear()
@@ -153,9 +153,9 @@ class JsonConverter(Converter):
             raise
         except msgspec.ValidationError as error:
             if not self._with_schemas:
-                raise ConversionFailed(f"it has a number that cannot be read: {error}") from None
+                raise ConversionFailed(f"the JSON contains a number that cannot be read: {error}") from None
             raise ConversionFailed(
-                f"schemas.enable=true needs {{'schema': ..., 'payload': ...}}, and this is something else ({error}); "
+                f"schemas.enable=true needs {{'schema': ..., 'payload': ...}}, but got other JSON ({error}); "
                 "set schemas.enable=false for plain JSON"
             ) from None
         except (ValueError, RecursionError) as error:  # ValueError includes invalid UTF-8

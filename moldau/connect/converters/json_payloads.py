@@ -56,7 +56,7 @@ def to_json(value: Any, numeric: bool, schema: Schema | None = None, with_schema
             schema = infer_schema(value)
         return msgspec.json.encode(to_payload(value, numeric, schema, with_schema))
     except (TypeError, UnicodeEncodeError, ValueError) as error:
-        raise ConversionFailed(f"it cannot be written as JSON: {error}") from None
+        raise ConversionFailed(f"the value cannot be written as JSON: {error}") from None
 
 
 def _has_non_finite(values: Iterable[Any]) -> bool:
@@ -92,7 +92,7 @@ def to_payload(value: Any, numeric: bool, schema: Schema | None, with_schema: bo
         return base64.b64encode(unscaled(value, scale)).decode()
     if isinstance(value, datetime):
         if value.tzinfo is None:
-            raise ValueError("a datetime without a time zone")
+            raise ValueError("a datetime without a time zone is not supported")
         return (value - _EPOCH) // _MS
     if isinstance(value, date):
         return (value - _EPOCH_DAY).days

@@ -94,7 +94,7 @@ def to_text(value: Any) -> Any:
         return format(value, "f") if abs(value.adjusted()) < _DIGITS_MAX else str(value)
     if isinstance(value, datetime):
         if value.tzinfo is None:
-            raise ValueError("a datetime without a time zone")
+            raise ValueError("a datetime without a time zone is not supported")
         return value.astimezone(UTC).isoformat(timespec="microseconds").replace("+00:00", "Z")
     return value.isoformat(timespec="microseconds") if isinstance(value, time) else value
 
@@ -138,7 +138,7 @@ def unscaled(value: Decimal, scale: int) -> bytes:
     shifted = value.scaleb(scale, _EXACT)
     number = int(shifted)
     if number != shifted:
-        raise ValueError(f"{value} has more digits than the scale {scale} of its schema")
+        raise ValueError(f"{value} has more digits than the scale {scale} of its schema allows")
     return number.to_bytes((number + (number < 0)).bit_length() // 8 + 1, "big", signed=True)
 
 

@@ -55,7 +55,7 @@ def unpack_types(header: bytes) -> RecordTypes:
     except (AttributeError, KeyError, TypeError, ValueError, RecursionError) as error:
         raise ConversionFailed(
             f"the header {TYPES_HEADER} is damaged or from a newer release ({type(error).__name__}: {error}); "
-            "upgrade this worker, or set moldau.types.header=false to ignore it"
+            "upgrade this worker, or set moldau.types.header=false to ignore the header"
         ) from None
 
 

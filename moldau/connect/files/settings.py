@@ -35,8 +35,8 @@ class FileSettings(ParserSettings):
         str,
         "beginning",
         allowed=("beginning", "end"),
-        doc="`end` skips the lines that exist at the first start, and counts `skipped_files`. Later files are read "
-        "whole, even if they were created during a stop.",
+        doc="`end` skips the lines that exist at the first start (counter `skipped_files`). Later files are read "
+        "whole, even if created while the connector was stopped.",
     )
     older_ms = Setting(
         "ignore.older.ms",
@@ -123,8 +123,8 @@ class FileSettings(ParserSettings):
         int,
         MAX_LINE_BYTES,
         least=8192,
-        doc="A longer line is read in pieces, which are parsed separately (counter `long_lines`). A longer multiline "
-        "record or CSV row is split too, and its parts are also filtered separately (`long_records`). Both cause a "
+        doc="Longer lines are split into separately parsed pieces (counter `long_lines`). Longer multiline records "
+        "and CSV rows are split into separately parsed and filtered pieces (`long_records`). Both cause a "
         "warning.",
     )
 
@@ -145,7 +145,7 @@ class FileSettings(ParserSettings):
             problems["parser.log.fields"] = "false applies only with parser=csv or json, and without container.format"
         for name in ("parser.timestamp.field", "parser.timestamp.format", "parser.level.field"):
             if not self.has_log_fields and self.settings[name] is not None:
-                problems[name] = "with parser.log.fields=false a value has no time or severity; remove one of the two"
+                problems[name] = "with parser.log.fields=false, values have no time or severity; remove either setting"
         if self.begins is not None and self.languages:
             problems["multiline.rules"] = "set either multiline.rules or multiline.start, not both"
         try:

@@ -46,7 +46,7 @@ class FileSink(SinkConnector):
             self._is_regular = stat.S_ISREG(status.st_mode)
             if self._is_regular and status.st_size and _ends_in_a_line(self.path):
                 self.counts["incomplete_lines"] += 1
-                logger.warning("%s ends within a line, as after a crash; records may be in it twice", self.path)
+                logger.warning("%s ends within a line, probably after a crash; it may get duplicate records", self.path)
                 self._file.write(b"\n")
         except OSError as error:
             raise BadSettings({"file": f"cannot write {self.path}: {error.strerror}"}) from None

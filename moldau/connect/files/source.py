@@ -63,23 +63,23 @@ _OPEN_LINE = (
     "To leave such a line for the next run, set last.line.wait.ms."
 )
 _SPLIT_LINE = (
-    "%s: a line of %s has continued after it was read, so it is split into two records. "
-    "To wait longer for a line end, raise last.line.wait.ms."
+    "%s: a line of %s grew after it was read, so it is split into two records. To wait longer for a line end, raise "
+    "last.line.wait.ms."
 )
 _UNREAD_AT_STOP = (
-    "%s: %s was deleted or replaced, and its last %d bytes were not read before the stop. They are lost unless a copy "
-    "has them. If its last line has no line end, lower last.line.wait.ms."
+    "%s: %s was deleted or replaced, and its last %d bytes were not read before the task stopped. They are lost "
+    "unless the file was copied. If the file's last line has no line end, lower last.line.wait.ms."
 )
 _LONG_LINE = (
     "%s: a line of %s exceeds line.max.bytes=%d, so it is read in pieces, which are parsed separately. "
-    "Filters decide by its first piece. Further cases are counted in long_lines."
+    "Filters check only the first piece. Further cases are counted in long_lines."
 )
 _LONG_RECORD = (
     "%s: a multiline record of %s reaches line.max.bytes=%d, so its further lines are parsed and filtered as another "
-    "record. Check the multiline settings or the quotes of CSV, or raise that limit. "
+    "record. Check the multiline settings or the CSV quotes, or raise line.max.bytes. "
     "Further cases are counted in long_records."
 )
-_MISSING_ADVICE = "correct `file`, or end it with * if it may be absent. A new directory needs a restart of the task"
+_MISSING_ADVICE = "correct `file`, or end it with * if the file is optional. Restart the task to read a new directory"
 _FROM_WILDCARD = re.compile(r"/[^/]*[*?[{\\].*")
 _READ_ERRORS = frozenset(os.strerror(code) for code in errno.errorcode if code != errno.ENOENT)
 _SLASHES = (
@@ -87,16 +87,16 @@ _SLASHES = (
     "them. Otherwise write the first one as [/] to avoid this warning."
 )
 _COPIED = (
-    "%s: %s begins with the lines that were read from %s, but is another file, so they are sent again. "
-    "If you copied a project, delete the copy's data and results and start it again, or move the original instead."
+    "%s: %s begins with the lines that were read from %s. It is a different file, so these lines are sent again. If "
+    "you copied a project, delete the copy's data and results and restart the copy, or move the project instead."
 )
 _REREAD = (
     "%s: %s begins like the file that it replaced, but is read from its start, so lines may be repeated. "
-    "If it is a copy, rename it into place when it is complete, or raise files.copy.wait.ms."
+    "Copy files under a temporary name and then rename them, or raise files.copy.wait.ms."
 )
 _DOUBTFUL_COPY = (
-    "%s: %s was taken for a copy, because the log begins with the same lines. If the log was truncated and these "
-    "lines were written again, they were read only once. To avoid this, rotate by renaming instead of copytruncate."
+    "%s: %s was treated as a copy of the log, because both begin with the same lines. If these lines were really "
+    "logged twice, they were read only once. To avoid this, rotate by renaming instead of copytruncate."
 )
 
 
@@ -126,7 +126,7 @@ class FileSource(FileSettings, SourceConnector):
         """Validate the topic, regular expressions, time zone, encoding and patterns."""
         problems = self.file_problems()
         if not problems and (self.container_format or self.languages) and self.value_parser(self.counts).needs_header:
-            problems["parser"] = "with container.format or multiline.rules no header line is read; name the columns"
+            problems["parser"] = "container.format and multiline.rules read no header line; set parser.csv.columns"
         if problems:
             raise BadSettings(problems)
 
@@ -261,7 +261,7 @@ class FileSource(FileSettings, SourceConnector):
         except PatternTimeout as error:
             self.counts["pattern_timeouts"] += 1
             if self.counts["pattern_timeouts"] == 1:
-                logger.warning("%s: %s. Such a line begins a record.", self.name, error)
+                logger.warning("%s: %s. A line that times out begins a new record.", self.name, error)
             return True
 
     def _has_ended(self, block: LineBlock) -> bool:
@@ -436,7 +436,7 @@ class FileSource(FileSettings, SourceConnector):
                     os.close(os.open(path, os.O_RDONLY | os.O_NONBLOCK))
                 except OSError as error:
                     if error.strerror in _READ_ERRORS:
-                        problems.append(f"{printable(path)} is not read: {error.strerror}; fix that, or exclude it")
+                        problems.append(f"{printable(path)} is not read: {error.strerror}; fix or exclude the path")
         return problems
 
     def _warn_once(self, message: str, path: str, *details: object) -> None:
@@ -457,7 +457,7 @@ class FileSource(FileSettings, SourceConnector):
         self.counts["oversized_lines"] += 1
         limit = f"record.max.bytes={self.most_bytes}"
         if (most := self._most_value_bytes(file)) < self.most_bytes:
-            limit = f"the {most} bytes that max.message.bytes of topic {self.topic} or of the producer allows"
+            limit = f"the {most} bytes allowed by max.message.bytes of topic {self.topic} or by the producer"
         self._warn_once(
             "%s: a line of %s exceeds %s; such lines are sent in pieces, without most of their fields", file, limit
         )

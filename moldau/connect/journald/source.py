@@ -36,8 +36,8 @@ _LINE_RECORDS = 16  # an entry's JSON may be this many times as large as `record
 _LEAST_LINE_BYTES = 1 << 20
 _SCAN_SHARE = 20  # The pause between scans is at least this many times the CPU time of a scan.
 _VACUUMED = "If later entries were vacuumed too, they are lost"
-_FLUSHED = "If journald has flushed them to the persistent journal, they are read from there"
-_RIGHTS = "add the worker's user to the group systemd-journal, or name the files that it may read in journal.files"
+_FLUSHED = "If journald has flushed their entries to the persistent journal, the entries are read from there"
+_RIGHTS = "add the worker's user to the group systemd-journal, or list only readable files in journal.files"
 
 
 class JournaldSource(ParserSettings, SourceConnector):
@@ -107,7 +107,7 @@ class JournaldSource(ParserSettings, SourceConnector):
         """Validate the topic, the location and the matches."""
         problems = self.parser_problems()
         if not problems and self.value_parser(self.counts).needs_header:
-            problems["parser"] = "the journal has no header line; name the columns"
+            problems["parser"] = "the journal has no header line; set parser.csv.columns"
         if not TOPIC_NAME.fullmatch(self.topic):
             problems["topic"] = f"{self.topic!r} is not a valid topic name"
         if self.directory is not None and self.files:
@@ -178,7 +178,7 @@ class JournaldSource(ParserSettings, SourceConnector):
             if not glob.glob(pattern):
                 raise JournalError(f"journal.files: no file matches {pattern}")
         if self.directory is not None and not os.path.isdir(folders[0]):
-            raise JournalError(f"journal.directory: {folders[0]} is not a folder, or may not be entered")
+            raise JournalError(f"journal.directory: {folders[0]} is not a folder, or is not accessible")
         paths = self._location.paths()
         # Often only systemd-journal-remote has permission to read the `remote` folder. An unreadable file there causes
         # a warning instead of an error.
@@ -194,7 +194,7 @@ class JournaldSource(ParserSettings, SourceConnector):
             logger.warning("%s: there is no journal file in %s yet", self.name, folders[0])
         if unread := self._location.unread_folders():
             logger.warning(
-                "%s does not read the journals in %.500s; journal.files can name them", self.name, ", ".join(unread)
+                "%s does not read the journals in %.500s; list them in journal.files", self.name, ", ".join(unread)
             )
         if shutil.which("journalctl") is None:
             raise JournalError("journalctl cannot be started; install systemd or add it to PATH")
@@ -247,7 +247,7 @@ class JournaldSource(ParserSettings, SourceConnector):
         self.counts["incomplete_lines"] += 1
         if self.counts["incomplete_lines"] == 1:
             logger.warning(
-                "%s: a container's line stays in pieces, because its parts were not found together", self.name
+                "%s: a container's split line stays in pieces, because the pieces were not found together", self.name
             )
 
     def _report(self, path: str, problem: str) -> None:

@@ -169,7 +169,7 @@ class Connection:
         if timed and not is_ending:
             self._patience_s -= time.monotonic() - began_s
             if not is_ready or self._patience_s <= 0:
-                raise TimeoutError(f"its request took more than request.timeout.ms={self._timeout_s * 1000:.0f}")
+                raise TimeoutError(f"the request took more than request.timeout.ms={self._timeout_s * 1000:.0f}")
         return is_ready
 
     def _wake(self, is_ready: bool) -> None:

@@ -85,9 +85,9 @@ class EventValues:
             valid = repaired(text, DEPTH_MAX).decode(errors="backslashreplace")
             if (event := self._object(valid, time_ms)) is not None:
                 line = valid
-                self.note_irregular(own, "it has a value that is invalid or nested too deeply, which is kept as text")
+                self.note_irregular(own, "a value is invalid or nested too deeply, so that value is kept as text")
         if event is None:
-            self.note_irregular(own, "it is not a JSON object, and becomes the message")
+            self.note_irregular(own, "the event is not a JSON object, so its text is used as the message")
             return self._item(self._parser.value(line, own, received_ms, time_ms), own)
         if event.message == line and "date" in event.fields and type(event.fields.get("log")) is str:
             event = event._replace(message=event.fields["log"])  # Fluent Bit puts the message in the field `log`.
@@ -120,7 +120,7 @@ class EventValues:
         for item in filter(None, items):
             room -= len(item) + ITEM_BYTES
             if room < 0:
-                raise TooLarge(f"its records take more than {most} bytes; send less at once, or raise queue.max.bytes")
+                raise TooLarge(f"the records take more than {most} bytes; send less at once, or raise queue.max.bytes")
             accepted.append(item)
         if self._rejected and not accepted:
             raise TooLarge(self._reason)
@@ -158,7 +158,7 @@ class EventValues:
             except ValueError:
                 continue
             if is_repaired:
-                self.note_irregular(own, "it has a character that is not valid, which is escaped")
+                self.note_irregular(own, "an invalid character was escaped")
             return string
         return None
 

@@ -71,14 +71,14 @@ class FluentEvents:
         if reader.was_too_deep:
             self._values.note_irregular(own, TOO_DEEP)
         if type(entry) is not list or len(entry) != 2:
-            self._values.note_irregular(own, "an entry is not a time and a record")
+            self._values.note_irregular(own, "an entry is not a pair of a time and a record")
             entry = [None, entry]
         moment, record = entry
         metadata = None
         if type(moment) is list and len(moment) == 2:
             moment, metadata = moment
         if type(record) is not dict:
-            self._values.note_irregular(own, "a record is not a map, and becomes the message")
+            self._values.note_irregular(own, "a record is not a map, so it is used as the message")
             record = {"message": record if type(record) is str else msgspec.json.encode(record).decode()}
         seconds, nanoseconds = moment, 0
         if type(moment) is Extension and moment.code == 0 and len(moment.data) == _EVENT_TIME.size:

@@ -88,7 +88,7 @@ class _ForwardProtocol:
             stream.reset(self.requests.request_bytes)
             await self._receive(server, connection, stream)
         except Malformed as error:
-            server.report("rejected_requests", f"{connection.sender} is disconnected for its request: {error}")
+            server.report("rejected_requests", f"{connection.sender} is disconnected after a bad request: {error}")
 
     async def release(self, server: Server, elapsed_ms: int | None) -> None:
         """Queue the incomplete lines that have waited too long for their continuation.
@@ -141,7 +141,7 @@ class _ForwardProtocol:
                     if batch.is_last:
                         break
             except asyncio.CancelledError:
-                server.report("connections_cut_at_stop", f"a request of {connection.sender} was cut by the stop")
+                server.report("connections_cut_at_stop", f"shutdown interrupted a request of {connection.sender}")
                 raise
             is_queued = asyncio.Event() if batch.waiting else None
             if is_queued is not None:
@@ -188,7 +188,7 @@ async def _shake_hands(connection: Connection, stream: StreamSplitter, key: byte
         stream.buffer += data
     reader = Reader(ping, _PING_BYTES)
     if not reader.is_at_array or reader.array_size() != 6 or reader.raw() != b"PING":
-        raise Malformed("shared.key is set, so it must begin with the handshake")
+        raise Malformed("shared.key is set, so the sender must begin with the handshake")
     hostname, salt, proof = reader.raw(), reader.raw(), reader.raw()
 
     def digest(name: bytes) -> str:
@@ -196,7 +196,7 @@ async def _shake_hands(connection: Connection, stream: StreamSplitter, key: byte
 
     if not hmac.compare_digest(proof, digest(hostname).encode()):
         await connection.write(msgspec.msgpack.encode(["PONG", False, "shared_key mismatch", "", ""]))
-        raise Malformed("its shared key is wrong")
+        raise Malformed("the sender's shared key is wrong")
     own_name = f"moldau.{socket.gethostname()}"  # Fluentd rejects a server with the same host name as itself
     await connection.write(msgspec.msgpack.encode(["PONG", True, "", own_name, digest(own_name.encode())]))
     connection.completed()

@@ -29,7 +29,7 @@ from moldau.connect.listeners.queue import ITEM_BYTES
 _HEARTBEAT = b"\xc0"
 _NAME_MAX = 1024  # the maximum length of a tag or a chunk id
 _BATCHES_PER_QUEUE = 8
-_NOT_TOGETHER = "its parts did not come together; see container.partial.wait.ms and queue.max.bytes"
+_NOT_TOGETHER = "the pieces did not arrive together; see container.partial.wait.ms and queue.max.bytes"
 _ACK_OF_EACH_PART = "the sender waits for an acknowledgement of each part; turn off Docker's fluentd-request-ack"
 # Matches a time that is sent as text. Packed entries can be in the same position, but never begin with printable ASCII.
 _TIME_AS_TEXT = re.compile(rb"[ -~]+")
@@ -157,7 +157,7 @@ class _Request:
         if reader.is_at_array:
             yield from self._of_events(self._events.of_entries(reader, own, reader.array_size()), reader)
         elif size < 3:
-            raise Malformed("it has a tag, but no entries")
+            raise Malformed("the request has a tag, but no entries")
         elif (only := self._events.next_event(reader, own, is_bare=True)) is not None:
             self._is_single = True
             yield from self._of_events([only], reader)
@@ -171,10 +171,10 @@ class _Request:
         if (chunk := options.get("chunk")) is not None:
             self.chunk = ""
             if type(chunk) is not str or len(chunk) > _NAME_MAX:
-                raise Malformed(f"its chunk must be a string of at most {_NAME_MAX} characters")
+                raise Malformed(f"the option chunk must be a string of at most {_NAME_MAX} characters")
             self.chunk = chunk
         if options.get("fluent_signal"):
-            raise Malformed("it has metrics or traces; this listener receives only logs")
+            raise Malformed("the request has metrics or traces; this listener receives only logs")
         return options
 
     def _decompressed(self, entries: Reader, compression: object) -> Reader:

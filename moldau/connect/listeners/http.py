@@ -40,7 +40,7 @@ class _Events(BodyFormat):
         media_type = request.media_type
         if not ("json" in media_type or media_type.startswith("text/") or media_type in _UNDECLARED + _MESSAGE_PACK):
             known = "application/json, application/x-ndjson, application/msgpack or text/plain"
-            raise Rejected(415, f"its Content-Type must be {known}")
+            raise Rejected(415, f"the Content-Type must be {known}")
 
     def items_of(self, request: Request, body: bytes) -> Items:
         if request.media_type not in _MESSAGE_PACK:
@@ -119,7 +119,7 @@ def _json_records(body: bytes, budget: ValueBudget, media_type: str) -> Iterable
         is_lines = not is_cut or media_type.endswith(("ndjson", "jsonl", "jsonlines"))
         if is_lines and any(line.startswith((b"{", b'"')) and _is_event(line) for line in _lines(body)):
             return _lines(body)
-        raise Malformed(f"it is not valid JSON: {error}") from None
+        raise Malformed(f"the body is not valid JSON: {error}") from None
     return lenient_json.elements(body) if is_array and count == 1 else lenient_json.values(body)
 
 

@@ -136,7 +136,7 @@ class HttpProtocol:
             scheme, _, token = headers.get("authorization", "").partition(" ")
             matches = [hmac.compare_digest(token.strip().encode("latin-1"), valid) for valid in self.tokens]
             if scheme.lower() != "bearer" or not any(matches):
-                why = "it needs the header `Authorization: Bearer TOKEN` with a valid token"
+                why = "the request needs the header `Authorization: Bearer TOKEN` with a valid token"
                 raise Rejected(401, why, [("www-authenticate", "Bearer")])
         elif "origin" in headers:  # Reject browsers. Otherwise any web page could write to a listener on localhost.
             raise Rejected(403, "a request from a browser needs a token")
@@ -146,7 +146,7 @@ class HttpProtocol:
         if headers.get("content-encoding", "").lower() not in ("", "identity", *_GZIP):
             raise Rejected(415, "Content-Encoding must be gzip or deflate", [("accept-encoding", "gzip, deflate")])
         if "content-length" in headers and "transfer-encoding" in headers:
-            raise Rejected(400, "it has both Content-Length and Transfer-Encoding")
+            raise Rejected(400, "the request has both Content-Length and Transfer-Encoding")
         if int(headers.get("content-length", 0)) > self.request_bytes:
             raise too_large(self.request_bytes)
         _require_room(server)
@@ -190,7 +190,7 @@ class HttpProtocol:
                 await committed.wait()
         except TimeoutError:
             if server.queue.withdraw(entry):
-                why = f"its records were not committed within ack.timeout.ms={self.ack_timeout_s * 1000:.0f}"
+                why = f"the records were not committed within ack.timeout.ms={self.ack_timeout_s * 1000:.0f}"
                 raise Rejected(503, f"{why}; send it again", _RETRY_AFTER) from None
         return items
 
@@ -198,9 +198,9 @@ class HttpProtocol:
 def _require_room(server: Server) -> None:
     """Raise Rejected if the connector is paused or its queue is full."""
     if server.is_paused():
-        raise Rejected(503, "the connector is paused; send it again later", _RETRY_AFTER)
+        raise Rejected(503, "the connector is paused; send the request again later", _RETRY_AFTER)
     if not server.queue.has_room:
-        raise Rejected(429, "the queue is full; send it again later", _RETRY_AFTER)
+        raise Rejected(429, "the queue is full; send the request again later", _RETRY_AFTER)
 
 
 def _status_of(error: Rejected | Malformed | h11.RemoteProtocolError) -> int:

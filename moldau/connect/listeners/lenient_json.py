@@ -25,14 +25,14 @@ def values(text: bytes) -> Iterator[bytes]:
         first = text[token.start()]
         if not depth:
             if first not in _OPENING or not _SPACE.fullmatch(text, start, token.start()):
-                raise Malformed("it has text outside of its objects and arrays")
+                raise Malformed("the JSON has text outside of its objects and arrays")
             start = token.start()
         depth += (first in _OPENING) - (first in _CLOSING)
         if not depth:
             yield text[start : token.end()]
             start = token.end()
     if depth or text[start:].strip():
-        raise Malformed("it ends within a value")
+        raise Malformed("the JSON ends within a value")
 
 
 def elements(container: bytes) -> Iterator[bytes]:
@@ -54,5 +54,5 @@ def members(container: bytes) -> Iterator[tuple[bytes, bytes]]:
     """
     for element in elements(container):
         if (name := _NAME.match(element)) is None:
-            raise Malformed("it has an object with a value that has no name")
+            raise Malformed("a JSON object has a value that has no name")
         yield name[1][1:-1], element[name.end() :]

@@ -8,7 +8,7 @@ import zlib
 from moldau.connect.parsing.json_repair import JSON_STRING
 
 DEPTH_MAX = 64
-TOO_DEEP = f"what is nested more than {DEPTH_MAX} levels deep is kept as text"
+TOO_DEEP = f"values nested more than {DEPTH_MAX} levels deep are kept as text"
 _JSON_STRINGS = re.compile(JSON_STRING, re.DOTALL)
 # A size limit of N bytes allows N / 16 values. The number of values needs its own limit, because even a tiny value
 # takes up to 100 bytes of memory when decoded.
@@ -43,7 +43,7 @@ class ValueBudget:
     def spend(self, values: int) -> None:
         self._left -= values
         if self._left < 0:
-            raise TooLarge(f"it has more than {self._most} values; send less at once, or raise {self._setting}")
+            raise TooLarge(f"the data has more than {self._most} values; send less at once, or raise {self._setting}")
 
     def covers_json(self, text: bytes) -> bool:
         """Return whether a JSON text certainly fits the budget, using a quick upper bound for its values."""
@@ -63,11 +63,11 @@ def _separators(text: bytes) -> int:
 
 
 def too_large(most: int) -> TooLarge:
-    return TooLarge(f"it is larger than request.max.bytes={most}")
+    return TooLarge(f"the request is larger than request.max.bytes={most}")
 
 
 def event_too_large(most: int) -> TooLarge:
-    return TooLarge(f"it is larger than queue.max.bytes={most}")
+    return TooLarge(f"the event is larger than queue.max.bytes={most}")
 
 
 def gunzip(data: bytes | memoryview, most: int) -> bytearray:
@@ -79,12 +79,12 @@ def gunzip(data: bytes | memoryview, most: int) -> bytearray:
             while rest:
                 output += member.decompress(rest, most + 1 - len(output))
                 if len(output) > most:
-                    raise TooLarge(f"it decompresses to more than request.max.bytes={most}")
+                    raise TooLarge(f"the data decompresses to more than request.max.bytes={most}")
                 rest, is_inside = member.unused_data, not member.eof
                 if member.eof:
                     member = zlib.decompressobj(_GZIP)
     except zlib.error as error:
-        raise Malformed(f"it is not valid gzip: {error}") from None
+        raise Malformed(f"the data is not valid gzip: {error}") from None
     if is_inside:
-        raise Malformed("its gzip data is incomplete")
+        raise Malformed("the gzip data is incomplete")
     return output

@@ -107,7 +107,7 @@ def _skip(data: bytes | bytearray, at: int, end: int, missing: int) -> tuple[int
         elif kind in (_ARRAY, _MAP):
             missing += size * (1 + (kind == _MAP))
         elif kind == _INVALID:
-            raise Malformed("it is not valid MessagePack")
+            raise Malformed("the data is not valid MessagePack")
     return at, missing
 
 
@@ -144,14 +144,14 @@ class Reader:
         """Read an array's header and return the number of its elements."""
         kind, size = self._head()
         if kind != _ARRAY:
-            raise Malformed("it has a value of the wrong type where the Forward protocol has an array")
+            raise Malformed("a value has the wrong type: the Forward protocol expects an array")
         return int(size)
 
     def within_bytes(self) -> Reader:
         """Skip a string or a binary value, and return a reader of its content."""
         kind, size = self._head()
         if kind != _BYTES:
-            raise Malformed("it has a value of the wrong type where the Forward protocol has a string")
+            raise Malformed("a value has the wrong type: the Forward protocol expects a string")
         start, self._at = self._at, self._at + size
         if self._at > self._end:
             raise _incomplete()
@@ -226,7 +226,7 @@ class Reader:
         if kind == _EXTENSION:
             return Extension(self._take(1)[0], bytes(self._take(size)))
         if kind == _INVALID:
-            raise Malformed("it is not valid MessagePack")
+            raise Malformed("the data is not valid MessagePack")
         if depth > DEPTH_MAX:
             self._skip_from(start, 1)
             self._take(0)
@@ -289,4 +289,4 @@ class Reader:
 
 
 def _incomplete() -> Malformed:
-    return Malformed("it ends within a MessagePack value")
+    return Malformed("the data ends within a MessagePack value")

@@ -60,7 +60,7 @@ class _OtlpLogs(BodyFormat):
         if request.path != _PATH:
             raise Rejected(404, f"this listener receives only logs, at {_PATH}")
         if request.media_type not in (_PROTOBUF, _JSON):
-            raise Rejected(415, f"its Content-Type must be {_PROTOBUF} or {_JSON}")
+            raise Rejected(415, f"the Content-Type must be {_PROTOBUF} or {_JSON}")
 
     def items_of(self, request: Request, body: bytes) -> Items:
         is_json, budget = request.media_type == _JSON, ValueBudget(self.request_bytes, "request.max.bytes")
@@ -125,7 +125,7 @@ class _Events:
             self._values.reject(self._own, error)
             return None
         except Malformed as error:
-            self._values.note_irregular(self._own, f"{error}; what cannot be read is kept as text")
+            self._values.note_irregular(self._own, f"{error}; the unreadable data is kept as text")
         record = otlp_json.salvaged(LogRecord, data) if self._is_json else None
         return record or LogRecord(body=AnyValue(bytes_value=data))
 

@@ -64,7 +64,7 @@ def _require_known_fields(data: bytes, array: bytes, *inner_arrays: bytes) -> No
     for name, value in lenient_json.members(data):
         if name not in (array, b"resource", b"scope", b"schemaUrl", b"schema_url"):
             unknown = name[:100].decode(errors="replace")
-            raise Malformed(f"it has no log record, but the unknown field {unknown!r} where OTLP has {array.decode()}")
+            raise Malformed(f"the request has no log record: unknown field {unknown!r}, expected {array.decode()}")
         for element in lenient_json.elements(value) if name == array and inner_arrays else ():
             _require_known_fields(element, *inner_arrays)
 
@@ -82,7 +82,7 @@ def _decoded_request(data: bytes, budget: ValueBudget) -> ExportRequest:
         parts = _members(request, b"resourceLogs")
         return ExportRequest([_resource_logs(part, budget) for part in _elements(parts.get(b"resourceLogs"), budget)])
     except Malformed as error:
-        raise type(error)(f"it is not an OTLP logs request in JSON: {error}") from None
+        raise type(error)(f"the body is not an OTLP logs request in JSON: {error}") from None
 
 
 def record_of(data: bytes) -> LogRecord:
@@ -90,7 +90,7 @@ def record_of(data: bytes) -> LogRecord:
     try:
         return _RECORD.decode(data)
     except (ValueError, RecursionError):
-        raise Malformed("it is not a valid log record") from None
+        raise Malformed("the data is not a valid log record") from None
 
 
 def salvaged(kind: type[M], data: bytes) -> M | None:
@@ -138,7 +138,7 @@ def _shared(kind: type[M], data: bytes | None, budget: ValueBudget) -> M | None:
 def _members(data: bytes, *names: bytes) -> dict[bytes, bytes]:
     """Return the undecoded values of the named members of a JSON object, omitting null values."""
     if not data.startswith(b"{"):
-        raise Malformed(f"it has a value of the wrong type where an object with {names[-1].decode()} is expected")
+        raise Malformed(f"a value has the wrong type: an object with {names[-1].decode()} is expected")
     return {name: value for name, value in lenient_json.members(data) if name in names and value != b"null"}
 
 

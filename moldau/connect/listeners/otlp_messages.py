@@ -157,7 +157,7 @@ def from_protobuf(kind: type[M], data: bytes, budget: ValueBudget) -> M:
     try:
         _read_into(message, data, 0, len(data), 0, budget)
     except IndexError:
-        raise _invalid("it ends within a field") from None
+        raise _invalid("the message ends within a field") from None
     return message
 
 
@@ -203,7 +203,7 @@ def _read_into(message: Any, data: bytes, at: int, end: int, depth: int, budget:
             continue
         name, expected, read, is_repeated = field
         if wire_type != expected:
-            raise _invalid(f"the field {name} has another type")
+            raise _invalid(f"the field {name} has the wrong wire type")
         if not is_repeated and read not in _FIELDS:
             setattr(message, name, read(number if wire_type == _VARINT else data[start:at]))
             continue
@@ -233,4 +233,4 @@ def _varint(data: bytes, at: int) -> tuple[int, int]:
 
 
 def _invalid(why: str) -> Malformed:
-    return Malformed(f"it is not OTLP's protobuf for logs: {why}")
+    return Malformed(f"the data is not OTLP's protobuf for logs: {why}")

@@ -280,7 +280,7 @@ class Server(TaskResource):
             if len(self._connections) - evicted >= self._options.connections_max:
                 if not self._evict_idle():
                     accepted.close()
-                    why = f"{address[0]} is rejected: max.connections={self._options.connections_max} are open"
+                    why = f"{address[0]} is rejected: max.connections={self._options.connections_max} is reached"
                     self.report("rejected_connections", why)
                     continue
                 evicted += 1

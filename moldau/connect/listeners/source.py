@@ -230,9 +230,9 @@ class ListenerSource(ParserSettings, SourceConnector):
         """Parse the setting `listeners`. Raise ValueError if it is empty, invalid or has a duplicate."""
         endpoints = [parse_endpoint(address, self.schemes) for address in self.listeners]
         if not endpoints:
-            raise ValueError("it needs at least one address")
+            raise ValueError("must list at least one address")
         if len({(endpoint.is_udp, endpoint.host, endpoint.port) for endpoint in endpoints}) < len(endpoints):
-            raise ValueError("it has the same port twice")
+            raise ValueError("must not list the same port twice")
         return endpoints
 
     def _warn_if_exposed(self, endpoint: Endpoint) -> None:

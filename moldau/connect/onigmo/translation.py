@@ -236,7 +236,7 @@ class _Translation:
             return chr(int(code[code.lastindex or 0], 8 if code["octal"] else 16))
         is_escaped = self._take_text("\\")
         if self._at == len(self._source):
-            raise NotOnigmo("it ends within a class or an escape")
+            raise NotOnigmo("the pattern ends within a character class or an escape")
         character = self._source[self._at]
         self._at += 1
         if not is_escaped:

@@ -36,7 +36,7 @@ def grok_definitions(lines: Sequence[str]) -> dict[str, str]:
         if definition := re.fullmatch(r"(\w+)\s+(.+)", line):
             known[definition[1]] = definition[2]
         elif not line.startswith("#"):
-            raise BadSettings({_DEFINITIONS: f"each line must be a name, a space and a pattern, but one is {line!r}"})
+            raise BadSettings({_DEFINITIONS: f"each line must be a name, a space and a pattern, not {line!r}"})
     return known
 
 
@@ -116,7 +116,7 @@ class Expansion:
         if name is None or self._known is None:
             return token[0]
         if name in within:
-            raise BadSettings({_DEFINITIONS: f"{name} is defined by itself: {' -> '.join((*within, name))}"})
+            raise BadSettings({_DEFINITIONS: f"{name} refers to itself: {' -> '.join((*within, name))}"})
         if name not in self._known:
             close = difflib.get_close_matches(name.upper(), self._known, 1)
             hint = f"did you mean {close[0]}? Otherwise define" if close else "define"

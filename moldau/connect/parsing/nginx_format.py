@@ -140,7 +140,7 @@ def _compiled(text: str, *, is_json: bool) -> tuple[list[str], str]:
     """Translate an nginx log format to a regular expression, and return (field names, expression)."""
     first, *rest = _VARIABLE.split(text)
     if not rest:
-        raise ValueError("it has no variable such as $status; give the format itself, not its name")
+        raise ValueError("the format has no variable such as $status; give the format itself, not its name")
     names, parts, joined = [], [re.escape(first)], ""
     for at in range(0, len(rest), 3):
         name, after, is_last = joined + (rest[at] or rest[at + 1]), rest[at + 2], at + 3 == len(rest)

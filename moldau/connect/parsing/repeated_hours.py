@@ -27,9 +27,9 @@ _LIVE_MS = 60_000
 _PAUSE_MS = 1000
 _DAY_MS = 86_400_000
 _GUESSED = (
-    "The local time of a line%s is in the hour that came twice at the end of summer time. Only the order of the lines "
-    "shows which occurrence is meant, so it may be wrong by an hour. To avoid this, log times with a zone. "
-    "Further cases are counted in ambiguous_times."
+    "The local time of a line%s is in the hour that came twice at the end of summer time. The timestamp is guessed "
+    "from the order of the lines, and may be wrong by an hour. To avoid this, log times with a zone. Further cases "
+    "are counted in ambiguous_times."
 )
 
 

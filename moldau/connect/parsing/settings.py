@@ -41,7 +41,7 @@ class ParserSettings:
     settings: Mapping[str, Any]
     has_header_lines: ClassVar[bool] = False  # whether the class passes each file's first lines to `with_header`
 
-    parser = Setting("parser", str, None, allowed=NAMES, doc="The format of the lines. Without it they are text.")
+    parser = Setting("parser", str, None, allowed=NAMES, doc="The format of the lines. By default, plain text.")
     parser_regex = Setting("parser.regex", str, None, doc="For parser=regex: (?<name>...) gives the field `name`.")
     parser_alternatives = Setting(
         "parser.regex.alternatives", str, None, doc="More regular expressions to try in turn, one per line."
@@ -51,10 +51,10 @@ class ParserSettings:
         str,
         "auto",
         allowed=SYNTAXES,
-        doc="Whether regex and grok patterns match as in Python, as in Logstash and Fluent Bit (onigmo), or either.",
+        doc="The syntax of regex and grok patterns. Logstash and Fluent Bit use `onigmo`; `auto` accepts both.",
     )
     parser_timeout_ms = timeout_setting(
-        "parser.regex.timeout.ms", "A slower line is not parsed, and is counted as `pattern_timeouts`."
+        "parser.regex.timeout.ms", "Lines that time out stay unparsed (counter `pattern_timeouts`)."
     )
     parser_grok = Setting(
         "parser.grok",
@@ -100,7 +100,7 @@ class ParserSettings:
         "parser.timestamp.field",
         str,
         None,
-        doc="The field with the time. By default one with a usual name. Not for nginx, apache and syslog.",
+        doc="The time field. By default, common names are tried. Not for nginx, apache and syslog.",
     )
     parser_time_format = Setting(
         "parser.timestamp.format",
@@ -113,15 +113,15 @@ class ParserSettings:
         "parser.level.field",
         str,
         None,
-        doc="The only field that decides a line's severity. By default one with a usual name. Not for nginx, apache "
-        "and syslog.",
+        doc="The only field that decides a line's severity. By default, common names are tried. Not for nginx, "
+        "apache and syslog.",
     )
     parser_year = Setting(
         "parser.year",
         int,
         None,
         least=1970,
-        doc="The year of times that have none. By default, the most recent year that fits.",
+        doc="The year for timestamps without one. By default, the most recent year that fits.",
     )
     timezone = Setting(
         "timezone", str, None, doc="The zone of times that have none, such as Europe/Prague. By default, local time."
@@ -208,7 +208,7 @@ class ParserSettings:
         for line, pattern in patterns.items():
             if not pattern.names_fields:
                 example = "%{IP:client} %{GREEDYDATA:message}"
-                raise BadSettings({"parser.grok": f"{line} names no field; an example is {example}"})
+                raise BadSettings({"parser.grok": f"{line} captures no field; an example is {example}"})
         return list(patterns.values())
 
     def _csv_parser(self, common: CommonFields, counts: Counter[str]) -> ValueParser:
@@ -216,7 +216,7 @@ class ParserSettings:
         form = CsvFormat(self.parser_delimiter, self.parser_quote, self.parser_columns, common, has_header=has_header)
         if has_header and not self.has_header_lines:
             name = "parser.csv.header" if self.parser_header else "parser.csv.columns"
-            raise BadSettings({name: "only files have a header line; set parser.csv.columns, and no parser.csv.header"})
+            raise BadSettings({name: "only files have a header line; set parser.csv.columns, unset parser.csv.header"})
         return CsvValueParser(form, counts)
 
 

@@ -63,14 +63,14 @@ def _reader(form: str, times: TimestampParser) -> TimeReader:
     try:
         pattern = re.compile("".join(parts), re.ASCII)
     except re.error:
-        raise ValueError(f"{form} has a part of the time twice") from None
+        raise ValueError(f"{form} contains the same date or time field twice") from None
     names = pattern.groupindex.keys()
     if not ({"month", "day"} <= names or {"year", "day_of_year"} <= names):
         raise ValueError(
             f"{form} has no month and day; examples are %Y-%m-%d %H:%M:%S, yyyy-MM-dd HH:mm:ss and UNIX_MS"
         )
     if (_PARTS["I"] in parts) != ("half" in names):
-        raise ValueError(f"{form} must have both or neither of a 12-hour clock (%I, hh) and AM or PM (%p, a)")
+        raise ValueError(f"{form} must use a 12-hour clock (%I, hh) and AM or PM (%p, a) together, or not at all")
     return partial(_read, pattern, times)
 
 

@@ -15,8 +15,8 @@ from moldau.connect.runtime.offsets.offsets_topic import SHARED_TOPIC
 
 _LOGIN = ("sasl.", "ssl.", "security.", "bootstrap.servers")
 _SHARED = (
-    f"Whoever may use {SHARED_TOPIC} can read and change the offsets of every source there: if teams share this "
-    "cluster, set group.id in the worker's file instead, which gives the worker the topic GROUP-offsets"
+    f"Anyone with access to {SHARED_TOPIC} can read and change the offsets of every source there. If teams share this "
+    "cluster, set group.id in the worker's file instead; the worker then uses the topic GROUP-offsets"
 )
 
 

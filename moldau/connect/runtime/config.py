@@ -112,7 +112,7 @@ class SourceSettings(_CommonSettings):
         str,
         "requested",
         allowed=["requested", "required"],
-        doc="required: do not start without exactly.once.source.support=enabled.",
+        doc="With `required`, the source needs exactly.once.source.support=enabled.",
     )
     boundary = Setting(
         "transaction.boundary",
@@ -126,9 +126,9 @@ class SourceSettings(_CommonSettings):
         "node",
         str,
         None,
-        doc="The name of this machine, if the source runs on many. The offsets and the transactional id then use "
-        "`NAME@NODE`, so adding, changing or removing it starts the source from the beginning. Log sources write "
-        "it into records that have fields. The SQL source rejects it.",
+        doc="This machine's name, if the source runs on several machines. Offsets and the transactional id then use "
+        "`NAME@NODE`, so adding, changing or removing `node` starts the source from the beginning. Log sources "
+        "add the name to structured records. The SQL source rejects this setting.",
     )
     topic_creation: Mapping[str, str] = {}  # the settings topic.creation.*, without that prefix
 
@@ -153,7 +153,7 @@ class SinkSettings(_CommonSettings):
         int,
         -1,
         least=-1,
-        doc="The replicas of that topic, if it is created. -1 means up to three.",
+        doc="A new dead letter topic's replication factor. -1 means up to three.",
     )
     dead_headers = Setting(
         "errors.deadletterqueue.context.headers.enable",
@@ -335,11 +335,11 @@ def _client_settings(overrides: Mapping[str, str], start: str) -> dict[str, str]
 
 # Prefixes of Kafka Connect settings that are unsupported, either entirely or for this type of connector.
 _UNSUPPORTED = {
-    "offsets.storage.topic": "Moldau does not support an offsets topic per connector; remove it, or set the worker's "
-    "offset.storage.topic",
-    "header.converter.": "Moldau does not support settings of header converters; remove it",
-    "topic.creation.": "only sources create topics; remove it",
-    "errors.deadletterqueue.": "only sinks have a dead letter queue; remove it",
+    "offsets.storage.topic": "Moldau does not support an offsets topic per connector; remove this setting, or set "
+    "the worker's offset.storage.topic",
+    "header.converter.": "Moldau does not support settings of header converters; remove this setting",
+    "topic.creation.": "only sources create topics; remove this setting",
+    "errors.deadletterqueue.": "only sinks have a dead letter queue; remove this setting",
 }
 # Shorthands that ksqlDB and Confluent Cloud expand for Kafka Connect. Ignoring them would change the records.
 _SHORTHANDS = {
@@ -353,7 +353,7 @@ _SHORTHANDS = {
 def _explain_unsupported(name: str, why: str) -> str:
     """Return a more helpful reason than `why` if the rejected setting is known from another product."""
     if name in _SHORTHANDS and "no such setting" in why:
-        return f"it is a shorthand of another product; use {_SHORTHANDS[name]}"
+        return f"this setting is a shorthand of another product; use {_SHORTHANDS[name]}"
     if name in declared(SinkSettings) or not name.startswith("errors."):
         return next((reason for start, reason in _UNSUPPORTED.items() if name.startswith(start)), why)
     return why
@@ -366,9 +366,9 @@ def _check_support(settings: Mapping[str, str], is_source: bool) -> dict[str, st
     if settings.get("header.converter", short[0]).strip() not in (*HEADER_CONVERTERS, *short):
         problems["header.converter"] = f"Moldau does not support this header converter; use one of {', '.join(short)}"
     if is_source and settings.get("transaction.boundary", "").strip().lower() == "connector":
-        problems["transaction.boundary"] = "no connector defines its own transactions; use poll or interval"
+        problems["transaction.boundary"] = "connectors cannot define their own transactions; use poll or interval"
     if is_source and "consumer.override.bootstrap.servers" in settings:
-        problems["consumer.override.bootstrap.servers"] = "a source reads its offsets from the worker's cluster"
+        problems["consumer.override.bootstrap.servers"] = "a source must read its offsets from the worker's cluster"
     return problems
 
 
@@ -379,7 +379,7 @@ def _check_node(node: str | None, kind: type[Connector]) -> dict[str, str]:
     if not re.fullmatch(r"[\w.:-]{1,253}", node):
         return {"node": f"Invalid value {node!r}: must be a host name, or another name without spaces"}
     if issubclass(kind, SourceConnector) and kind.divide is not SourceConnector.divide:
-        return {"node": "this source divides its work among tasks, so each node would read all of it; use tasks.max"}
+        return {"node": "each node of this source would read the same data; to divide the work, use tasks.max"}
     return {}
 
 
@@ -387,7 +387,7 @@ def _check_combination(settings: SourceSettings | SinkSettings, worker: WorkerSe
     """Return the problems of settings that conflict with each other or with the worker's settings."""
     if isinstance(settings, SourceSettings):
         if settings.support == "required" and worker.exactly_once == "disabled":
-            return {"exactly.once.support": "it is required, but the worker has exactly.once.source.support=disabled"}
+            return {"exactly.once.support": "`required` needs the worker's exactly.once.source.support=enabled"}
         return {}
     problems: dict[str, str] = {}
     with collecting(problems):
@@ -397,5 +397,5 @@ def _check_combination(settings: SourceSettings | SinkSettings, worker: WorkerSe
     if settings.dead_letters is not None and settings.tolerance == "none":
         problems["errors.deadletterqueue.topic.name"] = "requires errors.tolerance=all"
     if settings.dead_letters in settings.topics:
-        problems["errors.deadletterqueue.topic.name"] = "the sink reads this topic itself"
+        problems["errors.deadletterqueue.topic.name"] = "the sink reads this topic itself; choose another topic"
     return problems

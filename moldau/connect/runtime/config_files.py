@@ -39,7 +39,7 @@ def read(files: Mapping[str, bytes]) -> ConfigFiles:
         for settings in _parse(name, content):
             if CLASS not in settings:
                 if worker_file:
-                    raise ConfigError(f"{name} has no {CLASS}, and the worker's settings are in {worker_file} already")
+                    raise ConfigError(f"{name} has no {CLASS}; only the worker's file ({worker_file}) may omit it")
                 worker, worker_file = settings, name
                 continue
             connector = settings.get("name", "")
@@ -117,7 +117,7 @@ def _toml(name: str, content: bytes) -> Iterator[dict[str, str]]:
         raise ConfigError(f"{name}: {error}") from None
     connectors = document.pop("connectors", {})
     if not isinstance(connectors, dict) or not all(isinstance(table, dict) for table in connectors.values()):
-        raise ConfigError(f"{name}: connectors: each one is a table, such as [connectors.logs]")
+        raise ConfigError(f"{name}: connectors: each connector must be a table, such as [connectors.logs]")
     if document or not connectors:
         yield from_table(document, name)
     for connector, settings in connectors.items():

@@ -59,7 +59,7 @@ class Outage:
         if error.retry_after_s == 0:  # the target is slow but not down, so restart the timeout of --once
             self._failing_s = now_s
         if now_s - self._failing_s >= self._longest_s:
-            advice = "No record was skipped; run again when it is back"
+            advice = "No record was skipped; run again when the outage is over"
             raise ConnectorTaskFailed(f"{self.subject} is still unavailable after {self._limit}: {why}. {advice}")
         self.retries.failed(error, obeys=True)
         self.retries.due_s = min(self.retries.due_s, self._failing_s + self._longest_s)

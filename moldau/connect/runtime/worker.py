@@ -377,7 +377,7 @@ class ConnectWorker:
                 new_division = divide(validate_config(given, self.settings), self.settings, self.connection)
             except Exception as error:  # noqa: BLE001 - a connector may raise anything
                 why = self.settings.redactor(given, self.connection.settings)(summary(error))
-                logger.warning("%s keeps its tasks, because it cannot divide its work: %s", running.config.name, why)
+                logger.warning("%s cannot divide its work again, so it keeps its tasks: %s", running.config.name, why)
                 new_division = division
             due_s = time.monotonic() + division.interval_s
             if new_division.shares != division.shares:

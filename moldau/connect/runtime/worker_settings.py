@@ -52,7 +52,7 @@ _ONLY_IN_A_CLUSTER = frozenset(
     }
 )
 _ONLY_ALONE = frozenset({"moldau.connectors.file"})
-_REPLICAS_DOC = "The replicas of that topic, if it is created. -1 means up to three."
+_REPLICAS_DOC = "The replication factor when creating the topic. -1 means up to three."
 _CLIENT = ("sasl.", "security.", "ssl.", "bootstrap.servers", "client.id", "request.timeout.ms", "retry.backoff.ms")
 
 _PROVIDERS = {"file": "FileConfigProvider", "directory": "DirectoryConfigProvider", "env": "EnvVarConfigProvider"}
@@ -72,8 +72,8 @@ class WorkerSettings:
         "config.storage.topic",
         str,
         "",
-        doc="With this topic, the workers of a group form a cluster. It holds connectors, target states and the "
-        "assignment, is compacted, and has one partition.",
+        doc="The topic through which workers form a cluster. It is compacted, has one partition, and holds "
+        "connectors, target states and the assignment.",
     )
     config_replicas = Setting("config.storage.replication.factor", int, -1, least=-1, doc=_REPLICAS_DOC)
     _status_topic = Setting(
@@ -164,7 +164,7 @@ class WorkerSettings:
     certificate_type = Setting(
         "listeners.https.ssl.keystore.type", str, "PEM", allowed=["PEM"], doc="The format of the key store."
     )
-    key_password = Setting("listeners.https.ssl.key.password", Secret, None, doc="The password of its key.")
+    key_password = Setting("listeners.https.ssl.key.password", Secret, None, doc="The private key's password.")
     login = Setting("moldau.rest.login", bool, False, doc="Whether REST callers log in as users of the cluster.")
     names = Setting("moldau.rest.names", list[str], [], doc="Host names that REST callers may use without a login.")
     json_depth_max = Setting(
@@ -224,7 +224,7 @@ class WorkerSettings:
 
     def _check_cluster(self) -> None:
         if len({self.config_topic, self.status_topic, self.offsets_topic}) < 3:
-            raise BadSettings({"config.storage.topic": "the config, status and offset topics must be three topics"})
+            raise BadSettings({"config.storage.topic": "the config, status and offset topics must all be different"})
         if 2 * self.heartbeat_ms > self.session_ms:
             raise BadSettings(
                 {"heartbeat.interval.ms": f"must be at most half of session.timeout.ms={self.session_ms}"}

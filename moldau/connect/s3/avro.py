@@ -79,7 +79,7 @@ class Avro(FileFormat):
         try:
             text, convert = self._converter.schema_text(schema, None), self._converter.mapper(schema)
         except UnsupportedSchema as error:
-            raise ValueError(f"Avro cannot hold it: {error}") from None
+            raise ValueError(f"Avro cannot represent the record's schema: {error}") from None
         parsed = AvroSchema(text)
         write = parsed.typed_writer()
         # If the whole value is bytes, add the length prefix that a container file needs. The writer omits this prefix,

@@ -140,7 +140,7 @@ def _translated(failure: Failure, what: str) -> MoldauError:
         case Kind.FOREIGN_404:
             return StoreRejected(f"{what}: the status 404 is not from an S3 server; check store.url and any proxy")
         case Kind.CONFLICT:
-            return Conflict(f"{what}: it was changed at the same time")
+            return Conflict(f"{what}: another request changed the object at the same time")
         case Kind.NEEDS_DIGEST:
             return DigestRequired(f"{what}: {failure.reason}")
         case Kind.UNAVAILABLE:

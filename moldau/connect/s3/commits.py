@@ -118,7 +118,7 @@ class PartitionCommits:
         if topic_id and record.topic_id not in (None, topic_id):
             if record.offset is not None and not record.altered:
                 check_restart(record.offset)
-            logger.warning("the topic of %s was created again; the new one's files get other names", self._key)
+            logger.warning("the topic of %s was created again; new files get different names", self._key)
             record = replace(record, generation=record.generation + 1, offset=record.offset if record.altered else 0)
             record = replace(record, last_record=None)
         if topic_id:
@@ -218,8 +218,8 @@ class PartitionCommits:
                 self._bucket.put(self._key, msgspec.json.encode(record))
         elif token != record.token:
             if record.epoch > self.record.epoch:
-                raise Conflict(f"{self._key} was changed at the same time")
-            raise Fenced(f"another task has claimed {self._key}; its uncommitted records are read again")
+                raise Conflict(f"another task changed {self._key} at the same time")
+            raise Fenced(f"another task has claimed {self._key}; this task's uncommitted records are read again")
         self.record = record
 
     def _publish(self, staged: StagedObject) -> None:
@@ -242,7 +242,7 @@ class PartitionCommits:
         try:
             self._workers.map(self._bucket.delete, [f"{self._staging}/{name}" for name in names])
         except (StoreRejected, Conflict) as error:  # some stores respond with 409 for a locked object
-            self._warnings.warn("%s. Staged files stay, and each start of the task tries to delete them", error)
+            self._warnings.warn("%s. The task tries to delete the staged files again at its next start", error)
 
     def _discard(self, objects: Sequence[StagedObject]) -> None:
         """Delete the staged files of a task that has lost its partition.

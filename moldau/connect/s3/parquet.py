@@ -97,8 +97,8 @@ class Parquet(FileFormat):
         if self._warns_of_valueless and (paths := column_types.valueless_paths(shape)):
             self._warns_of_valueless = False
             logger.warning(
-                "%s: %.200r is empty in all records of a file, so it gets Parquet's null type, which some query "
-                "engines cannot combine with other files. Set parquet.empty.fields to omit, or to keep",
+                "%s: %.200r is empty in all records of a file, so it gets Parquet's null type. Some query engines "
+                "cannot combine such a file with other files. Set parquet.empty.fields to omit or keep",
                 *(self._name, paths[0]),
             )
         return column_types.without_valueless(shape) if self._omits_valueless else shape
@@ -164,7 +164,7 @@ def _arrow_type(schema: Schema | None) -> pa.DataType:
     match schema.type:
         case "struct":
             if not schema.fields:
-                raise ValueError("Parquet has no struct without fields")
+                raise ValueError("Parquet does not support a struct without fields")
             return pa.struct([(name, _arrow_type(field)) for name, field in schema.fields.items()])
         case "array":
             return pa.list_(_arrow_type(schema.items))
@@ -184,7 +184,7 @@ def _decimal_type(schema: Schema) -> pa.DataType:
         return pa.string()
     precision = int(schema.parameters.get(PRECISION, 38))
     if not 0 <= schema.scale <= precision:
-        raise ValueError("Parquet has no decimal with this scale")
+        raise ValueError("Parquet does not support a decimal with this scale")
     # Limit the precision to 38 digits, because query engines read wider decimals as doubles. A value with more digits
     # is written as text instead.
     return pa.decimal128(max(min(precision, 38), schema.scale), schema.scale)

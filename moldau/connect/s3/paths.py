@@ -33,7 +33,7 @@ _FIRST_MS, _LAST_MS = -62_135_424_000_000, 253_402_128_000_000  # the years 1 to
 # Timestamps in this range are probably in seconds (the years 2001 to 2096). Read as milliseconds, they would fall in
 # the first weeks of 1970.
 _SECONDS = range(10**9, 4 * 10**9)
-_IN_SECONDS = "timestamp.field=%s has %d, which is read as milliseconds, in 1970; if it is seconds, multiply it by 1000"
+_IN_SECONDS = "timestamp.field=%s has %d, a time in 1970 if read as milliseconds; multiply seconds by 1000"
 
 _TOKEN = re.compile(r"(([a-zA-Z])\2*)|'((?:[^']|'')*)'|([^a-zA-Z']+)|'")
 _NUMBERS: dict[str, Callable[[datetime], int]] = {
@@ -102,7 +102,7 @@ class Paths:
             "Hourly": (_HOUR_MS, self._delimiter.join([*daily, "'hour'=HH"])),
         }.get(self._kind, (settings.duration_ms, settings.path_format or ""))
         if not pattern:
-            raise BadSettings({"path.format": "TimeBasedPartitioner requires it, such as 'year'=YYYY/'month'=MM"})
+            raise BadSettings({"path.format": "TimeBasedPartitioner needs a format, such as 'year'=YYYY/'month'=MM"})
         if duration_ms < 1000 and duration_ms != -1:
             raise BadSettings({"partition.duration.ms": "it must be at least 1000"})
         is_english = re.match(r"(en|us)(\b|_)", settings.locale, re.IGNORECASE) is not None
@@ -122,7 +122,7 @@ class Paths:
             "format.bytearray.extension": f"a{settings.bytes_extension}",
             "path.format": self._time_directory(0),
         }
-        why = "a key cannot have control characters, or . or .. as a directory"
+        why = "an object key cannot contain control characters, or a directory named '.' or '..'"
         bad = [name for name, text in texts.items() if {".", ".."} & set(text.split("/")) or not text.isprintable()]
         if bad:
             raise BadSettings(dict.fromkeys(bad, why))
@@ -138,14 +138,14 @@ class Paths:
         if self._settings.extractor == "Record":
             times = [record.timestamp for record in records]
             if min(times) < 0:
-                raise ValueError("it has no timestamp, which timestamp.extractor=Record requires")
+                raise ValueError("the record has no timestamp, but timestamp.extractor=Record requires one")
         else:
             name = self._settings.timestamp_field
             times = [
                 0 if record.value is None else self._millis(_field(record.value, name), name) for record in records
             ]
         if min(times) < _FIRST_MS or max(times) > _LAST_MS:
-            raise ValueError("its time, in milliseconds since 1970, is not within the years 1 to 9999")
+            raise ValueError("the record's time, in milliseconds since 1970, is not within the years 1 to 9999")
         return times
 
     def _millis(self, value: Any, name: str) -> int:
@@ -160,7 +160,7 @@ class Paths:
             at = None
         if not isinstance(at, date):
             raise ValueError(
-                f"its field {name} (timestamp.field) must have milliseconds since 1970 or an ISO 8601 time"
+                f"the field {name} (timestamp.field) must hold milliseconds since 1970 or an ISO 8601 time"
             )
         at = at if isinstance(at, datetime) else datetime.combine(at, time())
         return (at.replace(tzinfo=at.tzinfo or self._zone) - _EPOCH) // _MS
@@ -196,7 +196,7 @@ class Paths:
         if isinstance(value, str):
             return self._escaped(value) if len(value) <= _VALUE_MAX else escaped(value)
         if isinstance(value, dict | list | bytes):
-            raise ValueError(f"its field {name} (partition.field.name) must be text, a number, a boolean or a time")
+            raise ValueError(f"the field {name} (partition.field.name) must be text, a number, a boolean or a time")
         return NULL if value is None else str(value).lower() if isinstance(value, bool) else escaped(str(value))
 
     def stem(self, topic: str, partition: str, origin: TopicPartition, offset: int) -> str:
@@ -208,7 +208,7 @@ class Paths:
         name = settings.file_delimiter.join([origin.topic, str(origin.partition), f"{offset:0{settings.offset_width}}"])
         stem = joined(self._delimiter.join(filter(None, [settings.topics_dir, escaped(topic, 249), partition, name])))
         if len(stem.encode()) > _STEM_MAX:
-            raise ValueError(f"the key of its object would have more than {_STEM_MAX} bytes")
+            raise ValueError(f"the record's object key would have more than {_STEM_MAX} bytes")
         return stem
 
     def next_scheduled_ms(self, now_ms: int) -> int:
@@ -224,7 +224,7 @@ class Paths:
 def _field(value: Any, name: str) -> Any:
     """Return the field with this name or dotted path, or None if it is missing."""
     if not isinstance(value, dict):
-        raise ValueError(f"its value is not an object, so it has no field {name}")
+        raise ValueError(f"the record's value is not an object, so it has no field {name}")
     if name in value:
         return value[name]
     for part in name.split("."):

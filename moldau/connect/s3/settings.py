@@ -305,11 +305,11 @@ class S3Settings(Connector):
             ),
             "behavior.on.null.values": (
                 self.null_values != "write" or self.stores_keys,
-                "write requires store.kafka.keys=true: a tombstone has only a key",
+                "the value write requires store.kafka.keys=true, because a tombstone has only a key",
             ),
             "s3.compression.type": (
                 self.compression == "none" or {"JsonFormat", "ByteArrayFormat"} & set(self.formats.values()),
-                "it applies to JSON and bytes; set parquet.codec or avro.codec",
+                "it applies only to JSON and bytes; set parquet.codec or avro.codec",
             ),
             "commits.dir": (self.commits_dir.strip("/"), "it must not be the root of the bucket"),
         }

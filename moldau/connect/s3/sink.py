@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("moldau.connect")
 
-_TOMBSTONE = "it is a tombstone; set behavior.on.null.values to ignore or write"
+_TOMBSTONE = "the record is a tombstone; set behavior.on.null.values to ignore or write"
 
 
 class S3Sink(S3Settings, BatchingSink, FingerprintingSink):

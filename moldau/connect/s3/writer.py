@@ -68,9 +68,9 @@ class PartitionWriter:
         """
         if self._offset is not None and records[0].offset < self._offset:
             raise OffsetWentBack(
-                f"{self.place.topic}-{self.place.partition} continues at offset {records[0].offset}, but is stored "
-                f"up to {self._offset}: the topic was created again or truncated. If this repeats, stop the connector "
-                "and alter its offsets"
+                f"{self.place.topic}-{self.place.partition} continues at offset {records[0].offset}, but the bucket "
+                f"already has its records up to {self._offset}: the topic was created again or truncated. If this "
+                "repeats, stop the connector and alter its offsets"
             )
         try:
             times = self.paths.times(records, now_ms)

@@ -233,7 +233,7 @@ def _sqlite(path: str, asked: Mapping[str, str], *, jdbc: bool) -> SQLiteAddress
         raise ValueError(f"the parameter {next(iter(asked))} is not supported for SQLite")
     if not jdbc:
         if not path.startswith("///"):
-            raise ValueError("a file's address is sqlite:///relative/path or sqlite:////absolute/path")
+            raise ValueError("the URL must be sqlite:///relative/path or sqlite:////absolute/path")
         path = unquote(path.removeprefix("///"))
     if path in ("", ":memory:"):
         raise ValueError("an in-memory database is lost when its connection closes: give the path of a file")

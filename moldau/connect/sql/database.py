@@ -580,7 +580,7 @@ class Database(ABC):
     def delete_one(self, table: SqlTable, columns: Sequence[str], row: Sequence[Any]) -> bool:
         """Delete one row that has exactly these values. Return whether there was one."""
         del columns, row
-        raise ValueError(f"{table.name} needs a key in this database: set moldau.keyless.tables=skip")
+        raise ValueError(f"this database cannot delete from {table.name} without a key: set moldau.keyless.tables=skip")
 
     def is_json(self, table: SqlTable, column: str) -> bool:
         """Return whether a column takes only JSON text."""

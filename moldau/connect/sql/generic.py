@@ -69,7 +69,7 @@ class GenericDatabase(Database):
             return super().quote(name)
         dialect = self._engine.dialect
         if not 0 < len(name) <= dialect.max_identifier_length:
-            raise ValueError(f"names must have 1 to {dialect.max_identifier_length} characters, unlike {name!r}")
+            raise ValueError(f"the name {name!r} must have 1 to {dialect.max_identifier_length} characters")
         return dialect.identifier_preparer.quote(name).replace("%%" if self.has_percent_parameters else "%", "%")
 
     def identifier(self, name: str) -> str:
@@ -125,7 +125,7 @@ class GenericDatabase(Database):
         """
         del name
         self._warnings.warn(
-            "polling %s can miss rows that commit late; set %s to the longest transaction",
+            "polling %s can miss rows that commit late; set %s to the longest transaction's duration",
             *(self._engine.dialect.name, "incrementing.gap.ms" if counting else "timestamp.delay.interval.ms"),
         )
         return unseen_writers() if counting else frozenset()

@@ -47,7 +47,7 @@ class JdbcSettings(Connector):
         doc="Usually not needed, because connection.url selects the dialect. GenericDatabaseDialect forces the "
         "generic dialect for a URL of the form DIALECT+DRIVER://.",
     )
-    attempts = Setting("connection.attempts", int, 1, least=1, doc="How often to try to connect before the task fails.")
+    attempts = Setting("connection.attempts", int, 1, least=1, doc="The connection attempts before the task fails.")
     backoff_ms = Setting("connection.backoff.ms", int, 10_000, least=0, doc="The wait between these attempts, in ms.")
 
     def __init__(self, name: str, settings: Mapping[str, str]) -> None:

@@ -161,7 +161,7 @@ def test_a_snapshot_that_proves_nothing_has_no_mark(case: str, caplog: pytest.Lo
     capture.signal("execute-snapshot", **({"additional-condition": "id < 2"} if case == "condition" else {}))
     assert capture.finish() == [("r", 1)]
     assert capture.connector.counts["unreported_removals"] == 1
-    assert "copies of public.t keep the rows that are gone" in caplog.text
+    assert "sinks keep the rows that were removed from public.t" in caplog.text
 
 
 @pytest.mark.parametrize(

@@ -343,5 +343,5 @@ def test_settings_apply_only_in_a_cluster() -> None:
     assert WorkerSettings({"session.timeout.ms": "6000"}).ignored == ["session.timeout.ms"]
     settings = WorkerSettings({**CLUSTER, "session.timeout.ms": "6000"})
     assert (settings.ignored, settings.consumer["session.timeout.ms"]) == ([], "6000")
-    with pytest.raises(BadSettings, match="three topics"):
+    with pytest.raises(BadSettings, match="topics must all be different"):
         WorkerSettings({**CLUSTER, "status.storage.topic": "team-configs"})

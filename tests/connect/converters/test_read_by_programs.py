@@ -258,4 +258,4 @@ def test_the_sql_sink_deletes_a_retracted_window(tmp_path: Path) -> None:
 def test_the_sql_sink_warns_of_a_retraction_that_it_keeps(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     records = [SourceRecord("t", b'{"n":1}', b"a", headers=(("moldau.retraction", b""),))]
     write(records, CONFLUENT | {"pk.fields": "name"}, f"jdbc:sqlite:{tmp_path / 'a.db'}", "counts")
-    assert "has retracted" in caplog.text
+    assert "may keep outdated results" in caplog.text

@@ -146,7 +146,7 @@ def test_values_come_back_unchanged(new: New, kind: str, schema: Schema | None, 
         ({"tiny": 128}, "tiny: 128 is out of range"),
         ({"id": True}, "id: True is not of type int64"),
         ({"price": Decimal("0.001")}, "price: "),
-        ({"place": {"town": "x"}}, "place.town: its schema has no such field"),
+        ({"place": {"town": "x"}}, "place.town: the schema has no such field"),
     ],
 )
 def test_a_value_is_never_changed_to_fit(new: New, kind: str, value: Any, problem: str) -> None:
@@ -158,7 +158,7 @@ def test_a_value_is_never_changed_to_fit(new: New, kind: str, value: Any, proble
 def test_a_required_field_needs_a_value_or_a_default(new: New, kind: str) -> None:
     converter, schema = new(kind), _struct(id=Schema("int32"), n=Schema("int32", default=7))
     assert converter.decode(converter.encode({"id": 1}, schema)).value == {"id": 1, "n": 7}
-    with pytest.raises(ConversionFailed, match="id: it is null, and its schema is not optional"):
+    with pytest.raises(ConversionFailed, match="id: the value is null, but its schema is not optional"):
         converter.encode({"n": 1}, schema)
 
 
@@ -184,7 +184,9 @@ def test_the_number_of_a_dropped_protobuf_field_is_not_used_again(registry: str,
 @pytest.mark.parametrize("kind", ["AVRO", "PROTOBUF"])
 def test_invalid_names_are_scrubbed_on_request(new: New, kind: str) -> None:
     schema = Schema("struct", name="order-lines", fields={"unit price": Schema("int32"), "1st": Schema("int32")})
-    with pytest.raises(UnsupportedSchema, match=r"mode=avro.*scrub\.invalid\.names=true makes it unit_price"):
+    with pytest.raises(
+        UnsupportedSchema, match=r"mode=avro.*scrub\.invalid\.names=true to rename the field to unit_price"
+    ):
         new(kind).encode({"unit price": 1, "1st": 2}, schema)
     converter = new(kind, scrub_invalid_names="true")
     assert converter.decode(converter.encode({"unit price": 1, "1st": 2}, schema)).value == {"unit_price": 1, "x1st": 2}

@@ -233,7 +233,7 @@ def test_a_tombstone_stays_one(name: str) -> None:
     ("name", "content", "why"),
     [
         ("JsonConverter", b'{"a":1}', "schemas.enable=true needs"),
-        ("JsonConverter", b"{", "it is not valid JSON|something else"),
+        ("JsonConverter", b"{", "it is not valid JSON|but got other JSON"),
         ("JsonConverter", b'{"schema":{"type":"odd"},"payload":1}', "invalid schema"),
         ("JsonConverter", b'{"schema":{"type":"bytes"},"payload":"?"}', "does not match its schema"),
         ("StringConverter", b"\xff", "byte 0xFF at 0 is not UTF-8 text"),

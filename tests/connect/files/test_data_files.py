@@ -211,7 +211,7 @@ def test_a_truncated_file_without_a_header_keeps_its_columns(
         path.write_text(content.replace(",", delimiter))
         values += run(topics, path, CSV | settings)
     assert values == [*ROWS, ROWS[1]]
-    assert caplog.text.count("keeps the columns") == 2
+    assert caplog.text.count("the previous columns are used") == 2
 
 
 @pytest.mark.parametrize(
@@ -219,9 +219,9 @@ def test_a_truncated_file_without_a_header_keeps_its_columns(
     [
         ("id,user\n", "user,id\nann,1\n", ROWS[0], None),
         ("id,user\n", "id,2026\n1,5\n", {"id": "1", "2026": "5"}, None),
-        ("id,user\n", "x,ann\ny,bob\n", {"x": "y", "ann": "bob"}, "has no earlier column"),
-        ("id,user\n", "a,b,2026\n1,2,3\n", {"a": "1", "b": "2", "2026": "3"}, "has no earlier column"),
-        ("2024,2025\n", "2026,2027\n1,2\n", {"2026": "1", "2027": "2"}, "has a number or a time"),
+        ("id,user\n", "x,ann\ny,bob\n", {"x": "y", "ann": "bob"}, "has only new names"),
+        ("id,user\n", "a,b,2026\n1,2,3\n", {"a": "1", "b": "2", "2026": "3"}, "has only new names"),
+        ("2024,2025\n", "2026,2027\n1,2\n", {"2026": "1", "2027": "2"}, "looks like data"),
     ],
 )
 def test_a_new_header_replaces_the_earlier_one(
@@ -242,7 +242,7 @@ def test_a_header_that_only_later_rows_reveal_is_reported(tmp_path: Path, caplog
     run(topics, path)
     path.write_text("Users of March\nid;user\n1;ann\n2;bob\n")
     assert run(topics, path) == ROWS
-    assert "earlier records have other columns" in caplog.text
+    assert "Earlier records were sent with other columns" in caplog.text
 
 
 def export(path: Path, price: int, count: int = 1000, *, in_place: bool = True) -> None:
@@ -358,7 +358,7 @@ def test_a_skipped_part_that_may_have_further_headers_is_reported(tmp_path, capl
         with path.open("a") as file:
             file.write(row)
         topics.run(FileSource("c", {"file": str(path), "topic": "t", "read.from": start, **CSV}))
-    assert caplog.text.count("Further headers before that byte") == warnings
+    assert caplog.text.count("Any other header before that byte") == warnings
 
 
 @pytest.mark.parametrize(("later_ms", "is_compared"), [(1, False), (1000, True)])

@@ -94,7 +94,7 @@ def test_every_named_pattern_compiles() -> None:
         ("%{NUMBR:n}", "", "did you mean NUMBER"),
         ("%{INT:n:short}", "", "unknown type short"),
         ("%{INT:n", "", "expected %"),
-        ("%{INT}", "", "names no field"),
+        ("%{INT}", "", "captures no field"),
         ("%{INT:n}(", "", "invalid regular expression"),
         ("%{A:a}", "A %{B}\nB %{A}", "A -> B -> A"),
         ("%{A:a}", "A", "a name, a space and a pattern"),

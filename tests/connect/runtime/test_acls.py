@@ -42,7 +42,7 @@ def test_a_connector_with_its_own_login_is_checked_with_that(monkeypatch: pytest
 def test_a_source_is_told_about_the_shared_topic_and_needs_only_what_it_uses(tmp_path: Path) -> None:
     config: Any = SimpleNamespace(given={"connector.class": "mqtt:Source", "topic": "sensors"}, client={})
     with team_in(tmp_path) as team:
-        with pytest.raises(KafkaException, match=r"if teams share this cluster, set group\.id"):
+        with pytest.raises(KafkaException, match=r"If teams share this cluster, set group\.id"):
             acls.require_source_rights(team.bob, config, "connect-offsets", None)
         team.create("connect-offsets")
         team.allow("read,describe-configs on topic connect-offsets")

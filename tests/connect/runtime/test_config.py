@@ -125,6 +125,6 @@ def test_common_settings_that_cannot_change_the_result_are_accepted() -> None:
         "admin.override.client.id": "mine",
     }
     assert validate_config({**SOURCE, **more}, WorkerSettings({})).admin_client == {"client.id": "mine"}
-    assert "defines its own" in problems({**SOURCE, "transaction.boundary": "connector"})["transaction.boundary"]
+    assert "define their own" in problems({**SOURCE, "transaction.boundary": "connector"})["transaction.boundary"]
     dead = "errors.deadletterqueue.topic.name"
     assert "only sinks" in problems({**SOURCE, dead: "dead"})[dead]

@@ -54,7 +54,7 @@ def test_files_may_hold_worker_settings_and_several_connectors() -> None:
         ({"a.json": '{"name": "n", "confg": {}, "config": {}}'}, "confg"),
         ({"a.json": "[1]"}, "a connector must be an object"),
         ({"a.toml": "a ="}, "a.toml: "),
-        ({"a.toml": "connectors = 1"}, "each one is a table"),
+        ({"a.toml": "connectors = 1"}, "each connector must be a table"),
     ],
 )
 def test_files_that_are_wrong_are_named(files: dict[str, str], why: str) -> None:

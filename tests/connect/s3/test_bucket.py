@@ -265,7 +265,7 @@ def test_staged_files_that_cannot_be_deleted_stop_nothing(refusal: Reply, caplog
         run_twice(settings_for(store.url))
         assert rows(objects(client_for(store.url))) == [1, 2]
     assert sum("x-amz-copy-source" in request.headers for request in store.requests) == 2
-    assert "Staged files stay" in caplog.text
+    assert "tries to delete the staged files again" in caplog.text
 
 
 @pytest.mark.external

@@ -92,7 +92,7 @@ def test_tombstones_are_written_as_keys() -> None:
         "topics/logs/tombstone/logs+0+0000000001.headers.json": b"[]\n",
     }
     assert written(records, {"behavior.on.null.values": "ignore"}) == {f"{STEM}.json": b"1\n"}
-    with pytest.raises(BadRecords, match="record 1: it is a tombstone"):
+    with pytest.raises(BadRecords, match="record 1: the record is a tombstone"):
         written(records, {})
 
 

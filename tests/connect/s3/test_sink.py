@@ -247,4 +247,4 @@ def test_an_outage_needs_no_restart_and_a_stop_flushes(
 def test_a_time_field_in_seconds_causes_a_warning(time: int, warns: bool, caplog: pytest.LogCaptureFixture) -> None:
     hourly = {"partitioner.class": f"{PARTITIONER}HourlyPartitioner"}
     assert Paths(MemoryS3Sink("s", SETTINGS | TIMED | hourly)).times(records_of([{"timestamp": time}]), 0) == [time]
-    assert ("if it is seconds" in caplog.text) is warns
+    assert ("multiply seconds by 1000" in caplog.text) is warns

@@ -54,7 +54,7 @@ def find_slot(connection: Connection, settings: PostgresSettings) -> Slot | None
     if (plugin, database) != ("pgoutput", settings.database):
         raise ConfigError(
             f"replication slot {settings.slot} is for plugin {plugin} and database {database}, not for pgoutput "
-            f"and {settings.database}. Choose another slot.name, or, if nothing reads it any more, run:\n"
+            f"and {settings.database}. Choose another slot.name, or, if the slot is no longer used, run:\n"
             f"  SELECT pg_drop_replication_slot('{settings.slot}');"
         )
     return Slot(parse_lsn(restart or "0/0"), parse_lsn(confirmed or "0/0"), parse_lsn(log_end), bool(is_lost))
@@ -86,9 +86,9 @@ def why_lost(slot: Slot | None, lsn: int, *, is_ours: bool) -> str | None:
         return "was invalidated by the server, usually because it exceeded max_slot_wal_keep_size"
     if (slot.confirmed if is_ours else slot.restart) > lsn:
         return (
-            f"is at {format_lsn(slot.confirmed)}, after the stored offset {format_lsn(lsn)}: "
-            "it was created again, or something else has read from it, or the broker was restored from a backup. "
-            "After a restore, also empty the SQL tables of stream programs' results, and reset their sinks"
+            f"is at {format_lsn(slot.confirmed)}, after the stored offset {format_lsn(lsn)}: the slot was created "
+            "again, another client has read from it, or the broker was restored from a backup. After a restore, also "
+            "empty the SQL tables that hold results of stream programs, and reset the sinks that write them"
         )
     return None
 
@@ -107,7 +107,7 @@ def create_slot(connections: Connections, settings: PostgresSettings, *, tempora
             if creator.info.server_version < _FAILOVER_SINCE:
                 raise ConfigError("slot.failover needs PostgreSQL 17 or later; remove it")
             options = "(SNAPSHOT 'export', FAILOVER)"
-        logger.info("%s creates replication slot %s, which waits for the running transactions", settings.name, name)
+        logger.info("%s creates replication slot %s once the open transactions have ended", settings.name, name)
         settings.wait_reason = "a snapshot waits for the server's open transactions; end them (see pg_stat_activity)"
         command = f'CREATE_REPLICATION_SLOT "{name}" {"TEMPORARY " * temporary}LOGICAL pgoutput {options}'
         try:
@@ -115,7 +115,7 @@ def create_slot(connections: Connections, settings: PostgresSettings, *, tempora
         except psycopg.errors.ConfigurationLimitExceeded:
             [(slots,)] = reader.execute("SELECT current_setting('max_replication_slots')::int").fetchall()
             raise ConfigError(
-                "all replication slots are in use. Drop one that nothing reads (see pg_replication_slots), or run this "
+                "all replication slots are in use. Drop an unused slot (see pg_replication_slots), or run this "
                 f"as a superuser:\n  {server_setting('max_replication_slots', slots + 4)}"
             ) from None
         reader.execute("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")

@@ -145,7 +145,7 @@ class Snapshot:
         """
         if self._locks.gives_way():
             self._settings.counts["interrupted_snapshots"] += 1
-            logger.warning("%s interrupts its snapshot, because a migration waits for it", self._settings.name)
+            logger.warning("%s interrupts its snapshot to unblock a waiting migration", self._settings.name)
             raise SnapshotOutdated
         try:
             return next(self._batches)

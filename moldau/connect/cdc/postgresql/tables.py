@@ -102,9 +102,9 @@ class TableContext:
             self._outdated.add(name)
             self.settings.gauges["outdated_generated_columns"] = len(self._outdated)
             self.warn_once(
-                f"changes lack the generated column {name}, so it is outdated in copies of the table. {remedy}, and "
-                "send a signal for a blocking snapshot. Or set snapshot.generated.columns=false, and drop the column "
-                "in the copy or generate it there"
+                f"change events lack the generated column {name}, so sinks keep outdated values. {remedy}, and send a "
+                "signal for a blocking snapshot. Alternatively, set snapshot.generated.columns=false, and drop or "
+                "generate the column in the sink's table"
             )
 
     def note_placeholder(self, events: TableEvents) -> None:
@@ -116,9 +116,9 @@ class TableContext:
             self._with_placeholders.add(events.table)
             if self.settings.destinations.is_compacted(events.topic):
                 self.warn_once(
-                    f"updates of {events.table} lack the large values that they do not change, and its topic is "
-                    "compacted, so a new or lagging sink may miss these values. Give the table REPLICA IDENTITY FULL, "
-                    "and send a snapshot signal"
+                    f"update events of {events.table} omit unchanged large values. The table's topic is compacted, so "
+                    "a new or lagging sink may miss these values. Give the table REPLICA IDENTITY FULL, and send a "
+                    "snapshot signal"
                 )
 
     def warn_once(self, text: str) -> None:
@@ -167,7 +167,7 @@ class CapturedTable:
             if self._settings.columns.match(f"{self.id}.{name}"):
                 self._context.warn_once(
                     f"column {self.id}.{name} is left out, because Debezium's records have no type for {stored.name}; "
-                    "include.unknown.datatypes=true includes its text"
+                    "set include.unknown.datatypes=true to include the column's text"
                 )
             return Column(name, None)
         self._types[at] = kind
@@ -213,9 +213,9 @@ class CapturedTable:
             if column is None or column.is_required:
                 return True
             problem = (
-                f"{self.id} has no primary key, so a unique index is its key, and a row has NULL in the key column "
-                f"{column.name}; readers cannot tell such rows apart. Add a primary key, or fill in the column and set "
-                "it NOT NULL, or name other unique columns in message.key.columns"
+                f"{self.id} has no primary key, so a unique index is its key. A row has NULL in the key column "
+                f"{column.name}, and consumers cannot distinguish such rows. Add a primary key, make the column NOT "
+                "NULL, or list other unique columns in message.key.columns"
             )
             if self._settings.failure_mode == "fail":
                 raise ConfigError(problem)
@@ -241,8 +241,8 @@ class CapturedTable:
                     texts[at] = text.decode()
                     if at in self.key_places:
                         self._context.warn_once(
-                            f"a key cannot hold some values of {self.id}.{self.names[at]}, so a copy has substitutes "
-                            "instead. Choose other columns with message.key.columns"
+                            f"the record key cannot hold some values of {self.id}.{self.names[at]}, so sinks get "
+                            "substitute values. Choose other key columns with message.key.columns"
                         )
             schema = self._columns[at].schema
             assert schema is not None
@@ -269,7 +269,7 @@ class CapturedTable:
             if text is not UNCHANGED:
                 return kind.parse(text)
             if (placeholder := self._context.types.placeholder(kind)) is None:
-                raise ValueError("it is unchanged and was not sent; REPLICA IDENTITY FULL makes PostgreSQL send it")
+                raise ValueError("PostgreSQL did not send the unchanged value; give the table REPLICA IDENTITY FULL")
         except (ValueError, ArithmeticError) as error:
             problem = f"a value of {self.id}.{self.names[at]} cannot be converted"
             if self._settings.conversion_failure_mode == "fail":

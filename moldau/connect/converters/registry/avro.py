@@ -133,7 +133,7 @@ def _map_of_entries(read: Mapper, entries: list[dict[str, Any]]) -> dict[Any, An
     try:
         return {entry["key"]: entry["value"] for entry in map(read, entries)}
     except TypeError:
-        raise ValueError("the keys of a map are records or lists, which is not supported") from None
+        raise ValueError("records and lists are not supported as the keys of a map") from None
 
 
 def _scalar_reader(type_: AvroType, schema: Schema) -> Mapper | None:

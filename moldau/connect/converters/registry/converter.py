@@ -44,7 +44,7 @@ _NUMBERS = ("int", "float", "double", "timestamp")
 # This setting belongs to JsonConverter. It is accepted and ignored, because Confluent's converters allow it and many
 # configurations have it.
 _NO_EFFECT = "schemas.enable"
-_PLAIN_KEYS = "If the keys are text, which is the default in stream programs, set key.converter=StringConverter"
+_PLAIN_KEYS = "If the keys are text (the default in stream programs), set key.converter=StringConverter"
 _PLAIN_VALUES = "Set value.converter to the topic's format, such as JsonConverter"
 
 

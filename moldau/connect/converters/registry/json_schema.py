@@ -144,7 +144,7 @@ def _entries(key: Mapper | None, item: Mapper | None, value: Any) -> dict[Any, A
     try:
         return {read_optional(key, entry["key"]): read_optional(item, entry.get("value")) for entry in value}
     except (TypeError, KeyError):
-        raise ValueError("a map is not a list of entries with simple keys") from None
+        raise ValueError("a map must be a list of entries with simple keys") from None
 
 
 def _date(of_days: Mapper, value: Any) -> Any:

@@ -46,8 +46,8 @@ def field_names(names: Iterable[str], scrubs: bool) -> dict[str, str]:
         if written != name and not scrubs:
             raise UnsupportedSchema(
                 f"{name!r} is not a valid field name. For a captured column, set field.name.adjustment.mode=avro in "
-                f"the capture connector. Otherwise, scrub.invalid.names=true makes it {written}; for a converter, that "
-                "setting needs the prefix `value.converter.` or `key.converter.`"
+                f"the capture connector. Otherwise, set scrub.invalid.names=true to rename the field to {written} "
+                "(for a converter, with the prefix `value.converter.` or `key.converter.`)"
             )
         if written in originals:
             raise UnsupportedSchema(f"the fields {originals[written]!r} and {name!r} would both be named {written}")

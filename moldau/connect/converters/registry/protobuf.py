@@ -123,7 +123,7 @@ class _ProtobufValueMapper(ValueMapper):
             for name in [name for name in arrays if row[name] is None]:
                 arrays.remove(name)
                 logger.warning(
-                    "%s is null, and Protobuf has no null for a repeated field: it is written as empty", name
+                    "%s is null, but is written as empty, because Protobuf has no null for a repeated field", name
                 )
             return row
 

@@ -122,7 +122,7 @@ class ProtobufSchemaWriter:
     def _raw_primitive(self, schema: Schema) -> str:
         """Return the .proto text of a message that wraps a single value."""
         if schema.type in ("array", "map"):
-            raise UnsupportedSchema(f"a Protobuf record is a struct or a single value, not a whole {schema.type}")
+            raise UnsupportedSchema(f"a Protobuf record must be a struct or a single value, not a whole {schema.type}")
         scalar = _SCALARS.get(schema.type)
         if scalar is None:
             return self.write(Schema("struct", name=ROOT_VALUE, fields={"value": schema}), None)
@@ -183,7 +183,7 @@ class ProtobufSchemaWriter:
         if schema.type == "map":
             key = _SCALARS.get((schema.keys or Schema("string")).type)
             if key not in ("string", "int32", "int64", "bool"):
-                raise UnsupportedSchema(f"{field}: the keys of a Protobuf map are strings, integers or booleans")
+                raise UnsupportedSchema(f"{field}: the keys of a Protobuf map must be strings, integers or booleans")
             return f"map<{key}, {type_}>", options
         if labelled and schema.optional and self._mapping.wrappers and type_ in _SCALARS.values():
             self._imports.add("google/protobuf/wrappers.proto")

@@ -60,7 +60,7 @@ class ValueMapper(ABC):
                 if default is None:
                     if optional:
                         return None
-                    raise FieldMismatch("it is null, and its schema is not optional")
+                    raise FieldMismatch("the value is null, but its schema is not optional")
                 value = default
             # bool subclasses int and datetime subclasses date, but neither may pass as its base class.
             if type(value) not in classes and (isinstance(value, bool | datetime) or not isinstance(value, classes)):
@@ -122,7 +122,7 @@ class ValueMapper(ABC):
             row = nulls.copy()
             for name, item in (always | value if always else value).items():
                 if name not in fields:
-                    raise FieldMismatch("its schema has no such field", str(name))
+                    raise FieldMismatch("the schema has no such field", str(name))
                 target, convert = fields[name]
                 try:
                     row[target] = convert(item)
@@ -141,7 +141,7 @@ class ValueMapper(ABC):
         def mapped(value: Mapping[str, Any]) -> Any:
             chosen = [name for name, item in value.items() if item is not None]
             if len(chosen) != 1 or chosen[0] not in branches:
-                raise FieldMismatch(f"a union has exactly one of the fields {', '.join(branches)}")
+                raise FieldMismatch(f"a union must set exactly one of the fields {', '.join(branches)}")
             return choose(chosen[0], branches[chosen[0]](value[chosen[0]]))
 
         return mapped
@@ -167,5 +167,5 @@ def _decimal_text(value: Any) -> Any:
 
 def _whole_milliseconds(value: datetime | time) -> datetime | time:
     if value.microsecond % 1000:
-        raise FieldMismatch(f"{value} has microseconds, and its schema has milliseconds; give the schema micros=True")
+        raise FieldMismatch(f"{value} has microseconds, but its schema has milliseconds; give the schema micros=True")
     return value

@@ -26,7 +26,7 @@ logger = logging.getLogger("moldau.connect")
 
 _CACHED_HEADERS = 256
 _STORED_CHARACTERS_MAX = 8192  # the size of a stored header is limited, because every offset includes it
-_ADVICE = "If the file has no header, set parser.csv.columns and no parser.csv.header"
+_ADVICE = "If the file has no header, set parser.csv.columns and leave parser.csv.header unset"
 
 
 class FileHeader(NamedTuple):
@@ -82,10 +82,10 @@ class CsvHeaders:
         """
         text = line if old.has_directives else f"sep={old.dialect.delimiter}\n{line}"
         if len(text) > _STORED_CHARACTERS_MAX:
-            logger.warning("%s has a further header, which is too long to be used", printable(block.key))
+            logger.warning("%s has a further header that is too long to be used", printable(block.key))
             return old
         if block.generation not in self._later:
-            logger.warning("%s has a further header at byte %d, with other columns", printable(block.key), block.start)
+            logger.warning("%s has a further header at byte %d, with new columns", printable(block.key), block.start)
         self._later.setdefault(block.generation, []).append(LaterHeader(block.start, text))
         return self._parser_of(text).table.header
 
@@ -108,8 +108,8 @@ class CsvHeaders:
             self.by_generation[block.generation] = stored = _stored(header.parser.table.header)
             if not known and block.start > max(header.line_starts, default=0):
                 self._warnings.warn(
-                    "%s is read from byte %d, with the columns of its first header. Further headers before that byte "
-                    "are not looked for. This is logged for one file only.",
+                    "%s is read from byte %d, with the columns of its first header. Any other header before that "
+                    "byte is ignored. This is logged for one file only.",
                     *(printable(block.key), block.start),
                 )
             if is_new:
@@ -117,7 +117,7 @@ class CsvHeaders:
                 self._report(printable(block.key), header, known)
             elif known and known != stored and header.line_starts and header.line_starts[-1] < block.start:
                 logger.warning(
-                    "Further rows of %s show that its header is in line %d, so earlier records have other columns",
+                    "New rows of %s show that its header is in line %d. Earlier records were sent with other columns",
                     *(printable(block.key), len(header.line_starts)),
                 )
         return header
@@ -155,11 +155,11 @@ class CsvHeaders:
         if delimiter != self._parser.table.dialect.delimiter:
             logger.info("The header of %s shows that its delimiter is %r", file, delimiter)
         if not header.line_starts:
-            logger.warning("%s begins again without a header, so it keeps the columns that it had", file)
+            logger.warning("%s begins again without a header, so the previous columns are used", file)
         elif not known and not are_names(cells):
-            logger.warning("The first row of %s is taken as its header, but has a number or a time. %s", file, _ADVICE)
+            logger.warning("The first row of %s is taken as its header, but looks like data. %s", file, _ADVICE)
         elif known and not _share_names(cells, self._parser.with_header(*known.split("\n")).table.header.cells):
-            logger.warning("The first row of %s is taken as its header, but has no earlier column. %s", file, _ADVICE)
+            logger.warning("The first row of %s is taken as its header, but has only new names. %s", file, _ADVICE)
 
 
 def _stored(header: CsvHeader) -> str:

@@ -227,7 +227,7 @@ class RecordJoiner:
         if not is_whole:
             self.counts["incomplete_lines"] += 1
             if self.counts["incomplete_lines"] == 1:
-                logger.warning("A line is sent without its rest. Further cases are counted in incomplete_lines.")
+                logger.warning("Only a part of a line is sent. Further cases are counted in incomplete_lines.")
         line = b"".join(record.fragments).decode(errors="backslashreplace")
         if is_whole and self.unwrap is not None:
             line = line.removesuffix("\r")

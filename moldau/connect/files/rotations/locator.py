@@ -91,7 +91,7 @@ class GenerationLocator:
         self._folders = [listing for path in log.paths for listing in log.listings.around(path, wide=wide)]
         for folder in log.folders:
             if (error := log.listings.of(folder).error) is not None:
-                self._context.left_out[folder] = f"{error}: rotated files cannot be found in it"
+                self._context.left_out[folder] = f"{error}: the folder cannot be searched for rotated files"
         self._locate_by_inode()
         for listing in self._folders:
             files.stats.update(log.related_files(listing))

@@ -156,8 +156,8 @@ class Losses:
         self._context.generations.set_closed(generation, closed=is_final)
         what = "rotated or truncated" if path_exists else "moved or removed"
         self._context.notices.left_out[self._place_of(generation)] = (
-            f"the file was {what} and its old content was not found; any further lines in it are lost"
-            + (", as are any later rotations that were not found" if path_exists else "")
+            f"the file was {what} and its old content was not found; any unread lines are lost"
+            + (". Any later rotations that were not found are also lost" if path_exists else "")
         )
 
     def _rescue(self, block: LineBlock) -> None:

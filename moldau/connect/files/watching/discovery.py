@@ -169,7 +169,7 @@ class FileFinder:
             elif kind == "directory":
                 self.left_out[path] = TOO_DEEP
             elif is_folder(self.files, path):
-                self.left_out[path] = "a link to a folder: name it to have it read"
+                self.left_out[path] = "it is a link to a folder; add the link's path to `file` to read it"
 
     def _regular(self, path: str) -> Iterator[tuple[str, FileStat]]:
         """Yield (path, stat) if the path is an uncompressed regular file.

@@ -71,7 +71,7 @@ def alternatives(pattern: str) -> tuple[str, ...]:
         for choice in _choices(braces):
             pending.append(text[: braces.start()] + choice + text[braces.end() :])
             if len(done) + len(pending) > MAX_ALTERNATIVES:
-                raise ValueError(f"the braces in {pattern} give more than {MAX_ALTERNATIVES} names; use * or [0-9]")
+                raise ValueError(f"the braces in {pattern} yield more than {MAX_ALTERNATIVES} names; use * or [0-9]")
     return tuple(sorted(done))
 
 

@@ -323,7 +323,7 @@ class RestApi:
     def _patch_offsets(self, request: RestRequest) -> Any:
         changes = parse_offset_changes(request.json())
         if HIDDEN in str(changes):
-            raise RestError(400, f"the offsets need the secret itself in place of {HIDDEN}")
+            raise RestError(400, f"the offsets contain the placeholder {HIDDEN}; replace it with the secret itself")
         return self._change_offsets(request, changes)
 
     def _change_offsets(self, request: RestRequest, changes: list[ConnectorOffsetChange] | None) -> Any:

@@ -46,7 +46,7 @@ def shown_trace(view: TaskView | ConnectorView, caller: Permissions) -> str:
     """
     if may_see_details(caller) or not view.trace:
         return view.trace
-    return f"{view.failure or 'Waiting'}: the message needs DESCRIBE_CONFIGS on the cluster"
+    return f"{view.failure or 'Waiting'}: viewing the message needs DESCRIBE_CONFIGS on the cluster"
 
 
 def shown_offsets(value: Any) -> Any:

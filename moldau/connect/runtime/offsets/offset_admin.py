@@ -191,8 +191,8 @@ def _change_group(name: str, connection: Connection, offsets: Mapping[TopicParti
             return  # the group does not exist, so it has no offsets to delete
         if code in _HAS_MEMBERS:
             raise OffsetsNotAltered(
-                f"group {group} has members: the tasks of {name} have not stopped completely yet, or another worker "
-                "runs it. Members from before a crash or a restore stay until their session expires (15 s by default). "
+                f"group {group} has members: the tasks of {name} have not stopped completely yet, or run on another "
+                "worker. After a crash or a restore, old members stay until their session expires (15 s by default). "
                 "No offset was changed: try again before you resume the connector"
             ) from None
         raise

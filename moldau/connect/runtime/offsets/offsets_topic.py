@@ -43,7 +43,7 @@ def offsets_topic(connection: Connection, worker: WorkerSettings, connector: str
     if may("read,write", SHARED_TOPIC):
         return SHARED_TOPIC
     logger.warning(
-        "%s starts without stored offsets, and stores them in %s: this worker may not use %s",
+        "%s starts without stored offsets. New offsets go to %s, because this worker may not use %s",
         connector,
         group_topic,
         SHARED_TOPIC,

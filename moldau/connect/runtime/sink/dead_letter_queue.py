@@ -81,7 +81,7 @@ class DeadLetterQueue:
             logger.error("%s: %s: %s%s", self.config.name, place, why, redact(shown))
         elif self.task.skipped == 1:
             # Leave out the reason, because it may quote the record. Reasons are logged only with errors.log.enable.
-            logger.warning("%s skips %s; errors.log.enable=true logs each such record and why", self.config.name, place)
+            logger.warning("%s skips %s; errors.log.enable=true logs the reason for each skip", self.config.name, place)
         if self.settings.dead_letters is not None:
             self._keep(self.settings.dead_letters, message, self._headers(message, failure))
 

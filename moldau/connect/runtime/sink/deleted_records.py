@@ -52,8 +52,8 @@ class DeletedRecords:
         if (count := min(start, first) - expected) > _MARKER:
             self._counts["deleted_before_read"] += count
             logger.warning(
-                "%s has lost up to %d records: offsets %d to %d of %s-%d were deleted before it read them. "
-                "Raise the topic's retention. If the topic has a captured table, the copy is now outdated: "
-                "send the source a snapshot signal for that table",
+                "%s has lost up to %d records: offsets %d to %d of %s-%d were deleted before it read them. Raise the "
+                "topic's retention. If the topic holds the changes of a captured table, send the source a snapshot "
+                "signal to bring the sink up to date",
                 *(self._name, count, expected, expected + count - 1, *place),
             )

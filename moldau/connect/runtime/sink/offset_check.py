@@ -35,7 +35,7 @@ from moldau.worker.failures import reported_error
 
 logger = logging.getLogger("moldau.connect")
 
-_NEW_TARGET = "its target has no offsets; a new target lacks all earlier records: see `moldau connector offsets`"
+_NEW_TARGET = "its target has no offsets, so it may lack the earlier records; see `moldau connector offsets`"
 
 _LISTED_MAX = 5
 
@@ -140,7 +140,7 @@ class SinkHistoryCheck:
             yield
             self._is_supported = True
         except (UnsupportedApi, CorruptData, TlsFailed) as error:
-            logger.warning("%s cannot notice a topic that was restored from a backup: %s", name, error)
+            logger.warning("%s cannot notice if a topic is restored from a backup: %s", name, error)
             self._next_offsets.clear()
             self._is_supported = False
 
@@ -148,7 +148,7 @@ class SinkHistoryCheck:
         """Return the stored offsets that are past the log's end, are marked lost, or have another fingerprint."""
         offsets, stored = dict(self._next_offsets), sink.stored_fingerprints()
         if not can_log_in(self._connection.settings):
-            raise UnsupportedApi("the check does not support its login or key store")
+            raise UnsupportedApi("the check does not support the sink's login method or key store")
         if not offsets:
             return {}
         with BulkReader(self._connection) as reader:
@@ -159,7 +159,7 @@ class SinkHistoryCheck:
             # probably recreated, because deleting a topic also deletes its group offsets.
             for place in unproven - Admin(self._connection).committed(self._group).keys():
                 logger.warning(
-                    "%s: %s-%d ends before the stored offset %d, and is taken for a new topic",
+                    "%s: %s-%d ends before the stored offset %d, so it is treated as a new topic",
                     *(sink.name, *place, self._next_offsets.pop(place)),
                 )
                 lost.remove(place)
@@ -182,9 +182,9 @@ class SinkHistoryCheck:
             if committed.get(place, 0) < self._next_offsets[place]:
                 self._counts["unconfirmed_offsets"] += 1
                 logger.warning(
-                    "%s continues %s-%d at offset %d, but its group is at %d, and the previous record cannot be "
-                    "checked. That is harmless after a crash. After a restore, the sink skips records: set it "
-                    "back to the group's offset with `moldau connector offsets`",
+                    "%s continues %s-%d at offset %d, but its group is at %d. This is harmless after a crash. If the "
+                    "cluster was restored from a backup, the sink skips records: move the sink back to the group's "
+                    "offset with `moldau connector offsets`",
                     *(name, *place, self._next_offsets[place], committed.get(place, 0)),
                 )
 
@@ -197,17 +197,17 @@ class SinkHistoryCheck:
             committed = Admin(self._connection).committed(self._group)
         if any(committed.get(place, 0) >= offset for place, offset in lost.items()):
             return (
-                f"{name} has written records that its topics no longer have ({', '.join(listed[:_LISTED_MAX])}{more}), "
-                f"as after a lost disk or an unclean election, and would skip records. "
-                "Its group's offsets are also too high. Run `moldau "
-                f"connector stop {name}` and `moldau connector offsets {name} --output json > FILE`. In FILE, lower "
-                "each offset to the first lost one, which the broker has logged. Then run `moldau connector offsets "
-                f"{name} --set FILE` and `moldau connector resume {name}`. To write everything again, use --reset"
+                f"{name} has written records that its topics no longer have "
+                f"({', '.join(listed[:_LISTED_MAX])}{more}), probably after a lost disk or an unclean election. "
+                "Continuing would skip records. Its group's offsets are also too high. Run `moldau connector stop "
+                f"{name}` and `moldau connector offsets {name} --output json > FILE`. In FILE, lower each offset to "
+                f"the first lost offset (see the broker's log). Then run `moldau connector offsets {name} --set FILE` "
+                f"and `moldau connector resume {name}`. To write everything again, use --reset"
             )
         return (
-            f"{name} has written records that its topics no longer have ({', '.join(listed[:_LISTED_MAX])}{more}), as "
-            f"after a restore from a backup, and would skip or repeat records. To continue at the offsets of the group "
-            f"{self._group}, run `moldau connector stop {name}`, `moldau connector offsets {name} --output json > "
-            f"FILE`, `moldau connector offsets {name} --set FILE` and `moldau connector resume {name}`. If FILE lacks "
-            "a partition, add it with offset 0. To write everything again, use --reset instead of --set"
+            f"{name} has written records that its topics no longer have ({', '.join(listed[:_LISTED_MAX])}{more}), "
+            "probably after a restore from a backup. It would skip or repeat records. To continue at the offsets of "
+            f"the group {self._group}, run `moldau connector stop {name}`, `moldau connector offsets {name} --output "
+            f"json > FILE`, `moldau connector offsets {name} --set FILE` and `moldau connector resume {name}`. If "
+            "FILE lacks a partition, add it with offset 0. To write everything again, use --reset"
         )

@@ -53,8 +53,8 @@ class RepeatedRows:
         for topic, count in Counter(filter(None, skipped.values())).items():
             self._counts["skipped_repeated_rows"] += count
             self._warnings.warn(
-                "%s skips the rows that the CDC source resent to topic %s, because it would store them twice. If "
-                "its target keeps one row for each key, set moldau.write.repeated.rows=true, and send the source "
+                "%s skips the rows that the CDC source resent to topic %s, to avoid storing them twice. If the "
+                "sink's target keeps one row for each key, set moldau.write.repeated.rows=true, and send the source "
                 "a snapshot signal for the table",
                 *(self._connector, topic),
                 key=topic,

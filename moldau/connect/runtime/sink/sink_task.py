@@ -190,7 +190,7 @@ class SinkTask:
             chain = self._chain = self._config.make_chain(self._task.counts)
             if chain.removes_data and dead_letters is not None:
                 logger.warning(
-                    "%s: dead letters in %s keep the data that its transforms remove; remove it in the source instead",
+                    "%s: dead letters in %s keep the data that the sink's transforms remove; transform in the source",
                     *(self._config.name, dead_letters),
                 )
             if isinstance(sink, FingerprintingSink):

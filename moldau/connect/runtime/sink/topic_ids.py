@@ -42,6 +42,6 @@ def require_new_topic(cluster: Admin, name: str, place: TopicPartition, offset: 
         raise ConnectorTaskFailed(
             f"the topic {place.topic} was restored from remote storage, and {name} has already written partition "
             f"{place.partition} up to offset {offset}. To continue, run `moldau connector stop {name}` and `moldau "
-            f"connector offsets {name} --set FILE`, with each partition's stored offset or its restored end, whichever "
-            "is lower. To write everything again, use --reset"
+            f"connector offsets {name} --set FILE`. In FILE, give each partition its stored offset or its end offset, "
+            "whichever is lower. To write everything again, use --reset"
         )

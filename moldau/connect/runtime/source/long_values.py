@@ -32,13 +32,13 @@ logger = logging.getLogger("moldau.connect")
 _SMALL_FIELD_BYTES = 512  # fields up to this size are kept even if the text also contains them
 _NOT_JSON = (TypeError, ValueError, RecursionError)
 _NOT_SPLIT = (
-    "A Python transform has serialized a value above record.max.bytes, but it drops, rejects or empties pieces of its "
-    "input, so the value is not split. If it is too large, raise record.max.bytes and the topic's max.message.bytes."
+    "A Python transform returned a value above record.max.bytes. The value is not split, because splitting would "
+    "lose data. If the record is rejected as too large, raise record.max.bytes and the topic's max.message.bytes."
 )
 _SPLIT_RESULT = (
-    "A value that a Python transform has produced exceeds record.max.bytes, and is split as text. If it is serialized, "
-    "such as JSON, its pieces cannot be decoded separately: raise record.max.bytes and the topic's max.message.bytes. "
-    "The counter split_transform_results counts further cases."
+    "A Python transform returned a value that exceeds record.max.bytes, so the value is split as text. Pieces of a "
+    "format such as JSON cannot be decoded separately: raise record.max.bytes and the topic's max.message.bytes. "
+    "Further cases are counted in split_transform_results."
 )
 
 _json = msgspec.json.encode

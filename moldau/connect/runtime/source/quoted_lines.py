@@ -13,9 +13,9 @@ from moldau.connect.runtime.worker_settings import WorkerSettings
 logger = logging.getLogger("moldau.connect")
 
 _QUOTED_LINES = (
-    "%s: each line is written as a JSON string, in quotes. Set parser=auto for fields, or "
-    "value.converter=StringConverter for plain text, here and in the topic's sinks. "
-    "To keep the quotes without this warning, set value.converter.schemas.enable=false."
+    "%s: each line is written as a JSON string, in quotes. Set parser=auto for fields. For plain text, set "
+    "value.converter=StringConverter in this source and in the topic's sinks. To keep the quotes without this "
+    "warning, set value.converter.schemas.enable=false."
 )
 
 

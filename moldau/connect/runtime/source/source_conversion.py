@@ -29,8 +29,8 @@ from moldau.core.base.log_limiter import LogLimiter
 logger = logging.getLogger("moldau.connect")
 
 _SAME_KEY = (
-    "A long line is split into pieces, which all have the key that a transform has set. A compacted topic, or a sink "
-    "that upserts by the key, may keep only the last piece. To avoid the split, raise record.max.bytes."
+    "A long line is split into pieces, and a transform gives them all the same key. A compacted topic or an "
+    "upserting sink may keep only the last piece. To avoid the split, raise record.max.bytes."
 )
 _FIELDS = attrgetter(*SourceRecord.__struct_fields__)  # Record begins with the same fields
 _PARTS = attrgetter("key", "value", "headers")
@@ -101,8 +101,8 @@ class SourceConversion:
             scrubs = config.given.get("value.converter.scrub.invalid.names", "").strip().lower() == "true"
             if scrubs and source.field_adjustment == "none":
                 logger.warning(
-                    "%s: sinks and `moldau connect verify` cannot follow a column whose name scrub.invalid.names "
-                    "changes. Set field.name.adjustment.mode=avro too",
+                    "%s: if scrub.invalid.names renames a column, sinks and `moldau connect verify` cannot match "
+                    "that column to its source. Set field.name.adjustment.mode=avro too",
                     config.name,
                 )
             stop_unstarted(source)
@@ -291,7 +291,7 @@ class SourceConversion:
     def _converters(self, topic: str) -> tuple[Converter, Converter]:
         """Return the key and value converters for a topic. Raise ConversionFailed if transforms chose a bad topic."""
         if self.chain and not TOPIC_NAME.fullmatch(topic):
-            raise ConversionFailed("the transforms gave it a topic name that is not valid")
+            raise ConversionFailed("the transforms produced a topic name that is not valid")
         if self.chain and topic in self.worker_topics:
             raise ConversionFailed("the worker keeps its own state in this topic")
         return self._config.key_converter.for_topic(topic), self._config.value_converter.for_topic(topic)

@@ -168,7 +168,7 @@ class SourceTask:
             return self._stored.positions
         if not source.starts_anew_after_stop:
             raise stop
-        logger.warning("%s starts anew after it had stopped: %s", self._config.name, stop)
+        logger.warning("%s starts anew, because its stored offsets are invalid: %s", self._config.name, stop)
         return Positions()
 
     def _store_stop(self, source: SourceConnector, stop: StoredStop) -> None:

@@ -77,7 +77,7 @@ def parse_groups(settings: Mapping[str, str]) -> list[_Group]:
         return []
     names = [name for name in _items(given.pop("groups", "")) if name != _DEFAULT]
     problems = {
-        name: f"names no group; use {_DEFAULT}, or add the group to {_PREFIX}groups"
+        name: f"unknown topic creation group; use {_DEFAULT}, or add the group to {_PREFIX}groups"
         for name in given
         if not name.startswith(tuple(f"{group}." for group in (*names, _DEFAULT)))
     }

@@ -129,8 +129,8 @@ class TypeHeaders:
     def _warn(self, topic: str, path: Path) -> None:
         if (topic, path[-1]) not in self._warnings.logged:
             self._warnings.warn(
-                "%s cannot hold a value of %s in topic %s. The SQL sinks read it from the header %s; other readers get "
-                "null for NaN, and a list or map without its nulls",
+                "%s cannot hold a value of %s in topic %s. The SQL sinks read the exact value from the header %s. "
+                "For other consumers, NaN becomes null, and lists and maps lose their nulls",
                 *(type(self._converters["value"]).__name__, path[-1], topic, VALUES_HEADER),
                 key=(topic, path[-1]),
             )

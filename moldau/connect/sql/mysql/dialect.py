@@ -191,8 +191,8 @@ class MySQL(MySQLWrites):
                 self._writers = None
                 user, _, host = self.query("SELECT CURRENT_USER()")[0][0].rpartition("@")
                 logger.warning(
-                    "polling can miss rows that commit late, because %s cannot see the running transactions; run "
-                    "GRANT PROCESS ON *.* TO '%s'@'%s' and restart the connector, or set %s to the longest transaction",
+                    "polling can miss rows that commit late: %s cannot see running transactions. Run GRANT PROCESS "
+                    "ON *.* TO '%s'@'%s' and restart the connector, or set %s to the longest transaction time",
                     *(user, user, host, "incrementing.gap.ms" if counting else "timestamp.delay.interval.ms"),
                 )
         return unseen_writers() if counting else frozenset()

@@ -160,8 +160,8 @@ class MySQLWrites(Database):
         actions = (pair for _, *rule in rules for pair in zip(("delete", "update"), rule, strict=True))
         has_triggers = bool(self.query(_TRIGGERS, tuple(name)))
         unwritable = (
-            f"the table {name} has the engine {engine}, which cannot roll back, so records could be written twice: "
-            f"run ALTER TABLE {quoted} ENGINE=InnoDB"
+            f"the table {name} has the engine {engine}. That engine cannot roll back, so records could be written "
+            f"twice: run ALTER TABLE {quoted} ENGINE=InnoDB"
         )
         return TableTraits(
             row_by_row=name.table in references or has_triggers,
@@ -387,7 +387,7 @@ class MySQLWrites(Database):
         """
         # Reject the statement here, because the server would close the connection.
         if (size := len(statement.encode())) > self._packet_bytes:
-            raise ValueError(f"its statement has {size} bytes: raise the server's max_allowed_packet")
+            raise ValueError(f"the SQL statement has {size} bytes: raise the server's max_allowed_packet")
         if table is not None and table.name not in self._written:
             self._written[table.name] = self._described[table.name].definition
             # Check before the first write, because the table may have been switched to an engine without rollback.

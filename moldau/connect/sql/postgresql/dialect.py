@@ -322,8 +322,8 @@ class PostgreSQL(Database):
             starts = catalog.starts(self.driver, second_digits(column), getattr(column, "timezone", False))
         if None in starts:
             self._warnings.warn(
-                "polling by time can miss rows, because %s cannot see when other users' transactions began; "
-                "run GRANT pg_read_all_stats TO %s, or set timestamp.delay.interval.ms to the longest transaction",
+                "polling by time can miss rows: %s cannot see when other users' transactions began. Run GRANT "
+                "pg_read_all_stats TO %s, or set timestamp.delay.interval.ms to the longest transaction time",
                 *[self.quote(self._driver.info.user)] * 2,
             )
         return frozenset(filter(None, starts))

@@ -52,17 +52,17 @@ _WARNINGS = {
     "skipped_deletes": "skips deletes, because delete.enabled is false",
     "skipped_truncates": "skips truncates, because truncate.enabled is false",
     "skipped_repeated_rows": (
-        "skips the rows of a table that its source has read again, because it would store them twice. The target "
-        "may now differ from the source; for a copy, upsert by the source's key, "
-        "or set truncate.enabled=true for a table without a key"
+        "skips the rows of a table that its source has read again, to avoid storing them twice. The target may now "
+        "differ from the source. To keep them equal, upsert by the source's key. For a table without a key, set "
+        "truncate.enabled=true"
     ),
     "skipped_retractions": (
-        "skips retractions, so its table may keep results that a stream program has retracted; to delete them, give "
-        "each result its own record key (for a window, with window_start), upsert by it, and set delete.enabled=true"
+        "skips retractions, so its table may keep outdated results of a stream program. To delete them, give each "
+        "result its own record key (include window_start for windows), upsert by key, and set delete.enabled=true"
     ),
     "appended_updates": (
-        "adds a row for each update of a table without a key; for a copy, give its source a primary key or "
-        "message.key.columns, and upsert by that"
+        "adds a row for each update of a table without a key. To replace rows instead, give the source table a "
+        "primary key or set message.key.columns, and upsert by that key"
     ),
 }
 
@@ -120,7 +120,7 @@ class BaseSqlSink(FingerprintingSink):
         int,
         1_000_000,
         least=0,
-        doc="How many more records to read while a snapshot is incomplete. The sink then gives up and deletes no rows.",
+        doc="How many more records to read while awaiting a snapshot's end. After that, the sink deletes no rows.",
     )
     reads_types_header = Setting(
         "moldau.types.header",
@@ -133,7 +133,7 @@ class BaseSqlSink(FingerprintingSink):
         str,
         "auto",
         allowed=("auto", "always", "never"),
-        doc="Whether rows are written without foreign key checks; auto does so for captured changes.",
+        doc="Whether to skip foreign key checks. `auto` skips them for captured changes.",
     )
     keyless_tables = Setting(
         "moldau.keyless.tables",
@@ -198,7 +198,7 @@ class BaseSqlSink(FingerprintingSink):
             if not Placeholder(options.placeholder).text:
                 problems["unavailable.value.placeholder"] = "it must not be empty"
         except ValueError:
-            problems["unavailable.value.placeholder"] = "hex: must be followed by pairs of hexadecimal digits"
+            problems["unavailable.value.placeholder"] = "`hex:` must be followed by pairs of hexadecimal digits"
         return problems
 
     def start(self) -> None:
@@ -225,18 +225,18 @@ class BaseSqlSink(FingerprintingSink):
         may_round = self.rounding == "allow" or (self.rounding == "auto" and self._offsets.rounds())
         self._writer = BatchWriter(self._database, options, self.name, may_round=may_round)
         self._warnings = dict(_WARNINGS)
-        remedy = "let the user alter the table" if options.evolves else f"set {options.names.evolves}"
+        remedy = "let the sink's user alter the table" if options.evolves else f"set {options.names.evolves}"
         self._omissions = OmissionWarnings(f"add the column, or {remedy}")
         self._crowded_out = OmissionWarnings(
-            "drop fields that have ids in their names with DropFields, and write to a new table",
-            "has the most columns that the database allows, and lacks",
+            "use DropFields to drop fields that have ids in their names, and write to a new table",
+            "has reached the database's column limit, and has no column for",
         )
         self._misfits = OmissionWarnings("rename the field, or change the column", "cannot store some values of")
         self._kept_out = OmissionWarnings(
             "to store it, set moldau.log.columns.required=true",
-            "has a column with a default or a constraint in place of",
+            "has a default or a constraint on the column for",
         )
-        self._moved = OmissionWarnings(f"they are in its column {UNFIT}", "cannot store some values of", effect="")
+        self._moved = OmissionWarnings(f"they are in the column {UNFIT}", "cannot store some values of", effect="")
         self._reminders = LogLimiter(logger, interval_ms=60_000)
         self._lock_wait_ms = 0  # the lock timeout that is currently set on the connection
         self._rejections = 0  # the number of rejected records since the last commit
@@ -286,9 +286,9 @@ class BaseSqlSink(FingerprintingSink):
         same = [self._db.column(column) == value for column, value in zip(columns, place, strict=False) if column]
         if len(same) == len(place) and self._db.has_rows(name, *same):
             raise UnusableTable(
-                f"the topic {place.topic} was created again, and with {options.names.pk_mode}=kafka its records would "
-                f"replace the old rows of {name}: move those rows or set {options.names.table_format}; "
-                "to replace them, stop the connector and delete its offsets"
+                f"the topic {place.topic} was created again. With {options.names.pk_mode}=kafka, its records would "
+                f"replace the old rows of {name}. To keep them, move those rows or set {options.names.table_format}. "
+                "To replace them, stop the connector and delete its offsets"
             )
 
     def stored_fingerprints(self) -> Mapping[TopicPartition, str]:
@@ -383,7 +383,7 @@ class BaseSqlSink(FingerprintingSink):
                 if migrations[table] > _MIGRATIONS_MAX:
                     raise UnusableTable(
                         f"the table {table} still does not fit its records after {_MIGRATIONS_MAX} migrations: "
-                        "create it yourself, with the columns and the key that its source has now"
+                        "create it yourself, with the source table's current columns and key"
                     ) from None
                 self._writer.tables.run(needed)
 

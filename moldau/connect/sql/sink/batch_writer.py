@@ -252,7 +252,7 @@ class BatchWriter:
             else:
                 row = record.value.get("after")
                 if not isinstance(row, dict):
-                    raise ValueError(f"its operation is {operation}, but it has no row in `after`")
+                    raise ValueError(f"the event's operation is {operation}, but it has no row in `after`")
                 if record.key is None and operation == "u" and self._options.pk_mode == "none":
                     self._note_keyless_update(name)
                 unchanged = self._placeholder.fields(row) if operation == "u" or lsn is not None else ()
@@ -270,8 +270,8 @@ class BatchWriter:
         """Raise ValueError if the table is written by key, so that an event without a key cannot be applied."""
         if self._is_keyed(name, event) or self._options.insert_mode == "update":
             raise ValueError(
-                f"it has no key, but {name} is written by key: capture its source again with message.key.columns, or "
-                "set moldau.keyless.tables=skip. Moldau's capture reads a table again once the table gets a key"
+                f"the event has no key, but {name} is written by key: set message.key.columns and capture the source "
+                "table again, or set moldau.keyless.tables=skip"
             )
 
     def _keyless_rows(self, event: SinkRecord, operation: str) -> Iterator[SinkRecord]:
@@ -283,7 +283,7 @@ class BatchWriter:
         flat = structs.replace(event, value_schema=row_schema(event))
         if operation == "u" or (operation == "d" and self._is_enabled(self._options.deletes, "delete")):
             if not before:
-                raise ValueError("it has neither a key nor its old row: give its source REPLICA IDENTITY FULL")
+                raise ValueError("the event has neither a key nor its old row: give its source REPLICA IDENTITY FULL")
             yield structs.replace(flat, value=before, headers=[*event.headers, OLD_ROW])
         if isinstance(after, dict):
             after = after | {field: before[field] for field in self._placeholder.fields(after) if field in before}
@@ -299,9 +299,9 @@ class BatchWriter:
         """
         if self._options.truncates:
             raise UnusableTable(
-                f"the source of the table {name} has no key, so an update cannot replace its row. For a copy, give the "
-                "source a primary key or message.key.columns, capture it again into a new topic, and upsert that into "
-                f"a new table with {self._options.names.pk_mode}=record_key. To add a row for each update instead, set "
+                f"the source of the table {name} has no key, so an update cannot replace its row. Give the source a "
+                "primary key or set message.key.columns. Then capture it into a new topic, and upsert into a new "
+                f"table with {self._options.names.pk_mode}=record_key. To add a row for each update instead, set "
                 "truncate.enabled=false"
             )
         self.counts["appended_updates"] += 1
@@ -333,7 +333,7 @@ class BatchWriter:
         """Return `is_enabled`. If the operation is disabled, count it as skipped or raise ValueError."""
         if not is_enabled:
             if not self._options.skips_disabled:
-                raise ValueError(f"it is a {operation}, which needs {operation}.enabled=true")
+                raise ValueError(f"the event is a {operation}; set {operation}.enabled=true to apply it")
             self.counts[f"skipped_{operation}s"] += 1
         return is_enabled
 

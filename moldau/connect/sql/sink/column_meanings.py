@@ -49,13 +49,12 @@ class ColumnMeanings:
             if form in self._checked or (column := table.column(field)) is None:
                 continue
             if self._has_base64(table, column, schema):
-                problem = (
-                    f"the column {column} of {table.name} has Base64 from an earlier release, and now gets numbers"
-                )
+                problem = f"an earlier release stored the numbers in the column {column} of {table.name} as Base64 text"
                 if field in keys and self._options.insert_mode != "insert":
                     raise UnusableTable(
-                        f"{problem}, so changes would miss their rows. Set moldau.types.header=false to continue with "
-                        f"Base64. Or {READ_AGAIN}, and run: DELETE FROM {self._db.quote(table.name)};"
+                        f"{problem}. Keys now arrive as numbers, and would not match those rows. To keep Base64, set "
+                        f"moldau.types.header=false. Or {READ_AGAIN}, and run: DELETE FROM "
+                        f"{self._db.quote(table.name)};"
                     )
                 logger.warning("%s. To convert the older rows, %s", problem, READ_AGAIN)
             elif advice := self._advice(table, column, schema, binary_mode):
@@ -86,11 +85,11 @@ class ColumnMeanings:
             effect = "its values are compared and sorted as text"
         elif using := self._conversion(kind, kind_of(wanted), schema):
             (statement,) = alterations_for(self._db).retype(table, column, wanted)
-            return f". Unless you want that, run: {script([f'{statement} USING {self._db.quote(column)} {using}'])}"
+            return f". To convert the column, run: {script([f'{statement} USING {self._db.quote(column)} {using}'])}"
         else:
             return None
         replacement = RetypedColumns(self._db, self._options).replacement(table, column, schema)
-        return f", so {effect}. Unless you want that, {replacement} Then {READ_AGAIN}"
+        return f", so {effect}. To fix this, {replacement} Then {READ_AGAIN}"
 
     def _conversion(self, kind: ColumnKind, wanted: ColumnKind, schema: Schema) -> str | None:
         """Return the SQL that follows `USING column` to convert the column in place, or None.

@@ -75,9 +75,9 @@ class SqlSink(JdbcSettings, BaseSqlSink):
         int,
         10,
         least=0,
-        doc="How often a batch is written again after a deadlock or a similar conflict. Other errors restart the task.",
+        doc="The maximum retries of a batch after a deadlock or a similar conflict. Other errors restart the task.",
     )
-    retry_backoff_ms = Setting("retry.backoff.ms", int, 3000, least=0, doc="The wait before each of these retries.")
+    retry_backoff_ms = Setting("retry.backoff.ms", int, 3000, least=0, doc="The wait before a batch is retried.")
     timestamp_fields = Setting(
         "timestamp.fields.list", list[str], [], doc="Fields to write as timestamps. They may hold text or Unix times."
     )
@@ -125,7 +125,7 @@ class SqlSink(JdbcSettings, BaseSqlSink):
             problems |= self._option_problems(options)
             offset = datetime(2000, 1, 1, tzinfo=UTC).astimezone(options.zone).utcoffset()
             if self.date_zone == "DB_TIMEZONE" and offset is not None and offset < timedelta():
-                problems["date.timezone"] = "in a zone west of UTC it would store each date a day early: use UTC"
+                problems["date.timezone"] = "west of UTC, DB_TIMEZONE would store each date a day early: use UTC"
         if problems:
             raise BadSettings(problems)
 

@@ -88,8 +88,8 @@ class DebeziumSqlSink(BaseSqlSink):
         doc="The fields not to write, as FIELD or TOPIC:FIELD. The key is always written.",
     )
     batch_size = Setting("batch.size", int, 500, least=0, doc="The most rows in one INSERT statement.")
-    retries = Setting("flush.max.retries", int, 5, least=0, doc="How often a batch is written again after a deadlock.")
-    retry_backoff_ms = Setting("flush.retry.delay.ms", int, 1000, least=0, doc="The wait before each of these retries.")
+    retries = Setting("flush.max.retries", int, 5, least=0, doc="The maximum retries of a batch after a deadlock.")
+    retry_backoff_ms = Setting("flush.retry.delay.ms", int, 1000, least=0, doc="The wait before a batch is retried.")
     _reduces = Setting(
         "use.reduction.buffer", bool, False, doc="No effect: changes are merged wherever the result is the same."
     )
@@ -121,7 +121,7 @@ class DebeziumSqlSink(BaseSqlSink):
             problems["connection.url"] = str(error).replace("connection.user", "connection.username")
         for name, former in _FORMER_NAMES.items():
             if len({self.settings[name], self.settings[former]} - {None}) > 1:
-                problems[former] = f"it is the former name of {name}, which has another value: remove one"
+                problems[former] = f"it is the former name of {name}, and their values differ: remove one of them"
         if self.included and self.excluded:
             problems["field.exclude.list"] = "it cannot be combined with field.include.list"
         if self._dialect is not None and not self._dialect.startswith(_DIALECTS):

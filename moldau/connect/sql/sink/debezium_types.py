@@ -241,7 +241,7 @@ def _micros(name: str, unit_ns: int, value: int) -> int:
     """Convert a number of time units to microseconds. Raise ValueError if nanoseconds would be lost."""
     micros, nanos = divmod(value * unit_ns, 1000)
     if nanos:
-        raise ValueError(f"the {name} {value} has nanoseconds, and a column keeps only microseconds")
+        raise ValueError(f"the {name} {value} has nanoseconds, but a column keeps only microseconds")
     return micros
 
 
@@ -293,7 +293,7 @@ def _iso_text(is_zoned: bool, value: str) -> str:
 
 def _decimal(value: dict[str, Any]) -> Decimal:
     if not isinstance(value.get("value"), bytes) or not isinstance(value.get("scale"), int):
-        raise ValueError(f"a {_DECIMAL} has a scale and a value")
+        raise ValueError(f"a {_DECIMAL} must have a scale and a value")
     return scaled(value["value"], value["scale"])
 
 

@@ -19,7 +19,7 @@ from moldau.connect.sql.sink.replica_mode import ReplicaMode
 from moldau.connect.sql.sink.tables import TargetTables
 from moldau.connect.sql.values import ColumnKind
 
-_LIKE_SOURCE = "give the column a type that has all values of its source, or leave the field out"
+_LIKE_SOURCE = "give the column a type that can hold all values of the source column, or leave the field out"
 
 
 class TableFailed(RuntimeError):
@@ -110,13 +110,13 @@ class Explanations:
             if self._replica.missing_grant:
                 return f"{step} or {self._replica.missing_grant}"
             if self._options.replica_mode == "auto" and self._db.family == "postgresql":
-                return f"moldau.replica.mode=always turns off both triggers and foreign keys. Otherwise: {step}"
+                return f"set moldau.replica.mode=always to turn off both triggers and foreign keys. Otherwise: {step}"
             return step
         statements = [statement] if statement else self._without_sqlite_constraints(name, error)
         if not statements:
             return None
         # Do not advise deleting one of the conflicting rows, because it is unknown which of them is outdated.
-        cause = "rows can arrive in another order than the source changed them"
+        cause = "changes can arrive in a different order than they happened in the source"
         return f"{cause}, so drop the constraint: {script(statements)}"
 
     def _without_sqlite_constraints(self, name: TableName, error: BaseException) -> list[str]:

@@ -44,8 +44,8 @@ class KeySpellings:
         stored = self._db.lookup_all(table, key_columns, key_columns, keys)
         if replaced := spellings(earlier) or spellings(stored) - spellings(keys):
             self._warnings.warn(
-                "a row of %s replaces the one whose key has %s, because the collation of %s treats both spellings "
-                "as equal. That is fine if the key has only changed its case. If the source has both rows, give the "
+                "a row of %s replaces the row with the key %s, because the collation of %s treats both spellings as "
+                "equal. This is harmless if the key has only changed its case. If the source has both rows, give the "
                 "key an exact or _bin collation, and %s",
                 *(table.name, ", ".join(map(repr, min(replaced))), ", ".join(key_columns[at] for at in places)),
                 READ_AGAIN if is_captured else "reset the connector's offsets",

@@ -104,7 +104,7 @@ def test_changes_get_no_column_that_readers_lack_or_that_is_turned_off(
     caplog.clear()
     database.run("INSERT INTO t (id, a) VALUES (3, 3)")
     assert summary(run.catch_up()) == [("c", 3, 3, None)]
-    assert "changes lack the generated column public.t.twice" in caplog.text
+    assert "change events lack the generated column public.t.twice" in caplog.text
     assert run.source.gauges["outdated_generated_columns"] == 1
 
 
@@ -158,7 +158,7 @@ def test_a_placeholder_in_a_compacted_topic_gets_a_warning(database, caplog, mon
     run = started(database, f"CREATE TABLE t (id int PRIMARY KEY, a text); INSERT INTO t VALUES (1, {LARGE})")
     database.run("UPDATE t SET id = id")
     run.catch_up()
-    assert ("its topic is compacted" in caplog.text) == is_compacted
+    assert ("The table's topic is compacted" in caplog.text) == is_compacted
 
 
 def test_an_offset_without_the_states_of_tables_gets_one_warning(database, caplog):
@@ -169,7 +169,7 @@ def test_an_offset_without_the_states_of_tables_gets_one_warning(database, caplo
     assert caplog.text.count("an offset of Debezium or of an earlier release") == 1
     database.run("ALTER TABLE t ADD c int")
     run.catch_up()
-    assert "public.t has the new column c. If such a column was dropped" in caplog.text
+    assert "public.t has the new column c. If a column of that name was dropped" in caplog.text
 
 
 def test_an_unchanged_large_array_is_a_placeholder(database):

@@ -192,7 +192,7 @@ def test_a_line_that_never_ends_is_sent_after_a_wait(
     assert drain(source, Positions()) == []
     clock[0] += 5000
     assert drain(source, Positions()) == ["password: ", "other"]
-    assert (source.counts["incomplete_lines"], caplog.text.count("sent without its rest")) == (1, 1)
+    assert (source.counts["incomplete_lines"], caplog.text.count("Only a part of a line is sent")) == (1, 1)
     source.stop()
 
 

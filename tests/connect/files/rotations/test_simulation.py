@@ -349,4 +349,4 @@ def test_a_log_that_may_have_been_truncated_unseen_is_reported_once(
     world, warnings = play(tmp_path, setup, f"write poll {gap} rotate write append")
     assert [line for _, line in world.delivered] == world.written[2:]
     assert (len(warnings), world.counts["doubtful_copies"]) == (1, 1)
-    assert "was taken for a copy" in warnings[0]
+    assert "was treated as a copy" in warnings[0]

@@ -127,7 +127,7 @@ def test_a_serialized_value_stays_whole_if_its_pieces_would_lose_data(
     line = json.dumps({field: WORDS, "tenant": "acme"})
     [record], _ = converted(tmp_path, line, JSON, settings_of(MINE + function, {}))
     assert json.loads(json.loads(record.value))[field] == WORDS
-    assert "the value is not split" in caplog.text
+    assert "The value is not split" in caplog.text
 
 
 def test_plain_text_is_split_if_the_function_needs_the_whole_line(tmp_path: Path) -> None:

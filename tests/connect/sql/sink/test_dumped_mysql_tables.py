@@ -29,7 +29,7 @@ def test_a_row_that_replaces_one_with_another_spelling_is_reported(
     for batch in (["b ", "b "], ["b "], *batches):
         assert "both spellings" not in caplog.text
         copy.put(*(change({"n": 1, "id": text}, key=key) for text in batch))
-    assert "replaces the one whose key has 'a'" in caplog.text
+    assert "replaces the row with the key 'a'" in caplog.text
 
 
 def test_a_key_that_its_character_set_lacks_is_a_bad_record(mariadb: Target) -> None:

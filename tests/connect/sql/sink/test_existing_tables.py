@@ -186,7 +186,7 @@ def test_log_records_keep_the_fields_beyond_the_column_limit(
     assert postgresql.sql("SELECT message FROM t") == [("a",), ("a",), ("b",)]
     assert sink.counts["unfit_log_values"] == at_first + 20 + len(LINE) - 1599
     assert len(postgresql.sql("SELECT * FROM t")[0]) == 1600
-    assert "in its column moldau_unfit" in caplog.text
+    assert "in the column moldau_unfit" in caplog.text
     assert "add the column" not in caplog.text
 
 
@@ -227,7 +227,7 @@ def test_a_gained_field_stays_out_of_the_own_column_of_an_older_sink(
         assert sink.counts["omitted_log_fields"] == 1
     before, *after = target.sql(f'SELECT "{field}" FROM t')
     assert after == [before] * 2
-    assert f"a default or a constraint in place of the field '{field}'" in caplog.text
+    assert f"a default or a constraint on the column for the field '{field}'" in caplog.text
 
 
 @on_servers

@@ -347,7 +347,7 @@ def test_a_sink_that_only_inserts_skips_repeated_rows(
     again = [repeated(change("r", 1), REPEATED_ROW), first, marked(change("c", 3), "reading"), last]
     assert topics.apply(*rows(1, 2), *again) == [1, 2, 3]
     assert (topics.refused, topics.counts["skipped_repeated_rows"]) == ([], 2)
-    assert "because it would store them twice" in caplog.text
+    assert "to avoid storing them twice" in caplog.text
 
 
 def test_a_stopped_snapshot_deletes_nothing(sqlite: Target) -> None:

@@ -332,4 +332,4 @@ def test_a_target_that_has_lost_its_offsets_is_reported(node: Node, sqlite: Targ
         assert not node.rig.once(node.config).recent_errors
     sqlite.sql("DROP TABLE moldau_connect_offsets")
     [error] = node.rig.once(node.config).recent_errors
-    assert "lacks all earlier records" in error.message
+    assert "may lack the earlier records" in error.message

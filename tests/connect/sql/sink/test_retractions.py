@@ -53,4 +53,4 @@ def test_a_retraction_is_never_stored(
         sink.stop()
     assert sorted(target.sql("SELECT id, coalesce(paid, 0) FROM t")) == rows
     assert sink.counts["skipped_retractions"] == skipped
-    assert "has retracted" in caplog.text
+    assert "may keep outdated results" in caplog.text

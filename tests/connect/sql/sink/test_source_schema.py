@@ -257,7 +257,7 @@ def test_one_source_of_a_shared_table_changes_no_rows_of_the_others_unnoticed(ta
     assert copy.rows() == [(1, None), (2, 1)]
     assert "replace each other if their sources use the same keys" in caplog.text
     copy.put(of_table("b", change({"id": 2, "y": 1}, ("x", "y"))))
-    assert "Once all are migrated" in caplog.text
+    assert "Once all source tables are migrated" in caplog.text
     copy.put(of_table("b", change({"id": 0}, op="t")))
     assert "the sink deletes the rows of all" in caplog.text
 

@@ -160,7 +160,7 @@ def test_a_new_source_table_stops_before_it_replaces_the_row_of_another(target: 
     copy.put(of_schema("b"))
     del copy.settings["moldau.shared.tables"]
     copy.put(of_schema("a"))  # as after an upgrade: both are known writers
-    assert "give each its own target" in copy.stop_message(of_schema("b", op="u", key="code"))
+    assert "share this table; separate them" in copy.stop_message(of_schema("b", op="u", key="code"))
 
 
 def test_source_tables_are_merged_if_no_row_is_lost(target: Target, caplog: pytest.LogCaptureFixture) -> None:

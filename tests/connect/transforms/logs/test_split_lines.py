@@ -220,7 +220,7 @@ def test_a_filter_decides_by_the_first_piece_of_a_line_above_the_limit(
     values = written(tmp_path / "a", settings, settings_of(name, {"condition": condition}), counts := Counter[str]())
     text = "".join(json.loads(value)["message"] for value in values)
     assert (text.count("x"), text.count("END"), text.endswith("short")) == (20_000, 1, True)
-    assert (counts["long_lines"], caplog.text.count("Filters decide by its first piece")) == (2, 1)
+    assert (counts["long_lines"], caplog.text.count("Filters check only the first piece")) == (2, 1)
 
 
 def test_all_pieces_of_a_line_above_the_limit_take_the_route_of_the_first(tmp_path: Path) -> None:

@@ -38,6 +38,6 @@ def synchronous_standby_warning(connection: Connection) -> str | None:
     if not connection.execute("SELECT WHERE current_setting('synchronous_standby_names') ~ '[*]'").rowcount:
         return None
     return (
-        "synchronous_standby_names has *, which also matches this connector. Commits may then wait for the connector, "
-        "even while it is paused, and not for a real standby. List the names of the standbys in that setting instead"
+        "synchronous_standby_names has *, so this connector counts as a standby. Commits may wait for the connector "
+        "instead of a real standby, even while the connector is paused. Replace * with the names of the standbys"
     )

@@ -89,8 +89,8 @@ class Identities:
             self._settings.counts["identity_repairs"] += 1
             logger.warning(
                 "%s has given %s REPLICA IDENTITY FULL, because a published table without a key rejects UPDATE and "
-                "DELETE. Once it has a primary key, you can set DEFAULT again. moldau.replica.identity.full.enabled="
-                "false turns this off",
+                "DELETE. Once the table has a primary key, you can set REPLICA IDENTITY DEFAULT again. To prevent "
+                "such changes, set moldau.replica.identity.full.enabled=false",
                 *(self._settings.name, table.id),
             )
 

@@ -68,14 +68,14 @@ def keep_tables_writable(connection: Connection, settings: PostgresSettings) -> 
             SetupRunner(connection, settings).run(_CREATE if settings.sets_full_identity else _DROP)
     if connection.execute(_IS_ENABLED).fetchall() != [(True,)]:
         logger.warning(
-            "%s publishes all tables without the event trigger moldau_replica_identity, so a new table without a key "
-            "rejects UPDATE and DELETE until the connector has seen it. If migrations use such tables, drop the "
-            "publication, and set publication.autocreate.mode=filtered and snapshot.mode=when_needed",
+            "%s publishes all tables without the event trigger moldau_replica_identity. A new table without a key "
+            "rejects UPDATE and DELETE until the connector notices the table. To avoid this, drop the publication, "
+            "and set publication.autocreate.mode=filtered and snapshot.mode=when_needed",
             settings.name,
         )
     elif not existed:
         logger.warning(
-            "%s has created the event trigger moldau_replica_identity, which keeps new tables without a key writable. "
-            "Only a superuser can restore it from a dump. moldau.replica.identity.full.enabled=false removes it",
+            "%s has created the event trigger moldau_replica_identity to keep new keyless tables writable. Restoring "
+            "it from a dump needs a superuser. To remove it, set moldau.replica.identity.full.enabled=false",
             settings.name,
         )

@@ -89,7 +89,7 @@ class KeyChecks:
         alter = f"ALTER PUBLICATION {self._name}"
         return (
             f"BEGIN; {alter} DROP TABLE {listed([table])}; {alter} ADD TABLE {listed([table])} ({names}); COMMIT;"
-            f"  -- repeat any row filter here. The table's column list lacks the key column {', '.join(unsent)}"
+            f"  -- the table's column list lacks the key column {', '.join(unsent)}. Add the table's row filter, if any"
         )
 
 
@@ -117,5 +117,5 @@ def _unlogged_key_fix(table: Table, facts: TableFacts, key: Sequence[str]) -> st
     identity = "DEFAULT" if VIRTUAL in table.generated else "FULL"
     return (
         f"ALTER TABLE {table.quoted} REPLICA IDENTITY {identity};  -- its replica identity lacks the key column "
-        f"{', '.join(unlogged)}, so a delete or a change of the key would leave the old row in a copy"
+        f"{', '.join(unlogged)}, so a delete or a change of the key would leave the old row in a sink's table"
     )

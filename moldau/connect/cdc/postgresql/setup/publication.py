@@ -224,8 +224,8 @@ class Publication:
             for column in table.columns if table.root in roots else ():
                 if setting := uncovered(settings, f"{roots[table.root]}.{column}", f"{table.id}.{column}"):
                     raise ConfigError(
-                        f"{setting} hides {roots[table.root]}.{column}, but its rows are captured under the names of "
-                        f"its partitions. Add a pattern to that setting that matches {table.id}.{column} and the others"
+                        f"{setting} hides {roots[table.root]}.{column}, but not the same column in the table's "
+                        f"partitions. Add a pattern that matches it in every partition, such as {table.id}.{column}"
                     )
 
     def _is_ours(self, existing: _Existing) -> bool:
@@ -281,7 +281,7 @@ class Publication:
         if not steps:
             settings.counts["publication_repairs"] += 1
             logger.warning(
-                "%s has taken %s out of publication %s, in which UPDATE and DELETE were rejected%s",
+                "%s has taken %s out of publication %s, because being published made UPDATE and DELETE fail%s",
                 *(settings.name, ", ".join(str(table.id) for table in unwritable), settings.publication),
                 ". The publication now lists its tables, and is no longer FOR ALL TABLES" * existing.has_all_tables,
             )
@@ -310,14 +310,14 @@ class Publication:
         with suppress(psycopg.errors.UndefinedTable, psycopg.errors.OutOfMemory):
             if self._runner.run_exclusive(lock, before=statement) == []:
                 return []
-        return [f"BEGIN; {statement} {lock} COMMIT;  -- instead of the statements for tables without a key; {IN_USE}"]
+        return [f"BEGIN; {statement} {lock} COMMIT;  -- an alternative to altering the tables without a key; {IN_USE}"]
 
     def _report_late(self, tables: Sequence[TableId]) -> None:
         """Warn that these tables were published late, so that their earlier changes have no events."""
         for table in tables:
             logger.warning(
-                "%s: %s is published only from now on. Its earlier changes give no events: its rows arrive only as a "
-                "snapshot, which lacks any rows that were deleted meanwhile",
+                "%s: %s is published only from now on, so its earlier changes produce no events. Its current rows "
+                "arrive as a snapshot; rows that were already deleted are not sent",
                 *(self._settings.name, table),
             )
 
@@ -333,7 +333,7 @@ class Publication:
         for table in tables:
             if table.is_partitioned and table.oid in roots and self._settings.tables.include.match(str(table.id)):
                 raise ConfigError(
-                    f"the changes of {table.id} are published under the names of its partitions. Add these to "
+                    f"the changes of {table.id} are published under the names of its partitions. Add the partitions to "
                     "table.include.list, or set publish.via.partition.root=true and run:\n"
                     f"  ALTER PUBLICATION {self._name} SET (publish_via_partition_root = true);"
                 )
@@ -435,7 +435,7 @@ class Publication:
         unwritable = self._unwritable(existing, tables, published)
         steps = self._identity_fixes(unwritable)
         if not existing.has_generated and self._needs_generated(unwritable):
-            reason = "else tables with generated columns reject UPDATE and DELETE"
+            reason = "without this change, tables with generated columns reject UPDATE and DELETE"
             steps.append(f"{adding_generated(self._name)}  -- {reason}")
         return steps
 

@@ -73,7 +73,7 @@ def identity_fix(table: Table, version: int) -> str | None:
             return None
         return (
             f"ALTER TABLE {table.quoted} REPLICA IDENTITY DEFAULT;  -- and add a primary key if it has none, or "
-            f"exclude the table. FULL is not possible with a virtual generated column: {effect}"
+            f"exclude the table: {effect}. FULL is not possible with a virtual generated column"
         )
     if table.has_identity:
         return None

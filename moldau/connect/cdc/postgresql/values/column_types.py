@@ -200,7 +200,7 @@ class ColumnTypes:
         def parse(text: bytes) -> Any:
             if text in _SPECIAL_NUMBERS:
                 if mode == "precise":
-                    raise ValueError("a decimal must be finite; decimal.handling.mode=string or double keeps it")
+                    raise ValueError("a decimal must be finite; set decimal.handling.mode=string or double")
                 return _SPECIAL_NUMBERS[text] if mode == "string" else float(text)
             number = Decimal(text.decode())
             if unit is None and mode == "precise":  # Remove trailing zeros from the fraction, as Debezium does.
@@ -259,7 +259,7 @@ def default_value(kind: ColumnType, expression: str | None) -> Any:
 
 def _int64(number: int) -> int:
     if abs(number) > _INT64_MAX:
-        raise ValueError("it does not fit into 64 bits")
+        raise ValueError("the number does not fit into 64 bits")
     return number
 
 

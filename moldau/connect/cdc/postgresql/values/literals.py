@@ -28,7 +28,7 @@ def array(text: bytes, parse: Callable[[bytes], Any]) -> list[Any]:
     """Parse a one-dimensional array, and apply `parse` to each element that is not NULL."""
     content = text[text.index(b"{") + 1 : -1]  # skip the optional bounds, such as "[0:2]="
     if content.startswith(b"{"):
-        raise ValueError("its field holds only arrays of one dimension")
+        raise ValueError("only arrays of one dimension are supported")
     return [
         parse(_unquoted(match[1])) if match[2] is None else None if match[2] == b"NULL" else parse(match[2])
         for match in _ELEMENT.finditer(content)

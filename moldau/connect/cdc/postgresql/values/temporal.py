@@ -28,7 +28,7 @@ def time_micros(text: bytes) -> int:
     """Parse a time into microseconds since midnight. A time with an offset is converted to UTC."""
     match = _TIME.search(text)
     if match is None:
-        raise ValueError("it is not a time")
+        raise ValueError("the value is not a time")
     hours, minutes, seconds, fraction, sign, *offset = match.groups(b"0")
     offset_s = int(offset[0]) * 3600 + int(offset[1]) * 60 + int(offset[2])
     total_s = int(hours) * 3600 + int(minutes) * 60 + int(seconds) + (offset_s if sign == b"-" else -offset_s)
@@ -75,7 +75,7 @@ def as_datetime(millis: int) -> datetime | int:
 def _interval_parts(text: bytes) -> tuple[int, int, int, int, int, Decimal]:
     match = _INTERVAL.fullmatch(text)
     if match is None:
-        raise ValueError("it is not a finite interval")
+        raise ValueError("the value is not a finite interval")
     years, months, day_count, hours, minutes, seconds = match.groups(b"0")
     return int(years), int(months), int(day_count), int(hours), int(minutes), Decimal(seconds.decode())
 

@@ -130,9 +130,9 @@ class MigrationsTable:
                     text = alterations_for(self._db).type_text(sa.Text())
                     reason = str(getattr(error, "orig", error)).partition("\n")[0]
                     raise UnusableTable(
-                        f"the source of the table {needed_for} was migrated, and the sink cannot record that "
-                        f"({reason}): create this table, and let the sink's user read and write it: "
-                        f"CREATE TABLE {MIGRATIONS_TABLE} (id VARCHAR(64) PRIMARY KEY, content {text});"
+                        f"the source of the table {needed_for} was migrated, and the sink cannot record the migration "
+                        f"({reason}). Create the following table, and let the sink's user read and write it: CREATE "
+                        f"TABLE {MIGRATIONS_TABLE} (id VARCHAR(64) PRIMARY KEY, content {text});"
                     ) from None
         self._exists = True
 

@@ -242,15 +242,15 @@ class PrimaryKeys:
                 self._tables.execute(cause, statements)
             except UnusableTable as denied:
                 return denied
-            outcome = "emptied the table, whose rows do not fit that key. The current snapshot refills it" * must_empty
+            outcome = "emptied the table, because its rows do not fit the key. The snapshot refills it" * must_empty
             logger.warning("%s. The sink has set the new key and %s", cause, outcome or "kept the rows")
             return None
         step = f"set {options.names.evolves}, or run" if is_safe and not references else "run"
         if must_empty and not is_safe:
             is_read = is_awaited or (mark is not None and mark.is_counted and self.needs_index)
-            step = f"its rows lack the new key, so {'they are sent again;' if is_read else READ_AGAIN + ', and'} run"
+            step = f"old rows lack the new key, so {'they are sent again;' if is_read else READ_AGAIN + ', and'} run"
         if self.is_shared(table.name, change.record.origin.topic):
-            cause += f". Other source tables share it, so give each its own target with {options.names.table_format}"
+            cause += f". Several source tables share this table; separate them with {options.names.table_format}"
             return UnusableTable(f"{cause}. If all source tables have the new key, {step}: {script(statements)}")
         return UnusableTable(f"{cause}. If the source's key has changed, {step}: {script(statements)}")
 

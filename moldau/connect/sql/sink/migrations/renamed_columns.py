@@ -222,14 +222,14 @@ class RenamedColumns:
         statements = self._tables.alterations.rename(table, renames)
         if any(step.new for step in plan.steps) and self.is_shared(name, batch.topic):
             logger.warning(
-                "one of the source tables of %s has renamed columns, which may move or remove values in the rows of "
-                "the others. Once all are migrated, send a snapshot signal for each",
+                "several source tables share %s, and one has renamed columns. This may move or remove values in rows "
+                "from the other tables. Once all source tables are migrated, send a snapshot signal for each",
                 name,
             )
         is_swapped = self._is_swapped_already(table, plan, batch.fields)
         if statements and is_swapped and not _is_read_again(plan):
             logger.warning(
-                "the columns of %s were exchanged by hand. If the sink has written older records since, %s",
+                "the columns of %s were exchanged by hand. If the sink then wrote records from before the exchange, %s",
                 *(name, READ_AGAIN),
             )
         if statements and not is_swapped:
@@ -315,7 +315,7 @@ class RenamedColumns:
         keeps_order = all(step.new for step in (*migrations.steps, *plan.steps))
         in_source_order = [column for column in map(table.column, fields) if column in moved]
         if moved and keeps_order and set(plan.columns) == set(table.columns) and in_source_order == moved:
-            return "the order of the table's columns shows that they may have been exchanged already"
+            return "the table's column order suggests that the columns have been exchanged already"
         return None
 
     def _doubt_replacement(self, table: SqlTable, old: str, new: str, fields: Fields) -> str | None:
@@ -333,9 +333,9 @@ class RenamedColumns:
         if not (count := self._db.connection.scalar(query)):
             return None
         if any(schema and not schema.optional and table.column(field) == new for field, schema in fields.items()):
-            return f"{count} rows lack a value in {old}, so it may have been renamed already"
+            return f"{count} rows lack a value in {old}, so the column may have been renamed already"
         logger.warning(  # the source may have these NULLs too
-            "%s replaces %s in the table %s, which makes it NULL in %d rows. If you had renamed it by hand, %s",
+            "%s replaces %s in the table %s, leaving NULL in %d rows. If you had renamed the column by hand, %s",
             *(old, new, table.name, count, READ_AGAIN),
         )
         return None
@@ -350,8 +350,8 @@ class RenamedColumns:
         if not step.id.endswith(READ_AGAIN_SUFFIX) and self._has_values(table, column):
             statements = self._tables.alterations.rename(table, [(column, None)])
             raise UnusableTable(
-                f"the source of the table {table.name} dropped {step.new} and renamed {step.old} to it, but the table "
-                f"has no {step.old}, so {column} may have the dropped values: {READ_AGAIN}, and run: "
+                f"the source of the table {table.name} dropped {step.new} and renamed {step.old} to it. The target "
+                f"has no {step.old}, so {column} may still hold the dropped values: {READ_AGAIN}, and run: "
                 + script(statements)
             )
 

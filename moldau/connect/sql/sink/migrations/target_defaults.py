@@ -47,7 +47,7 @@ class TargetDefaults:
         described = sa.inspect(self._db.connection).get_columns(table.name.table, table.name.schema)
         if any(other["name"] == column and other["default"] not in (None, "NULL") for other in described):
             logger.warning(
-                "captured rows of %s lack the column %s, and get its default in the target. If the source has that "
-                "column too, the rows may be NULL there. If no new snapshot follows, %s",
+                "captured rows of %s lack the column %s, so they get the target's default. In the source, the value "
+                "may be NULL instead. If no new snapshot follows, %s",
                 *(table.name, column, READ_AGAIN),
             )
