@@ -168,7 +168,7 @@ def _bug(error: Exception, *, to_log: bool) -> CliError:
     place = f" ({ours[-1].filename.rpartition(f'{os.sep}moldau{os.sep}')[2]}:{ours[-1].lineno})" if ours else ""
     return CliError(
         f"this is a bug in moldau: {type(error).__name__}: {error}{place}",
-        hint=f"please report it with the command; {TRACEBACK}=1 shows more",
+        hint=f"please report it, and include the command that you ran; {TRACEBACK}=1 shows more",
     )
 
 

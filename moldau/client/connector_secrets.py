@@ -114,11 +114,11 @@ def restore_secrets(
         if HIDDEN not in value:
             continue
         if name not in stored:
-            problems[name] = f"there is no stored value that {HIDDEN} could stand for: give the value itself"
+            problems[name] = f"{HIDDEN} stands for a stored value, but there is no stored value: enter the real value"
         elif name in changed:
             problems[name] = f"the value has changed, so enter the secret itself in place of {HIDDEN}"
         elif moved := [key for key in changed if _is_address_of(name, key, config.get(key, ""))]:
-            problems[name] = f"{moved[0]} has changed, so the stored secret is not used: give it again"
+            problems[name] = f"{moved[0]} has changed, so the stored secret is not used: enter the secret again"
         else:
             restored[name] = stored[name]
     return restored, problems

@@ -122,7 +122,7 @@ class NoQuorum(MoldauError):
     """A broker responds, but no controller is active."""
 
     def __init__(self, bootstrap: str) -> None:
-        super().__init__(f"no quorum: a broker responds at {bootstrap}, but it reaches no active controller")
+        super().__init__(f"no quorum: a broker responds at {bootstrap}, but it cannot reach an active controller")
 
 
 class UnsupportedApi(MoldauError):
@@ -174,4 +174,4 @@ def require_offsets(partitions: Iterable[tuple[str, int]], *known: Container[tup
     """Raise OffsetsUnknown if a partition is missing from any of the `known` offset mappings."""
     unknown = [f"{key[0]}-{key[1]}" for key in partitions if any(key not in offsets for offsets in known)]
     if unknown:
-        raise OffsetsUnknown(f"no leader, or it does not respond: {some_of(unknown)}")
+        raise OffsetsUnknown(f"these partitions have no leader, or their leader does not respond: {some_of(unknown)}")

@@ -219,7 +219,7 @@ def _compare(
     if prune and wanted.empty:
         raise CliError(
             f"{wanted.empty[0]} is empty: --prune would delete everything it declared",
-            hint="if that is intended, delete the file, or write {} (YAML, JSON) or topics = {} (TOML) into it",
+            hint="to confirm, delete the file, or replace its content with {} (YAML, JSON) or topics = {} (TOML)",
         )
     cluster = Admin(connection)
     ledger = Ledger(connection, cluster, own)

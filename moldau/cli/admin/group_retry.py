@@ -64,7 +64,7 @@ def retry(connection: Connection, output: str, name: str, topic: str | None, ove
         lost = sum(bool(result.problem) for result in results)
         if queued := len(results) - lost:
             verb = "would queue" if dry_run else "queued"
-            message(f"{verb} {queued} jobs again; other groups that read their topics get them too")
+            message(f"{verb} {queued} jobs again; other groups that read the same topics also receive these jobs")
     if retrier.skipped:
         message(f"skipped {retrier.skipped} records that are not dead letters of group {name}")
     rows = [{"dead_letter": row.letter, "source": row.source, "problem": row.problem or None} for row in results]
@@ -78,7 +78,7 @@ def retry(connection: Connection, output: str, name: str, topic: str | None, ove
     if retrier.missed:
         raise CliError(
             f"up to {retrier.missed} dead letters were deleted before they were retried",
-            hint=f"their jobs may still be in their topics; retry more often, or raise the retention of {topic}",
+            hint=f"the jobs may still be in their original topics; retry more often, or raise the retention of {topic}",
         )
     if not results:
         message(f"{topic} has no new dead letters of group {name}")
@@ -91,7 +91,7 @@ def _warn(text: str) -> None:
 def _dead_letter_topic(connection: Connection, group: str) -> str:
     if topic := Admin(connection).group_configs(group).get(DEAD_LETTER_TOPIC, "").strip():
         return topic
-    raise CliError(f"group {group} has no dead-letter topic", code=Exit.NOT_FOUND, hint="name one with --from TOPIC")
+    raise CliError(f"group {group} has no dead-letter topic", code=Exit.NOT_FOUND, hint="pass --from TOPIC")
 
 
 def _tenant_prefix(connection: Connection, group: str) -> str:

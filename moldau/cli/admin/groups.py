@@ -261,7 +261,7 @@ def delete_offsets(connection: Connection, output: str, name: str, **options: An
     cluster = Admin(connection)
     committed, shared = _offsets(cluster, name)
     if shared and any(wanted.values()):
-        raise CliError("a share group can only forget whole topics", code=Exit.USAGE, hint="leave out the partitions")
+        raise CliError("share group offsets are deleted for whole topics", code=Exit.USAGE, hint="omit the partitions")
     keys = [key for key in (shared.partitions if shared else sorted(committed)) if key[0] in wanted]
     to_delete = {key: committed.get(key) for key in keys if not wanted[key[0]] or key[1] in wanted[key[0]]}
     rows = [{"topic": key[0], "partition": key[1], "committed": offset} for key, offset in to_delete.items()]
@@ -432,7 +432,7 @@ def _check_no_members(cluster: Admin, name: str) -> None:
     if item.members:
         raise CliError(
             f"group {name} has {len(item.members)} members: offsets can only be reset while it is empty",
-            hint="stop them, then try again",
+            hint="stop the group's consumers, then try again",
         )
 
 
@@ -530,10 +530,10 @@ def _warn_of_unknown_lag(item: dict[str, Any]) -> None:
         # manual reset would keep the leader from noticing that records were lost.
         step = "choose an offset with `moldau group reset`"
         if item.get("type") == SHARE:
-            step = "on Moldau it moves back by itself, and on Apache Kafka it needs a reset"
+            step = "Moldau moves the offset back automatically; on Apache Kafka, run `moldau group reset`"
         message(
-            f"warning: the offset of group {item['name']} is after the log end in {', '.join(places)}, so its lag "
-            f"there is unknown and it may skip records; {step}"
+            f"warning: the offset of group {item['name']} is after the log end in {', '.join(places)}, so the lag is "
+            f"unknown and the group may skip records; {step}"
         )
 
 

@@ -219,9 +219,7 @@ def add_partitions(connection: Connection, output: str, name: str, **options: An
         cluster.add_partitions(name, total, validate_only=True)
         message(f"the broker would give {name} {total} partitions instead of {len(before.partitions)}")
         return
-    confirm(
-        f"Give {name} {total} partitions? It cannot be undone, and keys change their partition.", yes=options["yes"]
-    )
+    confirm(f"Give {name} {total} partitions? This cannot be undone, and changes where keys go.", yes=options["yes"])
     cluster.add_partitions(name, total, validate_only=False)
     emit_rows(output, ("name", "partitions"), [{"name": name, "partitions": total}])
 
@@ -280,7 +278,7 @@ def trim(connection: Connection, output: str, names: tuple[str, ...], **options:
         cluster.delete_records(trimmed)
     emit_rows(output, ("topic", "partition", "start", "new_start", "records"), rows)
     if not is_exact:
-        message("the numbers of records are upper bounds: offsets that were not read count as records")
+        message("the record counts are upper bounds, because each offset that was not read is counted as a record")
 
 
 @topic.command()
@@ -328,7 +326,7 @@ def _last_records(
         except KafkaException as error:
             if error.args[0].code() != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
                 raise
-    message(f"warning: without the right to read, {count} offsets are kept; some of them may have no record")
+    message(f"warning: counting records needs READ; {count} offsets are kept, and may hold fewer records")
     return {}
 
 

@@ -40,8 +40,8 @@ _PROTECT = "Protect the bucket separately, with versioning or replication, and k
     "--max-skew",
     click.FloatRange(0, 300),
     10,
-    "In a cluster with share groups: how far apart the nodes' backups may start. The groups' state is taken this "
-    "much earlier than the topics.",
+    "The maximum time between the starts of the nodes' backups. Share groups are backed up this much earlier than "
+    "topics.",
     metavar="SECONDS",
 )
 @settings_options
@@ -150,8 +150,8 @@ def _warn_if_unaligned(manifest: BackupManifest, advice: str) -> None:
     if manifest.unaligned_nodes:
         nodes = ", ".join(map(str, manifest.unaligned_nodes))
         message(
-            f"warning: the backups of these nodes did not start with this one: {nodes}. If a share group's job failed "
-            f"in the time between the backups, the restored cluster may lack its dead letter. {advice}"
+            f"warning: these nodes were not backed up at the same time as this node: {nodes}. After a restore, dead "
+            f"letters may be missing for share group jobs that failed between the backups. {advice}"
         )
 
 
@@ -202,11 +202,11 @@ def restore(source: str, **options: Any) -> None:
         with open(source, "rb") if source != STREAM else sys.stdin.buffer as stream:
             manifest = restore_stream(stream, paths, metadata_path)
     message(f"{manifest.partitions} partitions of node {manifest.node_id}, as of {manifest.taken}")
-    _warn_if_unaligned(manifest, "Reset such a share group to the time of the first backup with `moldau group reset`")
+    _warn_if_unaligned(manifest, "Run `moldau group reset` to move affected groups to the earliest backup's time")
     _note_tiered(
         manifest,
-        "The node reads them from the bucket, so records that were deleted there after the backup are lost. The node "
-        "does not change the bucket until you take the prefix over: `moldau cluster health` shows the command",
+        "The node reads remote records from the bucket; any that were deleted there since the backup are lost. The "
+        "bucket is read-only for this node until you take the prefix over: `moldau cluster health` shows the command",
     )
     message("in a cluster, restore all nodes before you start any of them, so that all go back to the same state")
     message(

@@ -123,9 +123,9 @@ def migrate(output: str, file: str | None, environment: bool, form: str, report:
         click.echo(migration.toml(rows, source) if form == "toml" else migration.properties(rows, source), nl=False)
     if any(row.key == "remote.log.storage.system.enable" and row.value.strip().lower() == "true" for row in rows):
         message(
-            "warning: this broker uses Apache Kafka's tiered storage, whose remote segments Moldau cannot read. Before "
-            "you migrate, copy each topic with remote.storage.enable=true, or turn its tiering off, which deletes its "
-            "remote records. For Moldau's own tiered storage, set moldau.remote.storage.url"
+            "warning: this broker uses Apache Kafka's tiered storage, whose remote segments Moldau cannot read. "
+            "Before you migrate, copy each topic that has remote.storage.enable=true, or turn its tiering off (this "
+            "deletes its remote records). For Moldau's own tiered storage, set moldau.remote.storage.url"
         )
     broken = [row for row in rows if row.verdict == migration.WRONG]
     for row in broken:

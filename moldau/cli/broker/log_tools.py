@@ -81,9 +81,7 @@ def records(topic: str, paths: tuple[str, ...], as_new: bool, local_only: bool) 
         ranges = [f"{offsets[0]} to {offsets[-1]} of partition {partition}" for partition, offsets in remote.items()]
         text = f"topic {topic} is tiered, and these offsets are only in remote storage: {some_of(ranges)}"
         if not local_only:
-            hint = (
-                f"`moldau remote restore {topic}` restores what the bucket has; --local-only prints the local records"
-            )
+            hint = f"`moldau remote restore {topic}` restores the remote records; --local-only prints the local records"
             raise CliError(text, hint=hint)
         message(f"warning: {text}")
     if missing := missing_partitions(topic, paths, layout.partitions):

@@ -34,7 +34,7 @@ from moldau.core.protocol.batch import Record
 
 _COLUMNS = ("topic", "id", "partition", "start", "end", "segments", "bytes")
 _id_option = click.option(
-    "--id", "topic_id", metavar="ID", help="The topic's id, if the bucket has several with this name."
+    "--id", "topic_id", metavar="ID", help="The topic's id, if several topics in the bucket share this name."
 )
 
 
@@ -124,15 +124,15 @@ def verify(connection: Connection, output: str, topic: str | None, **options: An
     if uncompared or logs.failure:
         message(printable(logs.note(uncompared)))
     if code:
-        message("hint: check the keys, or restore these objects from the bucket's other versions or from a copy")
+        message("hint: check the encryption keys, or restore these objects from earlier versions or from a backup")
     return code
 
 
 @remote.command()
 @click.argument("topic")
 @_id_option
-@click.option("--kept", is_flag=True, help="Print the records that a takeover has left outside of the log instead.")
-@click.option("--history", metavar="NAME", help="The kept history to print, if there are several. Implies --kept.")
+@click.option("--kept", is_flag=True, help="Print the records that a bucket takeover dropped from the log.")
+@click.option("--history", metavar="NAME", help="Which set of dropped records to print. Implies --kept.")
 @click.option("--as-new", is_flag=True, help="Let `produce` choose partitions by key, and set new timestamps.")
 @settings_options
 def records(topic: str, topic_id: str | None, kept: bool, history: str | None, as_new: bool, **options: Any) -> int:
@@ -282,11 +282,11 @@ def _from_chosen(histories: list[History], name: str | None) -> list[History]:
     if name is None and len(histories) < 2:
         return histories
     if not histories:
-        raise CliError("the topic has no kept records", code=Exit.NOT_FOUND)
+        raise CliError("the topic has no kept records (records dropped by a bucket takeover)", code=Exit.NOT_FOUND)
     rows = [row for history in histories for row in _history_rows(history)]
     for line in table(("history", "partition", "start", "end", "last_upload"), rows):
         message(line)
-    hint = "choose one with --history NAME. The oldest is listed first"
+    hint = "a history is a set of records dropped from the log; choose one with --history NAME (listed oldest first)"
     if name is None:
         raise CliError(
             f"the topic has {len(histories)} kept histories, whose offsets may overlap", hint=hint, code=Exit.USAGE

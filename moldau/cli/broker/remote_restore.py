@@ -58,7 +58,7 @@ def restore_topic(
         if expiry := _expiry(topic, _effective_configs(connection, topic, replicas, configs)):
             if takeover:
                 keep = f"moldau topic alter {topic.name} --set retention.ms=-1 --set retention.bytes=-1"
-                message(f"warning: {expiry} right after a takeover. To keep them, first run `{keep}`")
+                message(f"warning: {expiry} once this cluster owns the prefix. To keep them, first run `{keep}`")
             else:
                 message(f"warning: {expiry} at once. To keep them, add --set retention.ms=-1 --set retention.bytes=-1")
                 confirm("Restore the topic anyway?", yes=yes)
@@ -70,8 +70,8 @@ def restore_topic(
         _print_problems(connection, topic)
         raise CliError(
             f"topic {topic.name} was created, but these partitions lack their remote records: {some_of(behind)}",
-            hint=f"check that the brokers use {catalog.config.url} and its keys, and repeat this command to wait "
-            "again. Do not delete the topic in a cluster that owns the prefix: that deletes its objects",
+            hint=f"check that the brokers use {catalog.config.url} and its keys, then repeat this command. Do not "
+            "delete the topic: if this cluster owns the bucket prefix, its remote records would be deleted too",
             code=Exit.TIMEOUT,
         )
     is_complete = _print_offsets(connection, topic, offsets, output)
@@ -88,9 +88,9 @@ def _confirm_event_store(topic: StoredTopic, *, yes: bool) -> None:
     )
     if topic.partitions > 1:
         message(
-            "warning: each partition ends at its last upload, so the latest calls of `atomically` can be stored in "
-            "some streams only. Repeating such a call writes the stored events again, even with the same ids. "
-            "Restoring a backup avoids this"
+            "warning: each partition ends at its last upload, so the latest `atomically` calls may be only partly "
+            "restored. Repeating such a call duplicates its restored events, even with the same ids. Restoring a "
+            "backup avoids this"
         )
         confirm("Restore the topic anyway?", yes=yes)
 
@@ -112,9 +112,9 @@ def _check_tenants(connection: Connection, topic: StoredTopic) -> None:
         return
     belongs = printable(f"topic {topic.name} belongs to tenant {owner}")
     if tenants is None:
-        raise CliError(f"{belongs}, and this user may not check that it exists", hint=hint, code=Exit.DENIED)
+        raise CliError(f"{belongs}, but this user may not check that the tenant exists", hint=hint, code=Exit.DENIED)
     raise CliError(
-        f"{belongs}, which this cluster does not have",
+        f"{belongs}, but that tenant does not exist in this cluster",
         hint=printable(f"run `moldau tenant create {owner}`, and repeat this command. Nothing was changed"),
         code=Exit.NOT_FOUND,
     )
@@ -130,14 +130,14 @@ def _is_restored(cluster: Admin, topic: StoredTopic) -> bool:
         return True
     if existing.id == topic.id:
         raise CliError(
-            f"the cluster already has a topic {topic.name}, the original of the bucket's copy",
-            hint="restore it into another cluster. A restored topic keeps its name, and deleting this one also deletes "
-            "its remote records",
+            f"the original topic {topic.name} still exists in this cluster",
+            hint="restore it into another cluster, because a restored topic keeps its name. Do not delete the "
+            "original: that also deletes its remote records",
         )
     raise CliError(
         f"the cluster already has a topic {topic.name} with another id, perhaps created by a client",
-        hint=f"if its own records are not needed, stop its clients, run `moldau topic delete {topic.name}`, and repeat "
-        "this command. The objects that you want to restore stay in the bucket",
+        hint=f"if you do not need the existing topic, stop its clients, run `moldau topic delete {topic.name}`, and "
+        "repeat this command. The objects that you want to restore stay in the bucket",
     )
 
 
@@ -161,10 +161,10 @@ def _expiry(topic: StoredTopic, configs: Mapping[str, str]) -> str:
     if "delete" not in configs.get("cleanup.policy", "delete"):
         return ""
     if not configs.keys() >= {"retention.ms", "retention.bytes"}:
-        return "the cluster's default retention, which this user may not see, may delete records"
+        return "this user cannot read the cluster's default retention; that retention may delete records"
     age_ms, size, now_ms = int(configs["retention.ms"]), int(configs["retention.bytes"]), time.time_ns() // 1_000_000
     count = sum(expiring_offsets(manifest, age_ms, size, now_ms) for manifest in topic.manifests.values())
-    return f"retention.ms={age_ms} and retention.bytes={size} delete up to {count} records" if count else ""
+    return f"retention.ms={age_ms} and retention.bytes={size} will delete up to {count} records" if count else ""
 
 
 def _offsets(connection: Connection, topic: StoredTopic, timestamp: int) -> dict[int, int]:
@@ -197,7 +197,7 @@ def _print_offsets(connection: Connection, topic: StoredTopic, ends: Mapping[int
         if (start, end) != (manifest.start_offset, manifest.end_offset):
             message(
                 f"warning: partition {partition} had start {manifest.start_offset} and end {manifest.end_offset} in "
-                "the bucket. Records have expired or were written since, or its leader does not respond"
+                "the bucket, but differs now. Records have expired or were added, or the leader does not respond"
             )
     emit_rows(output, ("topic", "partition", "start", "end"), rows)
     return len(starts) == len(ends)
@@ -219,8 +219,8 @@ def _check_readable(connection: Connection, topic: StoredTopic) -> None:
             records = f"records that are encrypted with {key_name}" if key_name else "remote records"
             raise CliError(
                 printable(f"the cluster cannot read {records}: {problem}"),
-                hint="give its nodes the original cluster's keys, run `moldau remote verify`, and repeat this command. "
-                "Do not take the prefix over before that: without a key, new segments are uploaded unencrypted",
+                hint="give all nodes the original cluster's encryption keys, run `moldau remote verify`, and retry. "
+                "Until then, do not take the prefix over: a node without a key uploads new segments unencrypted",
                 code=Exit.CHECK_FAILED,
             )
 

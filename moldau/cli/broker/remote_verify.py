@@ -43,8 +43,8 @@ class LeaderLogs:
         if self.failure:
             return f"note: not compared with the brokers' logs (select their cluster with -b): {self.failure}"
         return (
-            f"note: not compared with the brokers' logs: {some_of(uncompared)}. The cluster at {self.bootstrap} has no "
-            "topic with this name and id, or this user may not describe it and its configs, or no leader responds"
+            f"note: not compared with the brokers' logs: {some_of(uncompared)}. Check that the cluster at "
+            f"{self.bootstrap} has the topic (same id) with leaders, and that you may describe it and its configs"
         )
 
 
@@ -86,7 +86,7 @@ def missing_topics(catalog: Catalog, logs: LeaderLogs) -> Iterator[str]:
     """
     for (name, topic_id), partitions in logs.only_remote.items():
         if any(partitions.values()) and topic_id not in catalog.ids(name):
-            yield f"the cluster's topic {name} has records that are only remote, but the bucket lacks its id {topic_id}"
+            yield f"topic {name} has records only in remote storage, but the bucket has no folder for its id {topic_id}"
 
 
 def verify_partitions(catalog: Catalog, topic: StoredTopic, logs: LeaderLogs) -> Iterator[tuple[int, Findings]]:

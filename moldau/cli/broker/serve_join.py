@@ -81,9 +81,9 @@ def joined_settings(state: JoinState, own: Mapping[str, str], connection: Connec
     logins = join_security.logins_from_client(merged, connection.settings)
     if missing := [name for name in state.secrets if name not in merged and name not in logins]:
         raise CliError(
-            f"this node needs {', '.join(missing)}, and brokers do not reveal secrets",
-            hint="copy them from another node into a file for -c, or give the nodes' login with --command-config; if "
-            f'the cluster has dropped one since this node joined, delete it from "secrets" in its {STATE_FILE}',
+            f"this node needs the secrets {', '.join(missing)}, but cannot fetch secrets from other brokers",
+            hint="copy them from another node into a -c file, or pass the nodes' login with --command-config. If "
+            f'the cluster no longer uses a secret, delete it from "secrets" in the file {STATE_FILE}',
         )
     kept = {name: value for name, value in state.settings.items() if not (is_shared(name) and is_set(name, own))}
     return {**kept, **{name: logins[name] for name in state.secrets if name not in merged}}
@@ -165,7 +165,7 @@ class JoiningNode:
         security = join_security.for_node(security_of_cluster(self._connection, members), self._own)
         self._cluster_listeners = security.listeners
         if problem := listener_settings_problem(security):
-            hint = "upgrade one broker first, or run `moldau cluster join --save FILE` and add them to that file"
+            hint = "upgrade one broker first, or run `moldau cluster join --save FILE` and add these settings to FILE"
             raise CliError(problem, hint=hint)
         if security.is_audited and join_security.AUDIT_DIRECTORY not in self._own:
             self._warn(f"the other nodes keep an audit log, but this one does not: set {join_security.AUDIT_DIRECTORY}")
@@ -206,8 +206,8 @@ class JoiningNode:
             return
         if cluster_id != (own_id := state.settings["moldau.cluster.id"]):
             raise CliError(
-                f"{self._directory} belongs to another cluster ({own_id}) than {self._connection.bootstrap} "
-                f"({cluster_id})",
+                f"{self._directory} belongs to another cluster ({own_id}); {self._connection.bootstrap} is in cluster "
+                f"{cluster_id}",
                 hint="join with an empty directory, or give --join a broker of this node's cluster",
             )
 
@@ -238,9 +238,9 @@ class JoiningNode:
         removed = [name for name in state.repeated if name in state.settings and not is_set(name, self._own)]
         if removed:
             raise CliError(
-                f"this node joined with {', '.join(f'{name}={state.settings[name]}' for name in removed)}, but its "
-                "settings no longer include that",
-                hint=f'set it again; for the default, delete it from "settings" in {self._directory}/{STATE_FILE}',
+                f"this node joined with {', '.join(f'{name}={state.settings[name]}' for name in removed)}, but that "
+                "was since removed from the node's configuration",
+                hint=f'set it again, or for the default, delete it from "settings" in {self._directory}/{STATE_FILE}',
             )
 
     def _check_format_markers(self) -> None:
@@ -255,9 +255,9 @@ class JoiningNode:
         names = fnmatch.filter(self._files.list(folder), f"node-{self._own.get('node.id', '*')}")
         if markers := [os.path.abspath(f"{folder}/{name}") for name in sorted(names)]:
             raise CliError(
-                f"{self._directory} is empty: is its disk mounted? This node had data",
-                hint=f"if its disk was replaced, remove {', '.join(markers)} and start it again; a new node needs a "
-                f"{MARKER_DIRECTORY} of its own",
+                f"{self._directory} is empty, but this node had data: is its disk mounted?",
+                hint=f"if the disk was replaced, remove {', '.join(markers)} and start the node again. If this is a "
+                f"new node, give it its own {MARKER_DIRECTORY}",
             )
 
     def _without_replaced_node(
@@ -273,7 +273,7 @@ class JoiningNode:
         if former and "node.id" not in self._own:
             raise CliError(
                 f"node {former[-1]} has this address, but {self._directory} lacks its data: is its disk mounted?",
-                hint=f"if the disk is lost, add -X node.id={former[-1]}: the node then copies what other replicas have",
+                hint=f"if the disk is lost, add -X node.id={former[-1]}: the node then copies data from other replicas",
             )
         if not former or (node_id := int(self._own["node.id"])) not in former:
             return cluster
@@ -309,7 +309,7 @@ class JoiningNode:
             if name in of_cluster:
                 self._warn(f"this node's own settings override the cluster's {name}={of_cluster[name]}")
             elif join_security.is_security_setting(name):
-                self._warn(f"this node sets {name}, which the cluster did not set when the node joined")
+                self._warn(f"this node sets {name}, but the cluster did not set it when the node joined")
 
     def _is_own_registration(self, members: ClusterNodes, node_id: int) -> bool:
         """Return whether an interrupted first start of this node has registered the id."""
@@ -346,4 +346,4 @@ class JoiningNode:
                 except (LoginFailed, KafkaError) as error:
                     raise ConfigError(f"{user} cannot log in to the controllers: {error_text(error)}") from None
         if plain := sorted(name for name in borrowed if ".plain." in name):
-            self._warn(f"{user} is the only PLAIN user of this node. If others log in to it, set {', '.join(plain)}")
+            self._warn(f"{user} is the only PLAIN user of this node. To allow other users, set {', '.join(plain)}")

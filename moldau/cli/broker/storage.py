@@ -73,7 +73,7 @@ def info(output: str, **options: Any) -> int:
     "--initial-controllers",
     metavar="LIST",
     default="",
-    help="The initial voters, the same on each of them: ID@HOST:PORT:DIRECTORY_ID, separated by commas.",
+    help="The initial voters, identical on every voter: ID@HOST:PORT:DIRECTORY_ID, separated by commas.",
 )
 @click.option("--no-initial-controllers", is_flag=True, help="This node joins an existing controller quorum.")
 @pairs_option(
@@ -187,7 +187,7 @@ def _recover(node: StoppedNode, configs: NodeConfig, metadata_from: str | None, 
     click.echo("\n".join(checked_report()))
     if dry_run:
         return
-    confirm(f"Make node {node.key.id} the only voter? This cannot be undone once it has started.", yes=yes)
+    confirm(f"Make node {node.key.id} the only voter? This cannot be undone once the node has started.", yes=yes)
     if not yes:
         checked_report()  # check again: nodes may have returned while the prompt was waiting
     copy = node.recover(source, os.urandom(16))
@@ -199,8 +199,8 @@ def _rejoin(node: StoppedNode, *, dry_run: bool, yes: bool) -> None:
     node.check_rejoin()
     click.echo(
         f"Node {node.key.id} replaces its metadata, which ends at offset {node.own.end.offset}, with the cluster's.\n"
-        "Partitions that the cluster does not assign to it are renamed to *-stray. The others are truncated to match\n"
-        "their leaders, so copy them first if they may have records that the cluster has lost."
+        "Partitions that are not assigned to this node are renamed to *-stray. Its other partitions are truncated to\n"
+        "match their leaders. Back them up first if they may hold records that the cluster has lost."
     )
     if not dry_run:
         confirm(f"Let node {node.key.id} rejoin?", yes=yes)

@@ -123,7 +123,7 @@ def _outcome(status: BalancerStatus, node: int, *, was_marked: bool) -> str:
     """Return the message to print after a node's maintenance mark was set or removed."""
     if node not in status.maintenance_nodes:
         return f"the maintenance of node {node} has ended" if was_marked else f"node {node} was not marked"
-    effect = "the balancer is paused" if status.enabled else "the balancer is off, and would be paused"
+    effect = "the balancer is paused" if status.enabled else "the balancer is off; if enabled, it stays paused"
     running = f"\nrunning moves continue: {len(status.running)}" if status.running else ""
     return f"node {node} is marked: {effect} until `moldau cluster maintenance {node} --end`{running}"
 

@@ -133,4 +133,4 @@ def _warn(before: dict[int, dict[str, ConfigDescription]], names: Collection[str
             message(f"warning: no broker lists a setting {name}; check its spelling")
         for id, entry in entries.items():
             if cluster_wide and entry.source == OWN:
-                message(f"warning: broker {id} keeps its own {name}; `moldau cluster alter {id} --reset {name}`")
+                message(f"warning: broker {id} keeps its own {name}; run `moldau cluster alter {id} --reset {name}`")

@@ -135,7 +135,7 @@ def _wait_until_empty(connection: Connection, admin: Admin, node: int) -> None:
         if idle >= IDLE_LOOKS:
             names = ", ".join(f"{topic}-{index}" for topic, index in sorted(held)[:5])
             raise CliError(
-                f"node {node} still has {names}: they are new, or their reassignment was cancelled",
+                f"node {node} still has {names}: these replicas are new, or their reassignment was cancelled",
                 hint="run this command again",
             )
         if len(held) != reported:

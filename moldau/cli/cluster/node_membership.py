@@ -97,14 +97,14 @@ def join(connection: Connection, node_id: int | None, controller: str, save: cli
     try:
         security, shared = security_of_cluster(connection, members), shared_settings_of_cluster(connection, members)
     except CliError as error:
-        message(f"warning: {error}; copy them from another node")
+        message(f"warning: {error}; copy these settings from another node")
         security, shared = JoinSecurity({}, [], []), {}
     for difference in differences(shared).values():
         message(f"warning: {difference}; choose the value for the new node")
     if controller and (problem := controller_settings_problem(members)):
-        message(f"warning: {problem}; copy them from a controller")
+        message(f"warning: {problem}; copy these settings from a controller")
     if problem := listener_settings_problem(security):
-        message(f"warning: {problem}; copy them from another node")
+        message(f"warning: {problem}; copy these settings from another node")
     if problem := missing_rack_problem(members):
         message(f"warning: {problem}")
     lines = [f"{name}={_escaped(value)}" for name, value in {**settings, **agreed(shared), **security.settings}.items()]
@@ -122,7 +122,7 @@ def join(connection: Connection, node_id: int | None, controller: str, save: cli
     listeners = " ".join(f"--listener {prefix}HOST:PORT" for prefix in prefixes)
     message(f"node {node_id} can join: moldau serve -c {file} --data-dir DIR {listeners}{second}")
     if security.is_audited:
-        message(f"the other nodes keep an audit log: set {AUDIT_DIRECTORY} for this one")
+        message(f"the other nodes keep an audit log: set {AUDIT_DIRECTORY} for the new node too")
     if security.secrets:
         message(f"first fill in {', '.join(security.secrets)}")
     if stores := sorted({path for name, path in security.settings.items() if name.endswith("store.location")}):
@@ -141,7 +141,7 @@ def former_max_id(connection: Connection) -> int:
     try:
         return max(_listed_ids(connection, DEPARTED, MAX_ID), default=0)
     except MoldauError as error:
-        hint = "this needs the right DescribeConfigs on the cluster"
+        hint = "you need the right DescribeConfigs on the cluster"
         raise CliError(f"the ids of former nodes cannot be read: {error_text(error)}", hint=hint) from None
 
 
@@ -168,7 +168,7 @@ def shared_settings_of_cluster(connection: Connection, members: ClusterNodes) ->
             try:
                 sources[node] = broker_config_sources(brokers, node)
             except MoldauError as error:
-                hint = "the node must be reachable, and this needs the right DescribeConfigs on the cluster"
+                hint = "check that the node is reachable, and that you have the right DescribeConfigs on the cluster"
                 raise CliError(f"the settings of node {node} cannot be read: {error_text(error)}", hint=hint) from None
     effective = compare(comparable_configs(sources), hiding_nodes(sources))
     for static, default, per_broker, _ in sources.values():
@@ -178,9 +178,9 @@ def shared_settings_of_cluster(connection: Connection, members: ClusterNodes) ->
             # because they cannot become cluster-wide defaults.
             if name in per_broker and inherited.get(name) != value and not name.startswith(LISTENER_PREFIX):
                 raise ConfigError(
-                    f"all brokers use {name}={value}, but it was set for each broker with `moldau cluster alter ID`, "
-                    "so a new broker would not get it: reset it, or run `moldau cluster alter --default --set "
-                    f"{name}={value}`"
+                    f"all brokers use {name}={value}, but a new broker would not inherit it, because it was set per "
+                    "broker with `moldau cluster alter ID`. Reset it on each broker, or make it the default: `moldau "
+                    f"cluster alter --default --set {name}={value}`"
                 )
     different = {name: values for name, values in effective.items() if len(values) > 1}
     return compare({node: configs.static for node, configs in sources.items()}, hiding_nodes(sources)) | different
@@ -189,7 +189,7 @@ def shared_settings_of_cluster(connection: Connection, members: ClusterNodes) ->
 def controller_settings_problem(members: ClusterNodes) -> str | None:
     """Return a message if no running broker can supply the settings for a new controller, otherwise None."""
     if members.controllers.keys().isdisjoint(members.brokers.keys() - members.away):
-        return "the controllers' settings cannot be read, because none of them runs as a broker"
+        return "the controllers' settings cannot be read, because no controller also runs as a broker"
     return None
 
 
@@ -274,7 +274,7 @@ def leave(connection: Connection, node: int, rate: int | None, yes: bool) -> Non
     stays_voter = not ends_itself and settings.get(AUTO_JOIN) == "true"
     if node in voters:
         if problem := static_quorum_problem(members.levels):
-            raise CliError(problem, hint=f"upgrade, and {AGAIN}; with Moldau's controllers, a majority is enough")
+            raise CliError(problem, hint=f"upgrade, and {AGAIN}; on Moldau, only a majority of controllers must be up")
         _check_voter_removal(state, node, stays_voter=stays_voter)
     if node in running and (ends_itself or node in voters) and sys.stdin.isatty():
         # Ask only on a terminal. Earlier releases needed no --yes for a node without partitions, and existing scripts
@@ -315,7 +315,7 @@ def leave(connection: Connection, node: int, rate: int | None, yes: bool) -> Non
     if ends_itself:
         outlook = "it shuts down by itself"
     elif is_recorded and node in members.brokers and _rejects_return(connection, node):
-        outlook = "it stays out if it is started"
+        outlook = "the cluster will reject it if it is started again"
     else:
         outlook = "keep it stopped, or it may join again"
     message(f"node {node} has left the cluster: {outlook}")
@@ -328,12 +328,12 @@ def _check_voter_removal(state: QuorumInfo, node: int, *, stays_voter: bool = Fa
     """
     others = {voter.id for voter in state.voters} - {node}
     if not others:
-        hint = "`moldau serve --join` with a CONTROLLER listener adds another one"
+        hint = "first add another controller: run `moldau serve --join` with a CONTROLLER listener"
         raise CliError(f"node {node} is the only controller", hint=hint)
     if len(others) == 1 and stays_voter:
         raise CliError(
-            f"with only two controllers, the other one would lose its majority when node {node} stops",
-            hint=f"add a third one, or restart node {node} with -X {AUTO_JOIN}=false first",
+            f"there are only two controllers, so the quorum would lose its majority when node {node} stops",
+            hint=f"add a third controller, or restart node {node} with -X {AUTO_JOIN}=false first",
         )
     down = sorted(others.intersection(state.silent_voters))
     if 2 * len(down) >= len(others):
@@ -384,7 +384,7 @@ def _request_departure(connection: Connection, node: int) -> bool:
         _announce_departure(connection, node)
     except Unreachable as error:
         problem = f"node {node} has been drained, but cannot be told to leave: {error_text(error)}"
-        raise CliError(problem, hint=f"{AGAIN}; it also removes a node that is down") from None
+        raise CliError(problem, hint=f"{AGAIN}; the command also works if the node is down") from None
     except KafkaError as error:
         if error.code != ErrorCode.INVALID_CONFIG:
             raise
@@ -403,7 +403,7 @@ def _announce_departure(connection: Connection, node: int) -> None:
             return any(entry.value == now_ms for entry in describe_broker_configs(brokers, node, [LEAVE_REQUESTED]))
 
         if not read_until(knows, bool, connection.timeout_s):
-            raise CliError(f"node {node} does not follow the metadata", code=Exit.TIMEOUT, hint=AGAIN)
+            raise CliError(f"node {node} did not see the request to leave in time", code=Exit.TIMEOUT, hint=AGAIN)
 
 
 def _remove_voter(connection: Connection, node: int) -> bool:
@@ -466,7 +466,7 @@ def _unregister(connection: Connection, node: int) -> None:
         if error.code != ErrorCode.POLICY_VIOLATION:
             raise
         raise CliError(
-            f"node {node} stays registered, because it has replicas that are new, or that ACLs hide from you",
+            f"node {node} stays registered, because it still has replicas; they are new, or ACLs hide them from you",
             hint=f"{AGAIN}, as a user with the right Describe on all topics",
         ) from None
     if node in read_until(lambda: nodes(connection).brokers, lambda known: node not in known, connection.timeout_s):
@@ -511,7 +511,7 @@ def _warn_about_cordon(connection: Connection, node: int, running: set[int]) -> 
     leader = quorum(connection).leader
     if leader in running and LEAVE_REQUESTED not in _settings_of(Admin(connection), leader):
         message(
-            f"warning: a later node {node} may be cordoned; once it runs, undo that with "
+            f"warning: a future node with id {node} may be cordoned, and get no new partitions; once it runs, use "
             f"`moldau cluster alter {node} --reset cordoned.log.dirs`"
         )
 

@@ -75,7 +75,7 @@ def throttle(connection: Connection, rate: str) -> None:
     moves = _operators_moves(connection, lambda _: True)
     if not moves:
         hint = "`moldau reassign apply --throttle RATE` starts moves with a throttle"
-        raise CliError("no partition is being copied for an operator's reassignment", code=Exit.NOT_FOUND, hint=hint)
+        raise CliError("no manual reassignment is copying a partition", code=Exit.NOT_FOUND, hint=hint)
     _set(connection, moves, limit)
     message(HINT_WAIT)
 
@@ -118,8 +118,8 @@ def _operators_moves(
     manual = [move for move in moves if (move.topic, move.partition) not in copies]
     if len(manual) < len(moves):
         message(
-            f"warning: {len(moves) - len(manual)} moves are the balancer's and keep their rate; "
-            f"`moldau cluster alter --default --set {THROTTLE}=BYTES` changes it"
+            f"warning: {len(moves) - len(manual)} moves were started by the balancer and keep their rate; to change "
+            f"that rate, run `moldau cluster alter --default --set {THROTTLE}=BYTES`"
         )
     return manual
 

@@ -29,8 +29,8 @@ def check_data_dir(path: str) -> None:
     is_list = len(entries) > 1 and all(os.path.isabs(entry) or os.path.isdir(entry) for entry in entries)
     if not is_list and not any(os.path.exists(os.path.join(entry, "meta.properties")) for entry in entries):
         raise ConfigError(
-            f"the data directory {path} has a comma, where the broker would split it: "
-            "choose a path without one, or list several directories in the setting log.dirs"
+            f"the data directory {path} has a comma, so the broker would read it as several paths: choose a path "
+            "without a comma, or list several directories in the setting log.dirs"
         )
 
 

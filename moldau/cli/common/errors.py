@@ -105,7 +105,7 @@ _HINT_AUTHORIZER = (
     "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 )
 _HINT_PARTITIONS = "`moldau topic describe NAME` shows its partitions, and which of them have no leader"
-_HINT_STOP_MEMBERS = "stop its consumers first; `moldau up --without streams.NAME` runs a platform without a program"
+_HINT_STOP_MEMBERS = "stop the group's consumers first; `moldau up --without streams.NAME` leaves out a stream program"
 _HINT_LIST = "`moldau topic list` and `moldau group list` show what exists"
 
 # The exit code and hint of each exception class. A subclass comes before its base class.
@@ -184,11 +184,9 @@ def _from_kafka(code: int, text: str) -> CliError:
     exit_code, hint = _BY_CODE.get(code, (Exit.ERROR, None))
     # Replace librdkafka's advice to recompile. GSSAPI is its default, so usually sasl.mechanism is just missing.
     if "No provider for SASL mechanism GSSAPI" in text:
-        text = "sasl.mechanism is not set, or is GSSAPI, which this build of confluent-kafka lacks"
+        text = "sasl.mechanism is not set or is GSSAPI, but this build of confluent-kafka does not support GSSAPI"
         hint = _HINT_CREDENTIALS
     elif setting := re.search(r"(ssl\.\w+\.location) failed: .*(BIO|system) lib", text):
         text = f"the file of {setting[1]} cannot be read"
-        hint = (
-            "a relative path starts in the current folder, not in the folder of the settings file; use an absolute path"
-        )
+        hint = "paths are relative to the current folder, not to the settings file; use an absolute path"
     return CliError(text, code=exit_code, hint=hint)

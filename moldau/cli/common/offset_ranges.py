@@ -25,7 +25,7 @@ def offset_ranges_of(
         require_offsets(keys, starts, ends)
     except OffsetsUnknown as error:
         raise CliError(
-            str(error), hint="start the brokers that host them, or select the other partitions with TOPIC:0,1"
+            str(error), hint="start the brokers of these partitions, or select other partitions with TOPIC:0,1"
         ) from None
     return starts, ends
 

@@ -155,7 +155,7 @@ def connection_options_without_x(command: Callable[..., Any], *, finds_platform:
         if chosen != Profile() and not profile and os.path.isfile(DEFAULT_FILE):
             message(
                 f"note: this command uses the current profile ({connection.bootstrap}), not {DEFAULT_FILE}; "
-                "`moldau profile use --none` changes that"
+                "`moldau profile use --none` turns the profile off"
             )
         warn_of_overridden_profile("bootstrap", "MOLDAU_BOOTSTRAP", chosen.bootstrap)
         if finds_platform:

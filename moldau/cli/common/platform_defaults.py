@@ -179,7 +179,7 @@ def connect_to(platform: RunningPlatform, own: Connection, *, lends_login: bool 
         client = without_login(client, own.settings)
     elif not lends_login or _knows_other_address(platform, own.settings):
         if any(key.startswith(("sasl.", "ssl.key")) for key in client):
-            remark = ", without its login, which could reach another address; pass one with --command-config FILE"
+            remark = ", without its login (it could leak to another address); log in with --command-config FILE"
         client = without_login(client, own.settings)
     else:
         follow_inherited_settings(client, platform.pem_files)
@@ -247,13 +247,11 @@ def _warn_of_stopped_broker() -> None:
     file = find_platform(Path.cwd())
     is_remote = isinstance(file, RunningPlatform) and "broker" not in file.addresses
     if is_remote or (isinstance(file, Path) and _cluster_options(file)):
-        message(
-            "warning: this backup may NOT contain this platform's data; back up the nodes of the cluster that it uses"
-        )
+        message("warning: this backup may NOT contain this platform's data; back up the nodes of its external cluster")
     elif isinstance(file, Path) and "broker" in (document := read_document(file)):
         data = ""
         with suppress(ConfigError):
             broker = parse_platform(file.name, {"broker": document["broker"]}, (), os.environ).sections[0].values
             data = os.path.relpath(file.parent / os.path.expanduser(broker.get("data", "data")))
-        hint = f"to save it, pass --data-dir {shlex.quote(data) if os.path.isdir(data) else 'DIR'}"
+        hint = f"to back up that data, pass --data-dir {shlex.quote(data) if os.path.isdir(data) else 'DIR'}"
         message(f"warning: this backup will NOT contain the data of {os.path.relpath(file)}; {hint}")

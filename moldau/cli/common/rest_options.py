@@ -91,7 +91,7 @@ def rest_target(login: RestLogin, section: str, default_url: str) -> tuple[str, 
     if platform is None or section not in platform.addresses:
         if is_chosen:
             message(
-                f"note: this command uses {default_url}, which may serve another cluster; --{section} URL changes it"
+                f"note: this command uses {default_url}, which may serve another cluster; override with --{section} URL"
             )
         return default_url, settings
     url = platform.addresses[section]

@@ -33,7 +33,7 @@ _ADVICE = {
     **dict.fromkeys(("stop", "down"), "Stop `moldau up` with Ctrl-C in its terminal, or with SIGTERM."),
     "restart": "Stop `moldau up` with Ctrl-C, and start it again. For a connector, use `moldau connector restart`.",
     **dict.fromkeys(("up -d", "up --detach"), "`moldau up` runs in the foreground. Use a second terminal, or systemd."),
-    **dict.fromkeys(("-b", "--bootstrap", "--profile"), "Put it after the command."),
+    **dict.fromkeys(("-b", "--bootstrap", "--profile"), "Put this option after the command."),
     "logs": "The output of each part of a platform is in .moldau/logs.",
 }
 

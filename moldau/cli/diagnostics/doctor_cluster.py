@@ -143,7 +143,7 @@ def addresses(
         what = f"broker {broker.id} at {broker.host}:{broker.port}"
         problem = (dial or connect)(broker.host, broker.port, timeout_s)
         if problem:
-            hint = "clients use this address after bootstrap: set advertised.listeners to one that they can reach"
+            hint = "clients use this address after bootstrap: set advertised.listeners to an address they can reach"
             yield CheckResult("advertised", CheckStatus.FAIL, f"{what}: {problem}", hint)
         elif problem := tls_problem(settings or {}, (broker.host, broker.port), timeout_s):
             hint = (
@@ -152,7 +152,7 @@ def addresses(
             )
             yield CheckResult("advertised", CheckStatus.FAIL, f"{what}: {problem}", hint)
         elif is_local(broker.host) and not asked_here:
-            hint = "the broker is on another machine, so clients here reach something else at this address"
+            hint = "the broker is on another machine, but this address points clients to their own machine"
             yield CheckResult("advertised", CheckStatus.WARN, f"{what}: a loopback address", hint)
         else:
             yield CheckResult("advertised", CheckStatus.OK, what)
@@ -178,7 +178,7 @@ def partitions(
     behind = [f"{name}-{part.id}" for name, part in every if _lagging(name, part, copies)]
     if leaderless:
         stuck = [(name, part.id) for name, part in every if part.leader < 0 and not running.isdisjoint(part.replicas)]
-        hint = "start the brokers that host them"
+        hint = "start the brokers that host these partitions"
         if stuck:
             hint = unclean_election_hint(*stuck[0]) if len(stuck) == 1 else unclean_election_hint()
         yield CheckResult("partitions", CheckStatus.FAIL, f"without a leader: {some_of(sorted(leaderless))}", hint)
@@ -193,7 +193,7 @@ def partitions(
         fewest = min((len(part.replicas) for part in topics[name].partitions.values()), default=REPLICAS_WANTED)
         yield check_result(
             "replication",
-            f"{name} has {fewest} replicas on {brokers} brokers",
+            f"{name} has {fewest} replicas, but the cluster has {brokers} brokers",
             None if fewest >= REPLICAS_WANTED else CheckStatus.WARN,
             f"one broker failure can stop {groups}: run `moldau reassign plan --topic {name} --replication-factor "
             f"{REPLICAS_WANTED}`, or turn Moldau's balancer on with {ENABLE}",
@@ -207,10 +207,10 @@ def single_replicas(topics: Any, brokers: int) -> Iterator[CheckResult]:
     ]
     if single and brokers > 1:
         hint = (
-            "they go offline with their broker and are lost with its disk: add replicas with "
+            "one broker failure takes their partitions offline, and one disk failure loses data: add replicas with "
             f"`moldau reassign plan --topic NAME --replication-factor {min(brokers, REPLICAS_WANTED)}`"
         )
-        summary = f"topics with one replica on {brokers} brokers: {some_of(sorted(single))}"
+        summary = f"topics with one replica in a cluster of {brokers} brokers: {some_of(sorted(single))}"
         yield CheckResult("replication", CheckStatus.WARN, summary, hint)
 
 
@@ -218,8 +218,8 @@ def damage(replicas: Sequence[DamagedReplica]) -> Iterator[CheckResult]:
     """Yield a failed check if any replica has a damaged or missing segment."""
     if replicas:
         hint = (
-            "a broker copies the partition again once another replica is in sync; if there is none, stop the broker "
-            "and run `moldau log repair`: it rebuilds indexes without loss, and drops damaged records"
+            "the broker copies the partition again once another replica is in sync. Without another replica, stop "
+            "the broker and run `moldau log repair` to rebuild indexes (without loss) and drop damaged records"
         )
         yield CheckResult("damaged replicas", CheckStatus.FAIL, some_of(sorted(map(str, replicas))), hint)
 
@@ -277,7 +277,7 @@ def log_dirs(connection: Connection) -> CheckResult:
         # Warn about every fenced broker, even one with free space: its own threshold for a full disk may be higher than
         # the threshold of this check.
         states = [f"broker {id} is fenced, {_free_space(of_broker)}" for id, of_broker in sorted(fenced.items())]
-        hint = "it is stopped, starting, or short of disk space: see its log, or remove it with `moldau cluster leave`"
+        hint = "the broker is down, starting or low on space: see its log, or remove it with `moldau cluster leave`"
         return CheckResult(check, CheckStatus.WARN, "; ".join(states), hint)
     return CheckResult(check, CheckStatus.OK, f"{len(directories)}, all with free space")
 
@@ -308,11 +308,11 @@ def voters(replicas: Sequence[QuorumNodeInfo]) -> Iterator[CheckResult]:
     spare = max(0, (len(members) - 1) // 2 - len(silent))
     text = f"{len(members)} voters, of which {spare or 'none'} may {'still ' if silent else ''}fail"
     if silent:
-        hint = "start it, or remove it with `moldau cluster leave`"
+        hint = "start that voter, or remove it with `moldau cluster leave`"
         yield CheckResult("quorum", CheckStatus.WARN, f"{text}: voter {', '.join(silent)} does not fetch", hint)
     else:
         hint = (
-            "the failure of either stops the cluster: add a third with "
+            "the cluster stops if either voter fails: add a third voter with "
             "`moldau serve --join BROKER --listener HOST:PORT --listener CONTROLLER://HOST:PORT`"
         )
         yield check_result("quorum", text, None if spare else CheckStatus.WARN, hint)
@@ -373,7 +373,7 @@ def _produce_and_consume(connection: Connection, topic: str) -> Iterator[CheckRe
         reason = failures[0].str() if failures else "no response in time"
         yield CheckResult("produce", CheckStatus.FAIL, reason, "the broker's log may say more")
         return
-    yield CheckResult("produce", CheckStatus.OK, f"acknowledged by all after {stored_ms - sent_ms:.1f} ms")
+    yield CheckResult("produce", CheckStatus.OK, f"acknowledged with acks=all after {stored_ms - sent_ms:.1f} ms")
     with closing(connection.consumer({"group.id": topic, "enable.auto.commit": False})) as consumer:
         consumer.assign([TopicPartition(topic, 0, 0)])
         message = consumer.poll(connection.timeout_s)

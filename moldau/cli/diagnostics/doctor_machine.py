@@ -101,7 +101,7 @@ def checksums() -> CheckResult:
         "checksums",
         f"CRC-32C in {kind or 'an unknown form'}",
         None if kind == "c" else CheckStatus.FAIL,
-        "without its C extension every record costs milliseconds: pip install --force-reinstall google-crc32c",
+        "checksums take milliseconds per record without the C extension: pip install --force-reinstall google-crc32c",
     )
 
 
@@ -224,12 +224,12 @@ def syncs(place: Path, took_ms: float) -> CheckResult:
     summary = f"{took_ms:.2f} ms for a synced append at {place}"
     if took_ms < SYNC_UNREAL_MS:
         return CheckResult(
-            "sync", CheckStatus.WARN, summary, "too fast for a disk: it may be in memory or ignore fsync"
+            "sync", CheckStatus.WARN, summary, "too fast for a disk: the storage may be in memory or ignore fsync"
         )
     problem = CheckStatus.FAIL if took_ms > SYNC_BAD_MS else CheckStatus.WARN if took_ms > SYNC_SLOW_MS else None
     hint = (
-        "acks=all waits for each sync: use a better disk, or moldau.durability=page-cache, which is Kafka's own "
-        "behaviour"
+        "acks=all waits for each sync: use a faster disk, or set moldau.durability=page-cache to acknowledge before "
+        "the sync, as Kafka does"
     )
     return check_result("sync", summary, problem, hint)
 

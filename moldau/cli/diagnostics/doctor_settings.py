@@ -57,7 +57,7 @@ def controllers_without_vote(static: Mapping[int, Mapping[str, str]], voters: Co
     controllers = [node for node, settings in static.items() if "controller" in settings.get("process.roles", "")]
     for node in sorted(set(controllers).difference(voters)):
         summary = f"node {node} has the controller role, but is not a voter"
-        hint = "it cannot replace a failed controller: restart it with controller.quorum.auto.join.enable=true"
+        hint = "the node cannot replace a failed controller: restart it with controller.quorum.auto.join.enable=true"
         yield CheckResult("quorum", CheckStatus.WARN, summary, hint)
 
 
@@ -72,7 +72,7 @@ def settings_results(static: Mapping[int, Mapping[str, str]], hiding: Collection
     results = [*(CheckResult(CHECK, CheckStatus.WARN, text, HINT) for text in different), *_missing_listeners(static)]
     results = results or [CheckResult(CHECK, CheckStatus.OK, f"the same on {len(static)} brokers")]
     if hiding:
-        summary = f"listener.name.* of node {', '.join(map(str, hiding))}: an earlier release does not reveal them"
+        summary = f"listener.name.* of node {', '.join(map(str, hiding))}: an earlier release hides these settings"
         results.append(CheckResult(CHECK, CheckStatus.SKIPPED, summary))
     return results
 
@@ -83,5 +83,5 @@ def _missing_listeners(static: Mapping[int, Mapping[str, str]]) -> Iterator[Chec
     listeners = {node: broker_listeners(settings) for node, settings in sorted(static.items())}
     for name in sorted({name for names in listeners.values() for name in names}):
         if lacking := [str(node) for node, names in listeners.items() if name not in names]:
-            hint = "clients of that listener cannot use the partitions that the node leads: add it to `listeners`"
+            hint = "that listener's clients cannot use partitions led by this node: add the listener to `listeners`"
             yield CheckResult(CHECK, CheckStatus.WARN, f"node {', '.join(lacking)} lacks the listener {name}", hint)

@@ -13,13 +13,13 @@ from moldau.client.pipeline.model import Health, PartHealth, PipelineGraph, Pipe
 from moldau.core.base.prometheus import Gauges, Sample, gauge
 
 STATE = gauge("moldau_part_health", "1 for the part's current state, and 0 for the others.", ("kind", "part", "state"))
-SINCE = gauge("moldau_part_health_since_seconds", "The Unix time at which that state began.", ("kind", "part"))
+SINCE = gauge("moldau_part_health_since_seconds", "The Unix time when the current state began.", ("kind", "part"))
 PROBLEM = gauge(
     "moldau_part_problem",
-    "1 for a blocked or degraded part. `text` has the reason, and on request the last error.",
+    "1 for a blocked or degraded part. `text` holds the reason, and optionally the last error.",
     ("kind", "part", "text"),
 )
-DEAD_LETTERS = gauge("moldau_part_dead_letters", "Its dead letters that no group has read.", ("kind", "part"))
+DEAD_LETTERS = gauge("moldau_part_dead_letters", "The part's dead letters that no group read.", ("kind", "part"))
 
 _INTERVAL_S = 5.0
 _IDLE_FACTOR = 5  # after a slow sample, pause this many times as long as it took, to limit the load

@@ -79,8 +79,8 @@ class LogOutput:
                 lines, self._lines = self._lines, deque()
                 if self._skipped:
                     lines.append(
-                        f"{self._skipped} lines were skipped here, because the output was read too slowly; the log "
-                        "files have them"
+                        f"{self._skipped} lines were skipped here, because the output was read too slowly; see the "
+                        "log files for these lines"
                     )
                     self._skipped = 0
             if not lines:

@@ -81,8 +81,8 @@ async def _run_programs(supervisor: PlatformSupervisor) -> None:
         if runs[name] > supervisor.platform.file.config.once_runs_max:
             raise CliError(
                 f"{name} still has new input after {runs[name] - 1} runs",
-                hint="a cycle of programs, or another producer, keeps writing to its input; once.runs.max in [up] "
-                "allows more",
+                hint="another producer, or a cycle of programs, keeps writing to its input; to allow more runs, raise "
+                "once.runs.max in [up]",
             )
         done = [program for program in order if program not in due]
         loops = {topic for program in done for topic in programs[program].inputs} & set(programs[name].outputs)
@@ -118,7 +118,7 @@ async def _run_subscriptions(supervisor: PlatformSupervisor) -> None:
         if began_at == before:
             return
     supervisor.note(
-        "warning: subscriptions may have new events left for the next run; once.runs.max in [up] is reached"
+        "warning: the subscriptions reached once.runs.max in [up], so new events may be left for the next run"
     )
 
 
@@ -163,4 +163,4 @@ async def _wait_for_input(supervisor: PlatformSupervisor, part: SupervisedPart, 
         for topic in await asyncio.to_thread(
             wait_for_transactions, supervisor.platform.connection, part.checked.inputs
         ):
-            supervisor.note(f"warning: {topic} has an open transaction; {part.spec.name} stops before its records")
+            supervisor.note(f"warning: {topic} has an open transaction; {part.spec.name} cannot read past its start")

@@ -69,7 +69,7 @@ class SupervisorConfig:
         "restart.delay.max.ms", 30_000, at_least=1, doc="The longest wait between restarts."
     )
     once_runs_max: int = option(
-        "once.runs.max", 20, at_least=1, doc="The most times that --once runs a program that keeps getting new input."
+        "once.runs.max", 20, at_least=1, doc="How often, at most, --once runs a program that keeps getting new input."
     )
     health_timeout_ms: int = option(
         "health.timeout.ms",
@@ -80,7 +80,7 @@ class SupervisorConfig:
     )
     metrics_listener: str = option("metrics.listener", "", doc="HOST:PORT for `/metrics`, with each part's health.")
     metrics_errors: bool = option(
-        "metrics.errors", False, doc="Whether these metrics have each part's last error, which may quote a record."
+        "metrics.errors", False, doc="Whether metrics include each part's last error, which may quote a record."
     )
     log_file_bytes: int = option(
         "log.file.bytes", 8 << 20, at_least=1024, doc="The size at which a part's log file is rotated."
@@ -159,7 +159,7 @@ def parse_platform(
         raise InvalidPlatform(name, "connectors", "connectors need a worker: add the section [connect]")
     for connector, settings in connectors.items():
         if settings.setdefault("name", connector) != connector:
-            raise InvalidPlatform(name, f"connectors.{connector}.name", "it differs from the section's name; remove it")
+            raise InvalidPlatform(name, f"connectors.{connector}.name", "differs from the section's name; remove it")
     resources = DeclaredState()
     native_format.declare({key: tables[key] for key in _RESOURCES if key in tables}, name, resources)
     state = Path(os.path.expanduser(text_of(tables.get("state", ".moldau"), f"{name}: state"))).absolute()
@@ -267,7 +267,7 @@ def _bootstrap(name: str, tables: dict[str, Any]) -> str:
     if not servers:
         if "broker" not in tables:
             raise InvalidPlatform(
-                name, "broker", 'add [broker] to start one, or bootstrap = "HOST:PORT" to use a cluster that exists'
+                name, "broker", 'add [broker] to start a broker, or bootstrap = "HOST:PORT" to use an existing cluster'
             )
         return ""
     try:
@@ -303,13 +303,13 @@ def _named_section(name: str, kind: PartKind, part: str, content: Mapping[str, A
     """Validate a section of the form [KIND.NAME], and return it as a PartSection."""
     section = f"{kind}.{part}"
     if not _PART_NAME.fullmatch(part):
-        raise InvalidPlatform(name, section, "a name has up to 100 letters, digits, dots, _ and -")
+        raise InvalidPlatform(name, section, "the name must consist of up to 100 letters, digits, dots, _ and -")
     if kind is PartKind.SERVICES:
         return _service(name, section, content)
     values = texts(content, f"{name}: {section}")
     if kind is PartKind.STREAMS and "sql" in values:
         if "app" in values:
-            raise InvalidPlatform(name, f"{section}.sql", "a section has either app or sql; give each its own section")
+            raise InvalidPlatform(name, f"{section}.sql", "a section cannot have both app and sql; use two sections")
         if not is_sql_file(values["sql"]):
             raise InvalidPlatform(name, f"{section}.sql", 'must name a .sql file; an example is sql = "shop.sql"')
         return PartSection(kind, section, values)

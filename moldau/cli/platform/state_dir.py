@@ -28,7 +28,7 @@ from moldau.cli.common.errors import CliError
 STATUS = "status"
 
 _LOCK_WAIT_S = 3.0  # how long to wait for the lock, which the children of a killed `up` may still hold
-_HINT = 'the key state = "DIRECTORY" at the top of the file selects another directory'
+_HINT = 'to use another directory, set state = "DIRECTORY" at the top of the platform file'
 
 
 def append_log(path: Path, lines: Sequence[str], max_bytes: int) -> None:

@@ -52,7 +52,7 @@ def status(file: Path | None, strict: bool, timeout_s: float, output: str) -> in
     report = None if platform is None else ask(platform.socket_path, STATUS, timeout_s)
     if platform is None or report is None:
         command = shlex.join(["moldau", "up", *([str(file)] if file else [])])
-        hint = f"`{command}` starts it; a platform that another user or Moldau 0.3 has started is not shown"
+        hint = f"`{command}` starts the platform. Platforms started by another user or by Moldau 0.3 are not shown"
         raise CliError(f"no platform is running from {file or 'this folder'}", hint=hint, code=Exit.TIMEOUT)
     message(f"using {platform.name}: broker {report['bootstrap']}")
     if output in ("ndjson", "name"):

@@ -78,12 +78,12 @@ def name_conflicts(parts: Iterable[tuple[PartSpec, CheckResult]]) -> Iterator[st
         if "sql" in spec.values:
             yield (
                 f"{spec.name}.sql: the program of {owner.name} is also named {checked.application}; "
-                "the file's name is the program's consumer group, so rename the file"
+                "rename the file, because its name is used as the program's consumer group"
             )
         else:
             yield (
-                f"{spec.name}.app: {owner.name} also has App({checked.application!r}); the name is a program's "
-                "consumer group, so give each program its own name"
+                f"{spec.name}.app: {owner.name} also has App({checked.application!r}); give each program its own "
+                "name, because the name is used as its consumer group"
             )
 
 

@@ -101,7 +101,7 @@ class PlatformWatcher:
         supervisor = self._supervisor
         platform = self._load()
         if platform.file.state != supervisor.platform.file.state:
-            raise CliError(f"{platform.file.name}: state: it cannot change while the platform runs")
+            raise CliError(f"{platform.file.name}: state: this key cannot change while the platform runs")
         _remove_bytecode(self._unapplied)
         old = supervisor.parts
         specs = {name: self._without_used_option(spec) for name, spec in platform.specs.items()}

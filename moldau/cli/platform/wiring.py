@@ -196,7 +196,7 @@ class _Wiring:
         if scheme not in ("", "http", "https"):
             raise InvalidPlatform(self._file.name, key, f"{text!r} is not HOST:PORT")
         if scheme == "https" and "certificate" not in values:
-            raise InvalidPlatform(self._file.name, key, "https needs the key certificate, a PEM file")
+            raise InvalidPlatform(self._file.name, key, "https needs a PEM file: set `certificate` to its path")
         is_tls = "certificate" in values
         # With TLS, the URL must have a host name from the certificate, so prefer the section's key `name`.
         name = next(iter(split_list(values.get("name", ""))), "") if is_tls else ""
@@ -208,7 +208,7 @@ class _Wiring:
         scheme, host, port = self._parse(key, text or "0")
         other, other_host = self._owners.get(port, ("", ""))
         if other and (host == other_host or any(reachable_host(name) != name for name in (host, other_host))):
-            raise InvalidPlatform(self._file.name, key, f"{other} has port {port} too")
+            raise InvalidPlatform(self._file.name, key, f"{other} already uses port {port}")
         try:
             preferred = 0 if self._is_named(default) else default
             chosen = self._ports.reserve(owner, host, port if text else None, preferred, following)

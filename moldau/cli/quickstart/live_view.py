@@ -71,7 +71,7 @@ class LiveView:
         if left_out := len(pipeline.left_out):
             files = "1 file" if left_out == 1 else f"{left_out} files"
             lines.append(Text(f"{files} left out: compressed, binary or unreadable", style="dim"))
-        lines.append(Text("Lines in the source's latest minute / in all runs:", style="dim"))
+        lines.append(Text("Line counts (each source's latest minute / total of all runs):", style="dim"))
         return Panel(Group(*lines), title="Moldau quickstart", title_align="left")
 
 

@@ -183,7 +183,7 @@ class LogPipeline:
             self._commits.check(task.records + pending, pending, waiting=self._once or task.stopping.is_requested)
         except KafkaException:
             raise CliError(
-                f"{self._connection.bootstrap} commits no more lines; the next run reads the uncommitted lines again",
+                f"commits to {self._connection.bootstrap} have stalled; the next run reads the uncommitted lines again",
                 hint="the cluster must be available and support transactions",
                 code=Exit.TIMEOUT,
             ) from None

@@ -203,7 +203,7 @@ def _schema(client: RegistryClient, topic: str, subject: str, which: str, kind: 
     try:
         kind = schema_type_of(which, kind)
     except CliError as error:
-        error.hint = "--value-format or --key-format gives the type: avro, protobuf or json-schema"
+        error.hint = "set the schema type with --value-format or --key-format: avro, protobuf or json-schema"
         raise
     try:
         return client.schema(client.register(subject, text, kind), topic=topic)

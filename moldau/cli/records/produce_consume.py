@@ -43,12 +43,12 @@ key_format_option = click.option("--key-format", type=_FORMAT, metavar="NAME", h
 # How long to wait for in-flight records after Ctrl-C or an error.
 _ABORT_FLUSH_S = 0.4
 _CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
-_NO_FILTER = "it would take records from the other members without printing them"
+_NO_FILTER = "records that the filter skips would be consumed, and the group's other members would never get them"
 # The options of `consume` that share groups do not have, with the reason.
 _NOT_SHARED = {
-    "group": "a consumer is a member of one group",
-    "start": "the group decides where to start; `moldau group reset NAME --share` moves it",
-    "stop": "a queue has no end, because records can return to it; use -n or Ctrl-C",
+    "group": "a consumer can join only one group",
+    "start": "the group decides where to start; change its start offset with `moldau group reset NAME --share`",
+    "stop": "a queue has no end, because records can be delivered again; use -n or Ctrl-C",
     "partitions": "the group assigns the partitions",
     "keys": _NO_FILTER,
     "values": _NO_FILTER,
@@ -170,7 +170,7 @@ def produce(
     "--filter-header",
     "headers",
     metavar="NAME=GLOB",
-    help="Only records with a matching header. Repeated filters of one kind are alternatives; -n counts matches.",
+    help="Only records with a matching header. Filters of one kind combine with OR; -n counts matches.",
 )
 @value_format_option
 @key_format_option
@@ -233,9 +233,9 @@ def consume(
         raise CliError("give --format or --output, not both", code=Exit.USAGE)
     if sys.__stdout__ is None and (share_group is not None or options["group"] is not None):
         raise CliError(
-            "standard output is closed, so the group would finish records that were never printed",
+            "standard output is closed, so the group would mark records as consumed without printing them",
             code=Exit.USAGE,
-            hint="redirect it to a file, or to /dev/null to discard the records",
+            hint="redirect the output to a file, or to /dev/null to discard the records",
         )
     sink = _sink(output, form)
     reader: CliConsumer | CliShareConsumer

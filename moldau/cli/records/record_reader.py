@@ -310,7 +310,7 @@ class CliConsumer:
             raise CliError(
                 f"partition {partition} of topic {topic} has no leader: the brokers that host it are down",
                 code=Exit.TIMEOUT,
-                hint="start them, or read other partitions with -p; `moldau cluster health` lists all without a leader",
+                hint="start those brokers, or read other partitions with -p; see `moldau cluster health` for details",
             )
 
     def _starts(self, bounds: Mapping[Key, tuple[int, int]]) -> dict[Key, int]:

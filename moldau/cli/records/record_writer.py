@@ -296,8 +296,8 @@ class CliProducer:
             message(left)
         if self._restore is not None and self.records:
             message(
-                f"warning: the restore is incomplete, and topic {self._topic} may have some of its records. To avoid "
-                "duplicates, repeat the restore only into a new or empty topic"
+                f"warning: the restore is incomplete, but topic {self._topic} may already hold some restored records. "
+                "To avoid duplicates, repeat the restore only into a new or empty topic"
             )
 
     def unacknowledged_warning(self) -> str:
@@ -359,7 +359,7 @@ class CliProducer:
         deadline = time.monotonic() + timeout_s
         while len(self._producer.list_topics(self._topic, timeout=timeout_s).topics[self._topic].partitions) < count:
             if time.monotonic() > deadline:
-                raise KafkaException(KafkaError(KafkaError._TIMED_OUT, f"topic {self._topic} lacks new partitions"))
+                raise KafkaException(KafkaError(KafkaError._TIMED_OUT, f"new partitions of {self._topic} are missing"))
             self._producer.poll(_WAIT_S)
 
     def _check_topic(self) -> None:

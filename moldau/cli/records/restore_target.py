@@ -60,7 +60,7 @@ def origin_of(item: Mapping[str, Any]) -> RecordOrigin | None:
     configs, replicas = dict(restore.get("configs", {})), int(restore.get("replicas", 0))
     origin = RecordOrigin(item["partition"], item["timestamp"], restore["partitions"], configs, replicas)
     if any(type(number) is not int for number in origin[:3]) or not 0 <= origin.partition < origin.partitions:
-        raise ValueError("not a partition and a timestamp")
+        raise ValueError("the partition or the timestamp is invalid")
     return origin
 
 
@@ -124,7 +124,7 @@ class RestoreTarget:
         if "moldau.append.condition" in first.configs:
             message(
                 f"warning: {topic} is an event store. Its subscriptions and process managers cannot resume on a "
-                "restored topic: they can only handle all events again, which repeats their commands and other "
+                "restored topic. They must handle all events again, and will repeat their commands and other "
                 "effects. To avoid that, restore the whole node with `moldau restore`"
             )
         self._keeps_partitions = self.partitions >= first.partitions
@@ -132,7 +132,7 @@ class RestoreTarget:
             effect = (
                 "records keep their partitions, but new records of a key may go to another partition"
                 if self._keeps_partitions
-                else "records are partitioned by key, not as they were"
+                else "records are partitioned by key, and may not keep their original partitions"
             )
             message(
                 f"warning: topic {topic} has {self.partitions} partitions, and the backed-up one had "
@@ -185,7 +185,7 @@ class RestoreTarget:
             self._cluster.alter_topic(self._topic, self._last_configs, (), validate_only=False)
         except (KafkaException, MoldauError) as error:
             settings = " ".join(f"-X {name}={value}" for name, value in self._last_configs.items())
-            message(f"warning: cannot finish with `moldau topic alter {self._topic} {settings}`: {error_text(error)}")
+            message(f"warning: the final `moldau topic alter {self._topic} {settings}` failed: {error_text(error)}")
 
     def _has_records(self) -> bool:
         partitions = [(self._topic, partition) for partition in range(self.partitions)]

@@ -90,7 +90,7 @@ class CliShareConsumer:
 
     def __exit__(self, *_: object) -> None:
         if self._held:
-            message(f"warning: {len(self._held)} records were not accepted; this counts as one of their deliveries")
+            message(f"warning: {len(self._held)} records were not accepted; each has used up one delivery attempt")
         self._consumer.close()
 
     def batches(self, between: Callable[[], None]) -> Iterator[list[Message]]:
@@ -164,8 +164,8 @@ class CliShareConsumer:
         except MoldauError:  # the user may lack the right to describe configs
             reason = f"unless its config {OFFSET_RESET} says otherwise"
         message(
-            f"note: {self._group} has not read {', '.join(topics)} before. It starts at the end, {reason}; "
-            "`moldau group reset` moves it"
+            f"note: {self._group} has not read {', '.join(topics)} before. The group starts at the end, {reason}; to "
+            "start elsewhere, use `moldau group reset`"
         )
 
     def _subscribed_consumer(self) -> ShareConsumer:

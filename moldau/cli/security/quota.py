@@ -28,7 +28,7 @@ def quota() -> None:
 def entity_options(command: F) -> F:
     """Add the options --user, --client-id and --ip to a command."""
     for name, kind in reversed(_ENTITY_OPTIONS):
-        text = f"The {kind} that the quota applies to; {DEFAULT} means every one without its own quota."
+        text = f"The {kind} that the quota applies to; {DEFAULT} means each {kind} without its own quota."
         command = click.option(f"--{kind}", name, metavar="NAME", help=text)(command)
     return command
 

@@ -53,7 +53,7 @@ def give(connection: Connection, principal: str, wanted: Mapping[str, Any]) -> N
         grant_role(connection, principal, wanted)
     message(f"granted {wanted['role']} to {principal}")
     if wanted["role"] == READER and "groups" not in wanted:
-        message("to let it join a consumer group, grant the role with --group")
+        message("to let this principal join a consumer group, grant the role with --group")
 
 
 def _principal(who: str) -> str:

@@ -55,7 +55,7 @@ settings_options = option_group(
         "--admin",
         "admins",
         metavar="NAME",
-        help="An administrator as the tenant sees it, such as alice or Group:ops; may be repeated.",
+        help="An administrator, without the tenant's prefix, such as alice or Group:ops; may be repeated.",
     ),
     click.option(
         "--external-logins/--no-external-logins",
@@ -72,7 +72,7 @@ settings_options = option_group(
     click.option(
         "--address",
         metavar="SASL_SSL://HOST:PORT",
-        help="The listener in the file of --save.  [default: this command's, or the brokers' SASL listener]",
+        help="The listener that --save writes.  [default: this command's, or the brokers' SASL listener]",
     ),
 )
 
@@ -109,13 +109,13 @@ def create(connection: Connection, output: str, name: str, admins: tuple[str, ..
     created = tenants.describe_tenant(connection, name)
     if not created.tenant.external_logins and EXTERNAL_LOGINS not in settings:
         message(
-            f"warning: an earlier tenant {name} may have left PLAIN users, OAuth tokens or certificates, so all such "
-            f"logins are rejected. Revoke the old ones, then run `moldau tenant alter {name} --external-logins`"
+            f"warning: PLAIN, OAuth and certificate logins are rejected, because an earlier tenant {name} may have "
+            f"left such credentials. Revoke them, then run `moldau tenant alter {name} --external-logins`"
         )
     if login is not None:
         _save(connection, login, created)
     elif not admins:
-        message(f"it has no administrator yet: `moldau tenant alter {name} --save {name}.properties` creates one")
+        message(f"{name} has no administrator yet: `moldau tenant alter {name} --save {name}.properties` creates one")
     emit_object(output, _row(created), list)
 
 
@@ -153,7 +153,7 @@ def alter(
     after = tenants.describe_tenant(connection, name)
     for limit in LIMITS:
         if limit.setting in setting and (_used(after, limit) or 0) > int(setting[limit.setting]):
-            message(f"it is already over its limit on {limit.name}: {_used_of(after, limit)}")
+            message(f"the tenant is already over its limit on {limit.name}: {_used_of(after, limit)}")
     if login is not None:
         _save(connection, login, after)
     emit_object(output, _row(after), list)
@@ -261,7 +261,7 @@ def delete(connection: Connection, output: str, name: str, keep_data: bool, dry_
     if dry_run:
         message("nothing was changed")
         return
-    confirm(f"Delete tenant {name} and all of this?", yes=yes)
+    confirm(f"Delete tenant {name} and everything listed above?", yes=yes)
     try:
         delete_tenant(connection, name, keep_data=keep_data)
     except BaseException as error:
@@ -270,7 +270,7 @@ def delete(connection: Connection, output: str, name: str, keep_data: bool, dry_
             message(f"tenant {name} is not deleted completely: run this command again")
         raise
     message(f"tenant {name} deleted")
-    message(f"if it used a schema registry, remove its schemas there with the request DELETE /tenants/{name}")
+    message(f"if the tenant used a schema registry, remove its schemas there with the request DELETE /tenants/{name}")
 
 
 # -- flags

@@ -39,7 +39,7 @@ SASL_PROTOCOLS = ("SASL_SSL", "SASL_PLAINTEXT")  # the preferred one first
 MECHANISMS = (ScramMechanism.SCRAM_SHA_512, ScramMechanism.SCRAM_SHA_256)
 _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", re.DOTALL)
 _USER = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]{0,99}")
-_HINT_ADDRESS = "--address SASL_SSL://HOST:PORT names the listener for the tenant's clients"
+_HINT_ADDRESS = "choose the listener for the tenant's clients with --address SASL_SSL://HOST:PORT"
 
 
 @dataclass(frozen=True, slots=True)
@@ -169,7 +169,7 @@ def _sasl_listener(configs: list[dict[str, str]], hosts: list[str]) -> tuple[str
             raise CliError(f"the brokers have several SASL listeners: {', '.join(names)}", hint=_HINT_ADDRESS)
         if names:
             return protocol, ",".join(servers[protocol, names[0]])
-    raise CliError("--save needs a SASL listener, and the brokers' settings name none", hint=_HINT_ADDRESS)
+    raise CliError("--save needs a SASL listener, but none is configured on the brokers", hint=_HINT_ADDRESS)
 
 
 def _items(config: dict[str, str], key: str) -> list[str]:
@@ -207,7 +207,7 @@ def _trust(connection: Connection) -> dict[str, str]:
     if not pem and os.path.isfile(location):
         pem = Path(location).read_text("ascii", errors="replace")
     elif not pem and os.path.isdir(location):
-        message("warning: ssl.ca.location is a directory, so the file relies on the system's certificates")
+        message("warning: ssl.ca.location is a directory, so the saved login uses the system's CA certificates instead")
     lines = [line.strip() for certificate in _CERTIFICATE.findall(pem) for line in certificate.splitlines()]
     tls = {"ssl.truststore.type": "PEM", "ssl.truststore.certificates": " \\\n  ".join(lines)} if lines else {}
     if settings.get("ssl.endpoint.identification.algorithm", "").lower() == "none":

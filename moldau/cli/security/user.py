@@ -231,7 +231,7 @@ def password_from(name: str, *, password_file: str | None, generate: bool) -> st
     line = text.partition("\n")[0]
     if not line:
         source = "standard input" if password_file in (None, STDIN) else password_file
-        hint = "--password-file FILE reads it from a file"
+        hint = "--password-file FILE reads the password from a file"
         raise CliError(f"no password: the first line of {source} is empty", hint=hint, code=Exit.USAGE)
     return line
 

@@ -227,7 +227,7 @@ def _connector_file(
         message(f"warning: {error}")
     if not chosen and not os.path.exists(file.path):
         for path, difference in file.similar_files():
-            message(f"the worker with {difference} has stored connectors; to run them here, set {SETTING}={path}")
+            message(f"another worker (with {difference}) has stored connectors; to run them here, set {SETTING}={path}")
     return file
 
 

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 @files_argument
 @connector_option
 @click.option("-n", "--count", type=click.IntRange(1), default=5, show_default=True, help="Records per connector.")
-@limit_option("--wait", click.FloatRange(0.1), 10.0, "The most seconds to wait for records.")
+@limit_option("--wait", click.FloatRange(0.1), 10.0, "How many seconds to wait for records.")
 @click.option("-o", "--output", type=click.Choice(["text", "json", "ndjson"]), default="text", help="Output format.")
 @deferred_connection_options
 def preview(

@@ -39,8 +39,8 @@ _LONGEST_VALUE = 80
 @connector_option
 @click.option("--worker", "worker_file", type=_FILE, help="The worker's file, if it defines config providers.")
 @repeated_option("--table", "tables", metavar="REGEX", help="Only these source tables, as SCHEMA.TABLE.")
-@repeated_option("--ignore-column", "ignored", metavar="NAME", help="A column of the copy to leave out.")
-@limit_option("--wait", click.FloatRange(0), 30.0, "Seconds that a change may take to reach the copy.")
+@repeated_option("--ignore-column", "ignored", metavar="NAME", help="A column of the target table to ignore.")
+@limit_option("--wait", click.FloatRange(0), 30.0, "Seconds that a change may take to reach the target.")
 @limit_option("--max-differences", click.IntRange(1), 1000, "Keys to list for each table.")
 @limit_option("--range-rows", click.IntRange(1), 20_000, "Rows in one checksum.")
 @click.option(
@@ -96,7 +96,7 @@ def verify(
                 f"the databases could not be compared: {redact(summary(error))}", code=Exit.CHECK_FAILED
             ) from None
     if not report.tables:
-        unread = f"; the sink reads no topic of {', '.join(report.not_copied[:5])}" if report.not_copied else ""
+        unread = f"; the sink reads no topic for {', '.join(report.not_copied[:5])}" if report.not_copied else ""
         raise CliError(
             f"nothing was compared: no {'selected ' * bool(tables)}table of {source.name} reaches {sink.name}{unread}",
             hint="check --table, the source's include lists and its user's rights, and the sink's topics",
@@ -150,7 +150,7 @@ def _lines(report: Report) -> Iterator[str]:
     yield from table(("source", "target", "rows", *_COUNTS, "result"), rows)
     notes = [note for checked in report.tables for note in _notes(checked)]
     if report.not_copied:
-        notes.append(f"not compared, because the sink does not get their records: {', '.join(report.not_copied)}")
+        notes.append(f"not compared, because the sink gets no records of these tables: {', '.join(report.not_copied)}")
     yield from ["", *notes] if notes else ()
 
 
@@ -160,9 +160,9 @@ def _notes(checked: TableReport) -> Iterator[str]:
     for problem in checked.problems:
         yield f"{name}: not compared: {problem}" if name else f"not compared: {problem}"
     if checked.is_absent:
-        yield f"{name}: the table does not exist, and the source has rows for it"
+        yield f"{name}: the table does not exist, but the source has rows for it"
     if checked.absent_columns:
-        yield f"{name}: it lacks these columns, which count as NULL: {', '.join(checked.absent_columns)}"
+        yield f"{name}: the table lacks these columns, which count as NULL: {', '.join(checked.absent_columns)}"
     for column, why in checked.skipped_columns.items():
         yield f"{name}: the column {column} is not compared: {why}"
     for column, how in checked.mapped_columns.items():

@@ -112,7 +112,7 @@ def create(client: ConnectClient, files: tuple[str, ...], replace: bool, stopped
 
     declared = config_files.read({name: _content(name) for name in files})
     if declared.worker or not declared.connectors:
-        raise CliError("a file has settings without connector.class; only connectors can be created", code=Exit.USAGE)
+        raise CliError("a file has no connector.class; pass only files that define connectors", code=Exit.USAGE)
     existing = set(client.names())
     if not replace and (taken := [config["name"] for config in declared.connectors if config["name"] in existing]):
         raise CliError(
@@ -272,4 +272,4 @@ def delete(client: ConnectClient, name: str, yes: bool) -> None:
     client.connector(name)  # fail before the question if the connector does not exist
     confirm(f"Delete connector {name} and its settings?", yes=yes)
     client.delete(name)
-    message(f"deleted connector {name}; a new connector with this name continues from its offsets")
+    message(f"deleted connector {name}; its offsets are kept, and a new connector with this name resumes from them")

@@ -54,7 +54,7 @@ _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
     "--max-characters",
     click.IntRange(1, 100_000_000),
     200_000,
-    "The most characters of a key or value that a record's page shows.",
+    "The length limit for keys and values on a record's page.",
     metavar="N",
 )
 @limit_option(
@@ -65,13 +65,13 @@ _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
     "--sql-memory", click.IntRange(512, 1 << 20), 1024, "The memory of a SQL query's process, in MiB.", metavar="MIB"
 )
 @limit_option(
-    "--sql-max-rows", click.IntRange(1, 100_000), 10_000, "The most rows of a SQL result that are shown.", metavar="N"
+    "--sql-max-rows", click.IntRange(1, 100_000), 10_000, "How many rows of a SQL result are shown.", metavar="N"
 )
 @limit_option(
     "--sql-max-queries",
     click.IntRange(0, 64),
     4,
-    "The most SQL queries that run at a time; 0 disables SQL.",
+    "The maximum number of concurrent SQL queries; 0 disables SQL.",
     metavar="N",
 )
 @click.option("--with-parent", type=int, default=0, hidden=True, help="Exit when the parent process exits.")

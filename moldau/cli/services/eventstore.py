@@ -84,7 +84,7 @@ def create(connection: Connection, topic: str, partitions: int, replication_fact
 @click.argument("stream", required=False)
 @click.option("--after", type=click.IntRange(0), default=0, help="Only events after this stream version.")
 @click.option("--backwards", is_flag=True, help="Show the newest events of STREAM first.")
-@limit_option("--limit", click.IntRange(1), 1000, "The most events to show.")
+@limit_option("--limit", click.IntRange(1), 1000, "How many events to show.")
 @click.option("--receipts", is_flag=True, help="Also show the records that remember command and transaction ids.")
 @output_option
 @connection_options
@@ -189,8 +189,8 @@ def _exact_number(digits: str) -> float | Decimal:
 @eventstore.command()
 @click.argument("topic")
 @click.option("--prefix", default="", help="Only streams whose names start with this.")
-@limit_option("--limit", click.IntRange(1), 50, "The most streams to show.")
-@limit_option("--scan", click.IntRange(1), 20_000, "The most records to search.")
+@limit_option("--limit", click.IntRange(1), 50, "How many streams to show.")
+@limit_option("--scan", click.IntRange(1), 20_000, "How many records to search.")
 @click.option("--receipts", is_flag=True, help="Also show the streams that remember command and transaction ids.")
 @output_option
 @connection_options

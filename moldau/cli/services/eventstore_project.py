@@ -39,10 +39,10 @@ _view_options = option_group(
 @click.command()
 @_view_options
 @click.argument("store", metavar="MODULE:STORE...", nargs=-1, required=True)
-@click.option("--once", is_flag=True, help="Exit when the view has caught up; with code 1 if it has parked events.")
+@click.option("--once", is_flag=True, help="Exit once the view catches up; exit code 1 means parked events.")
 @click.option("--rebuild", is_flag=True, help="Empty the view's tables and start from the first event.")
-@click.option("--keep-state", is_flag=True, help="Accept the view as it is after an edit, and end the warning.")
-@click.option("--watched", hidden=True, is_flag=True, help="It runs in `moldau up --watch`.")
+@click.option("--keep-state", is_flag=True, help="Keep the existing view after a code change, and stop warning.")
+@click.option("--watched", hidden=True, is_flag=True, help="Set when started by `moldau up --watch`.")
 @click.option("--revert", is_flag=True, help="Build this superseded version again and switch back to it.")
 @click.option("--skip-deleted", is_flag=True, help="Continue if events were deleted before the view read them.")
 @click.option("--http", metavar="HOST:PORT", help="Serve the projection's status and metrics at this address.")
@@ -110,7 +110,7 @@ def project(
                 text = "(no message: it may quote personal values)" if is_private else error
                 failure = CliError(
                     f"{where}: {type(error).__name__}: {text}",
-                    hint=f"fix the handler and run again: it resumes at this event. {TRACEBACK}=1 shows more",
+                    hint=f"fix the handler and run again to resume at this event. {TRACEBACK}=1 shows more",
                 )
                 raise caused_by(failure, record_of(error)) from None
             finally:
@@ -130,7 +130,7 @@ def project(
         last_failure.forget()
     message(f"{view.name}: events read {status.report().events}")
     if count := status.report().parked:
-        hint = f"moldau eventstore view parked {projection} --database URL lists them"
+        hint = f"`moldau eventstore view parked {projection} --database URL` lists these events"
         raise CliError(f"{view.name} has reached the end; parked or held events: {count:,}", hint=hint)
     message(f"{view.name} is up to date")
 
@@ -188,7 +188,7 @@ def _report_request(view: Projection, action: str, stream: str | None, count: in
     elif stream is None:
         message(f"{view.name} has no parked events")
     else:
-        hint = "moldau eventstore view parked lists them"
+        hint = "`moldau eventstore view parked` lists the parked events"
         raise CliError(f"{view.name} has no parked event in stream {stream!r}", hint=hint)
 
 

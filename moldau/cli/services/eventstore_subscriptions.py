@@ -51,7 +51,7 @@ def find_store(name: str, connection: Connection | None = None) -> Store:
         try:
             store.connect(connection)
         except RuntimeError:
-            raise CliError(f"{name} was opened by its module's import", hint="move that code into a function") from None
+            raise CliError(f"{name} was opened at import time", hint="use the store only inside functions") from None
     return store if isinstance(store, Store) else store._recipe.build()
 
 
@@ -68,7 +68,7 @@ def _warn_of_replaced_address(name: str, store: Store, used: Connection) -> None
 @click.argument("subscription", metavar="MODULE:SUBSCRIPTION")
 @click.argument("store", metavar="MODULE:STORE")
 @repeated_option("--target", metavar="MODULE:STORE", help="Another store that a process manager sends to.")
-@click.option("--once", is_flag=True, help="Exit at the current end; with code 1 if an event was parked.")
+@click.option("--once", is_flag=True, help="Exit at the current end; exit code 1 means an event was parked.")
 @click.option("--skip-deleted", is_flag=True, help="Continue after deleted or lost events, or a recreated topic.")
 @click.option("--http", metavar="HOST:PORT", help="Serve the subscription's status and metrics at this address.")
 @listener_options
@@ -127,7 +127,7 @@ def subscribe(
         run_until_signal(work())
     message(f"{subscriber.name}: events handled {status.events}")
     if status.newly_parked:
-        hint = f"moldau eventstore parked {stores[0].topic} {subscriber.name} lists them"
+        hint = f"`moldau eventstore parked {stores[0].topic} {subscriber.name}` lists these events"
         raise CliError(f"{subscriber.name} has reached the end; parked events: {status.newly_parked:,}", hint=hint)
     message(f"{subscriber.name} is up to date")
 
@@ -201,7 +201,7 @@ def _request(
         raise CliError("--version needs a STREAM", code=Exit.USAGE)
     count = request_parked(connection, topic, name, action, stream, version)
     if not count and stream is not None:
-        hint = f"moldau eventstore parked {topic} {name} lists them"
+        hint = f"`moldau eventstore parked {topic} {name}` lists the parked events"
         raise CliError(f"{name} has no such parked event in stream {stream!r}", hint=hint)
     events = "1 event" if count == 1 else f"{count:,} events"
     message(f"{name} will {action} {events}, now or when it runs next" if count else f"{name} has no parked events")

@@ -55,7 +55,7 @@ def run_faust(program: str, connection: Connection, http: str | None, security: 
         connection, is_chosen = on_platform, True
     if not is_chosen and "security.protocol" in connection.settings:
         raise CliError(
-            "to override the app's security settings, you must also name its broker: add -b", code=Exit.USAGE
+            "overriding the app's security settings also needs the broker's address: add -b", code=Exit.USAGE
         )
     message(f"{name} runs on {connection.bootstrap if is_chosen else 'its own broker'}; Ctrl-C stops it")
     run_faust_app(app, program.partition(":")[0], connection if is_chosen else None, http, security, notify_ready)

@@ -31,7 +31,7 @@ def program_connection(chosen: Connection, servers: str | None, settings: Mappin
     context = click.get_current_context()
     program = program_id(context.params["program"])
     if servers and program not in platform.programs:
-        message(f"note: {program} is not in {platform.name}, so this command uses its own address, {servers}")
+        message(f"note: {program} is not in {platform.name}, so this command uses the address in its code, {servers}")
         return None
     section = dict(platform.programs.get(program, {}))
     directory = section.pop("state.dir", "")

@@ -39,7 +39,7 @@ DEFAULT_URL = "http://localhost:8081"
 KINDS = {".avsc": "AVRO", ".json": "JSON", ".proto": "PROTOBUF"}
 LEVELS = ("NONE", "BACKWARD", "FORWARD", "FULL", "BACKWARD_TRANSITIVE", "FORWARD_TRANSITIVE", "FULL_TRANSITIVE")
 MODES = ("READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT")
-REGISTRY_HINT = "`moldau registry` starts one; --registry URL selects another address"
+REGISTRY_HINT = "`moldau registry` starts a registry; --registry URL selects another address"
 
 _NOT_FOUND, _INCOMPATIBLE = 404, 409
 _DENIED = (401, 403)

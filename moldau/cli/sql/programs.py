@@ -42,7 +42,7 @@ def load_sql(path: str, settings: Mapping[str, str], *, quiet: bool = False) -> 
 
     text = read_script(path)
     require_sql_extra()
-    with usage_errors(path, hint="the file's name is the program's name, so rename the file"):
+    with usage_errors(path, hint="rename the file, because its name is used as the program's name"):
         app = App(program_name(path), settings=settings)
     with usage_errors(), warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always", UserWarning)

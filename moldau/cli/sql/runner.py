@@ -74,7 +74,7 @@ class ScriptRunner:
             count = len(results or views)
             if count > 1 and self.output in _WITH_ONE_RESULT:
                 hint = f'add a query such as "FROM {views[0]}"' if views else "COPY (QUERY) TO 'FILE' writes the others"
-                raise CliError(f"there are {count} results, but {self.output} holds one", hint=hint, code=Exit.USAGE)
+                raise CliError(f"there are {count} results, but {self.output} allows one", hint=hint, code=Exit.USAGE)
             if path and not count:
                 raise CliError(f"there is no query whose result could be written to {path}", code=Exit.USAGE)
             for view in views:

@@ -147,7 +147,7 @@ def _await_coordinators(connection: Connection, name: str) -> None:
         if fewest is None or len(left) < fewest:
             fewest, deadline = len(left), time.monotonic() + connection.timeout_s + PURGE_PAUSE_S
         elif time.monotonic() > deadline:
-            text = f"these groups or transactional ids are still in use, or cannot be written: {some_of(left)}"
+            text = f"cannot delete these groups or transactional ids (still in use, or writes fail): {some_of(left)}"
             raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, text)
         time.sleep(2 * POLL_S)
 

@@ -31,6 +31,6 @@ def within_bound(topic: str, configs: Mapping[str, str], rejection: str) -> dict
     if configs.get(key, bound) == bound:
         return None
     level = logging.WARNING if limit.setting.startswith(TOPIC_MAX + "retention.") else logging.INFO
-    text = "topic %s gets %s=%s instead of %s, because of %s of tenant %s"
+    text = "topic %s gets %s=%s instead of %s, to stay within the limit %s of tenant %s"
     logger.log(level, text, topic, key, bound, configs[key], limit.setting, limit.tenant)
     return {**configs, key: bound}

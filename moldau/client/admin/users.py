@@ -184,7 +184,7 @@ def _token_secret(connection: Connection, token_id: str) -> bytes:
     """
     match = next((token for token in tokens(connection) if token.id == token_id), None)
     if match is None:
-        raise NotFound(f"there is no delegation token {token_id} that you may see")
+        raise NotFound(f"delegation token {token_id} does not exist, or you may not see it")
     return match.secret
 
 

@@ -52,7 +52,7 @@ _RETRY_S = 0.1
 # the client gives up.
 _SEARCH_SHARE = 0.9
 _REMOTE_HINT = "remote storage may be slow or unavailable"
-_TRANSACTION_OPEN = "a transaction is open; if it stays so, see `moldau txn list --hanging`"
+_TRANSACTION_OPEN = "a transaction is open; if it stays open, see `moldau txn list --hanging`"
 
 # These errors mean that the leader has changed or is not ready. The reader refreshes its metadata and retries.
 _LEADER_CHANGED = frozenset(

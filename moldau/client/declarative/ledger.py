@@ -41,7 +41,7 @@ DEFAULT_SET = "default"
 READ_S = 60.0
 SHARED = (
     f"Anyone who may write to {NAME} controls what --prune deletes for all sets in that topic. If teams share this "
-    "cluster, use --set NAME instead, which has its own topic"
+    "cluster, use --set NAME instead: each named set gets its own topic"
 )
 
 
@@ -166,7 +166,7 @@ class Ledger:
                 on_delivery=lambda error, _: failures.append(KafkaException(error)) if error else None,
             )
         if self._producer.flush(self._connection.timeout_s):
-            raise Unreachable(f"{self.topic} did not acknowledge the records: the changes were made but not recorded")
+            raise Unreachable(f"the changes were made but not recorded for --prune: writing to {self.topic} timed out")
         if failures:
             raise failures[0]
 

@@ -98,7 +98,7 @@ def plan(
     pruned = {change.key for change in changes if change.sign == DELETE}
     problems += _tenant_problems(wanted, current, pruned)
     problems += [
-        f"{key} names the topic {topic}, which would be pruned: remove both or neither"
+        f"{key} refers to the topic {topic}, but that topic would be pruned: remove both or neither"
         for key, value in wanted.items()
         for topic in dead_letter_topics(key, value)
         if ItemKey(TOPIC, topic) in pruned
@@ -183,7 +183,7 @@ def _created(key: ItemKey, value: ItemValue) -> tuple[PlannedChange | None, str]
     elif isinstance(value, Mapping):
         hidden = [name for name, setting in value.items() if HIDDEN in setting]
         if hidden:
-            return None, f"{key} does not exist, and {hidden[0]} is {HIDDEN}: write ${{file:...}} or ${{env:...}}"
+            return None, f"{key} does not exist yet; replace {HIDDEN} in {hidden[0]} with ${{file:...}} or ${{env:...}}"
     elif value is not None and key.kind != TENANT:
         text += f" = {_shown(value)}"
     return PlannedChange(CREATE, key, value, text), ""
@@ -202,8 +202,8 @@ def _changed(
         )
     if key.kind == SHARE and value != actual:
         return None, (
-            f"{key} is {actual}, not {value}: if apply created this share, use --prune. Otherwise end the share with "
-            "`moldau tenant unshare` first, or use another name"
+            f"{key} is {actual}, not {value}: if `moldau apply` created this share, add --prune to replace it. "
+            "Otherwise run `moldau tenant unshare` first, or use another name"
         )
     if key.kind == USER:
         known = isinstance(value, PasswordSource) and value.known
@@ -244,7 +244,7 @@ def _resized(key: ItemKey, value: TopicSize, actual: TopicSize) -> tuple[Planned
     if actual.partitions is not None and value.partitions < actual.partitions:
         return None, (
             f"topic {name} has {actual.partitions} partitions, but {value.partitions} are declared: partitions "
-            f"cannot be removed. Write {actual.partitions}, or copy the records to a new topic"
+            f"cannot be removed. Declare {actual.partitions}, or copy the records to a new topic"
         )
     text = f"{key}: {value.partitions} partitions (was {actual.partitions}); keys go to other partitions from now on"
     return PlannedChange(CHANGE, key, value, text), ""

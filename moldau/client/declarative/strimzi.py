@@ -89,8 +89,8 @@ def _of_one_cluster(resources: list[Document], cluster: str) -> list[Document]:
     names = sorted(set(labels) - {""})
     if not cluster and len(names) > 1:
         raise InvalidDeclaration(
-            f"the files are for the clusters {', '.join(names)}, as the labels {CLUSTER_LABEL} say: --strimzi-cluster "
-            "NAME selects one"
+            f"the files are for the clusters {', '.join(names)} (see their {CLUSTER_LABEL} labels): select one "
+            "cluster with --strimzi-cluster NAME"
         )
     if cluster and cluster not in names:
         raise InvalidDeclaration(f"no KafkaTopic or KafkaUser has the label {CLUSTER_LABEL}: {cluster}")
@@ -166,8 +166,8 @@ def _password(name: str, login: DocumentTable, source: str, secrets: Mapping[str
     content = secrets.get(secret)
     if content is None:
         raise InvalidDeclaration(
-            f"{login.where}: the password is in the Secret {secret}, which is in none of the files. Give its file too: "
-            f"kubectl get secret {secret} -o yaml"
+            f"{login.where}: the password is in the Secret {secret}, but no file contains that Secret. Also pass the "
+            f"output of: kubectl get secret {secret} -o yaml"
         )
     where = f"Secret {secret}"
     plain, encoded = (

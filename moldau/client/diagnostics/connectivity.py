@@ -41,8 +41,8 @@ FULL_BYTES = 1 << 20
 USUAL_WAIT_S = 2.0
 _WILDCARDS = frozenset({"", "0.0.0.0", "::"})
 REJECTED_LOGIN_HINT = (
-    "clients with this login cannot use the partitions that this broker leads: give it the TLS, SASL and JAAS "
-    "settings of the other brokers, and restart it"
+    "clients with this login cannot use the partitions that this broker leads: copy the TLS, SASL and JAAS settings "
+    "of the other brokers to this broker, and restart it"
 )
 
 Dial = Callable[[str, int, float], str]

@@ -34,5 +34,5 @@ def share_aware_advice(connection: Connection, error_text: str, advice: str) -> 
     except MoldauError:
         return advice
     if result.error_code:  # this user may not see the tenant's shares
-        return f"{advice}. If another tenant shares {denied[1]}, it is read-only, and no ACL helps"
+        return f"{advice}. If {denied[1]} is shared by another tenant, it is read-only regardless of ACLs"
     return f"Topic {denied[1]} {READ_ONLY}. Use a topic of your own" if result.configs else advice

@@ -80,8 +80,8 @@ def unapplied_limit(tenant: TenantDescription) -> str:
     if _REMOTE_STORAGE not in tenant.settings or _REMOTE_STORAGE.removeprefix("max.") in tenant.usage:
         return ""
     return (
-        f"tenant {tenant.name} can exceed {_REMOTE_STORAGE}: some of its partitions are not counted until their "
-        "leaders have read their manifests from the store. `moldau cluster health` shows whether the store fails"
+        f"tenant {tenant.name} can exceed {_REMOTE_STORAGE}: its usage is unknown until all partition leaders have "
+        "read their manifests from remote storage. `moldau cluster health` shows remote storage failures"
     )
 
 

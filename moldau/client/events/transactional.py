@@ -150,7 +150,7 @@ class TransactionalProducer:
 
     def _require_usable(self) -> None:
         if self._must_abort:
-            raise RuntimeError("an append of this transaction has failed: abort it")
+            raise RuntimeError("an append of this transaction has failed: abort the transaction")
 
     def _start_epoch(self, response: InitProducerIdResponse | EndTxnResponse) -> None:
         self._steps.start_epoch(response)

@@ -159,8 +159,8 @@ class DeadLetterRetry(ExitStack):
             return RetryProgress(first, topic_id)
         if valid.offset < stored.offset:
             self._warn(
-                f"{name} was truncated to offset {valid.offset} after it was retried up to offset {stored.offset}, so "
-                "it is read from there; jobs may be queued a second time"
+                f"{name} was truncated to offset {valid.offset}, but an earlier run had reached offset "
+                f"{stored.offset}. This run starts at offset {valid.offset}, so jobs may be queued a second time"
             )
         if valid.offset < first:
             self.missed += first - valid.offset
@@ -219,8 +219,8 @@ class DeadLetterRetry(ExitStack):
         try:
             configs = {config.name: config.value for config in self._cluster.topic_configs(topic)}
         except (MoldauError, KafkaException) as error:
-            reason = f"{risk} if {topic} is compacted, and its config cannot be read: {error_text(error)}"
-            raise self._stop(letter, f"{reason}. --overwrite queues it without this check") from error
+            reason = f"{risk} if {topic} is compacted. The topic's config cannot be read: {error_text(error)}"
+            raise self._stop(letter, f"{reason}. --overwrite queues the job without this check") from error
         if "compact" in (configs.get("cleanup.policy") or ""):
             raise self._stop(letter, f"{risk}, because {topic} is compacted. --overwrite queues such jobs anyway")
         self._uncompacted.add(topic)
@@ -250,7 +250,7 @@ class DeadLetterRetry(ExitStack):
         for prefix in (former, ""):
             if topic and (source := self._topic(prefix + topic)) and source.id == context.get("topic.id"):
                 return prefix or None
-        raise Unrecoverable(f"it names the group {group}, perhaps of a former tenant {owner}, and its topic is gone")
+        raise Unrecoverable(f"the job's topic is gone, and its group {group} may belong to the former tenant {owner}")
 
     def _topic(self, name: str) -> TopicDescription | None:
         """Return a topic's cached description, or None if the topic does not exist."""
@@ -276,7 +276,7 @@ class DeadLetterRetry(ExitStack):
         try:
             return self._original_records(read_committed=was_open).find(key, offset, context.get("checksum", ""))
         except Unrecoverable as error:
-            need = "it failed during its transaction" if was_open else "it has no copy"
+            need = "it failed while its transaction was open" if was_open else "the dead letter has no copy of the job"
             raise Unrecoverable(f"{need}, and {error}") from error
         except MoldauError as error:
             raise self._stop(letter, f"cannot be read from {key[0]}-{key[1]}: {error}") from error
@@ -372,7 +372,7 @@ def _source(prefix: str, context: Mapping[str, str]) -> tuple[PartitionKey, int]
     """Return the partition and offset of the original record that a dead letter's headers name."""
     topic, partition, offset = (context.get(name, "") for name in ("topic", "partition", "offset"))
     if not (topic and partition.isdecimal() and offset.isdecimal()):
-        raise Unrecoverable("its headers do not name a record")
+        raise Unrecoverable("the dead letter's headers do not identify the original record")
     return (prefix + topic, int(partition)), int(offset)
 
 

@@ -53,7 +53,7 @@ class OriginalRecords:
             raise Unrecoverable(_DELETED)
         if checksum not in (record_checksum(record), batch_checksum(last.batch, offset)):
             if not checksum:
-                raise Unrecoverable("no checksum proves that the record at its offset is the original")
+                raise Unrecoverable("there is no checksum to verify that the record at its offset is the original")
             raise Unrecoverable("the record at its offset is not the original: the topic was recreated or rewritten")
         if last.is_aborted:
             raise Unrecoverable(ABORTED)

@@ -48,7 +48,7 @@ def follow_inline_pem(
     def texts() -> Mapping[str, str]:
         settings = read()
         if missing := [name for name in first if not settings.get(name)]:
-            raise ValueError(f"it no longer has {missing[0]}")
+            raise ValueError(f"the file no longer has {missing[0]}")
         return {name: settings[name] for name in first}
 
     if first:

@@ -71,11 +71,11 @@ def decode_plan(text: str) -> dict[PartitionKey, list[int]]:
     try:
         document: Any = load_document(json.loads, text)
     except ValueError as error:
-        raise ValueError(f"it is not valid JSON: {error}") from None
+        raise ValueError(f"the plan is not valid JSON: {error}") from None
     parts = document.get("partitions") if isinstance(document, dict) else None
     if not isinstance(parts, list):
         raise ValueError(
-            'it names no partitions: {"partitions": [{"topic": ..., "partition": ..., "replicas": [...]}]}'
+            'no list of partitions; expected {"partitions": [{"topic": ..., "partition": ..., "replicas": [...]}]}'
         )
     targets: dict[PartitionKey, list[int]] = {}
     for part in parts:

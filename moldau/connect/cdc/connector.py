@@ -96,7 +96,7 @@ class CaptureSource(SourceConnector):
     user = Setting("database.user", str, doc="The user to connect as.")
     password = Setting("database.password", Secret, None, doc="The user's password.")
     prefix = Setting("topic.prefix", str, doc="The start of all topic names. Offsets are stored under it.")
-    delimiter = Setting("topic.delimiter", str, ".", doc="What separates the parts of a topic's name.")
+    delimiter = Setting("topic.delimiter", str, ".", doc="The separator within topic names.")
     heartbeat_prefix = Setting(
         "topic.heartbeat.prefix", str, "__debezium-heartbeat", doc="The start of the heartbeat topic's name."
     )
@@ -114,13 +114,13 @@ class CaptureSource(SourceConnector):
         "column.include.list",
         str,
         None,
-        doc="Regular expressions of the columns to include in values. Keys are not affected. If a change of the "
-        "column lists adds a column, its table is read again.",
+        doc="Regular expressions of the columns to include in values. Keys are not affected. Including another "
+        "column later makes the connector read its table again.",
     )
     column_exclude = Setting("column.exclude.list", str, None, doc="Regular expressions of the columns to leave out.")
     key_columns = Setting("message.key.columns", str, None, doc="Keys other than the primary key: TABLE:A,B;TABLE:C.")
     typed_columns = Setting(
-        "column.propagate.source.type", str, None, doc="The columns whose schemas name their database type."
+        "column.propagate.source.type", str, None, doc="The columns whose schemas include their database type."
     )
     typed_types = Setting(
         "datatype.propagate.source.type",
@@ -150,8 +150,8 @@ class CaptureSource(SourceConnector):
         list[str],
         ["t"],
         allowed=["c", "u", "d", "t", "none"],
-        doc="The operations to skip: create, update, delete or truncate. If this is not set, a TRUNCATE still "
-        "empties the table's copies in sinks. If you set `t` explicitly, the copies keep their rows.",
+        doc="The operations to skip: create, update, delete or truncate. By default, a TRUNCATE still empties the "
+        "target tables of sinks. If you set `t` explicitly, those tables keep their rows.",
     )
     skips_unchanged = Setting(
         "skip.messages.without.change", bool, False, doc="Whether to skip updates that change no captured column."
@@ -181,7 +181,7 @@ class CaptureSource(SourceConnector):
         "unavailable.value.placeholder",
         str,
         "__debezium_unavailable_value",
-        doc="Stands for an unchanged value that the database did not send.",
+        doc="The placeholder for unchanged values that the database did not send.",
     )
     failure_mode = Setting(
         "event.processing.failure.handling.mode",
@@ -196,18 +196,18 @@ class CaptureSource(SourceConnector):
         str,
         "warn",
         allowed=["fail", "warn", "skip"],
-        doc="Whether a value that its field cannot hold stops the connector. Otherwise it becomes null and counts as "
+        doc="Whether a value that cannot be converted stops the connector. Otherwise it becomes null and counts as "
         "`unconverted_values`.",
     )
     schema_adjustment = Setting(
-        "schema.name.adjustment.mode", str, "none", allowed=_ADJUSTMENTS, doc="How schema names are made fit for Avro."
+        "schema.name.adjustment.mode", str, "none", allowed=_ADJUSTMENTS, doc="How schema names are adjusted for Avro."
     )
     field_adjustment = Setting(
         "field.name.adjustment.mode",
         str,
         "none",
         allowed=_ADJUSTMENTS,
-        doc="How field names are made fit for Avro. Two columns that get the same name fail the task.",
+        doc="How field names are adjusted for Avro. The task fails if two columns get the same name.",
     )
     heartbeat_ms = Setting("heartbeat.interval.ms", int, 0, least=0, doc="The time between heartbeats; 0: none.")
     heartbeat_query = Setting("heartbeat.action.query", str, None, doc="A statement to run with each heartbeat.")
@@ -240,8 +240,8 @@ class CaptureSource(SourceConnector):
         int,
         1000,
         least=0,
-        doc="How long a migration waits for a snapshot's lock before the snapshot releases it. 0 means no limit. "
-        "MySQL rounds it up to seconds. Debezium has no such setting.",
+        doc="How long a snapshot may block a schema migration before releasing its lock. 0 means no limit. MySQL "
+        "rounds it up to seconds. Debezium has no such setting.",
     )
     rereads = Setting(
         "moldau.reread.enabled", bool, True, doc="Whether a table is read again if its rows changed without events."
@@ -285,7 +285,7 @@ class CaptureSource(SourceConnector):
         if not TOPIC_NAME.fullmatch(self.prefix):
             self._problems["topic.prefix"] = "only letters, digits, hyphens, dots and underscores are allowed"
         if "kafka" in self.signal_channels and not self.signal_servers and under(self._given, _SIGNAL_CONSUMER):
-            self._problems["signal.kafka.bootstrap.servers"] = "it is required if signal.consumer.* is set"
+            self._problems["signal.kafka.bootstrap.servers"] = "this setting is required if signal.consumer.* is set"
         self.namespaces = self._selection(self.namespace_kind)
         self.tables = self._selection("table")
         self.columns = self._selection("column")
@@ -300,7 +300,7 @@ class CaptureSource(SourceConnector):
                 self.masks.append(mask_rule(name, self._given[name], self.placeholder_bytes))
         self._selects = under(self._given, f"{_OVERRIDES}.")
         for table in set(self.snapshot_overrides) ^ self._selects.keys():
-            self._problems[f"{_OVERRIDES}.{table}"] = f"a table needs both this setting and its name in {_OVERRIDES}"
+            self._problems[f"{_OVERRIDES}.{table}"] = f"set this together with {_OVERRIDES}, and list the table there"
         self.signal_consumer = under(self._given, _SIGNAL_CONSUMER)
         context = {
             "connectorLogicalName": self.prefix,
@@ -332,7 +332,7 @@ class CaptureSource(SourceConnector):
         """Parse the settings `KIND.include.list` and `KIND.exclude.list`, of which only one may be set."""
         selection = Selection(self.patterns(f"{kind}.include.list"), self.patterns(f"{kind}.exclude.list"))
         if selection.include and selection.exclude:
-            self._problems[f"{kind}.exclude.list"] = f"it cannot be combined with {kind}.include.list"
+            self._problems[f"{kind}.exclude.list"] = f"this setting cannot be combined with {kind}.include.list"
         return selection
 
     @property

@@ -64,9 +64,9 @@ class DriverParameters:
         def parse(parameters: Mapping[str, str]) -> MySQLAddress:
             address = mysql_address({}, parameters, mariadb=mariadb)
             if address.has_booleans:
-                raise ValueError("for booleans, name Debezium's TinyIntOneToBooleanConverter in `converters`")
+                raise ValueError("for booleans, add Debezium's TinyIntOneToBooleanConverter to `converters`")
             if address.zero_dates not in ("text", "null"):
-                raise ValueError("capture supports only CONVERT_TO_NULL, as Debezium does; remove it")
+                raise ValueError("capture supports only CONVERT_TO_NULL, as Debezium does; remove this parameter")
             return address
 
         mode = self._settings.get("database.ssl.mode")
@@ -111,4 +111,4 @@ class DriverParameters:
     def _set(self, name: str, value: str | None) -> None:
         """Give a setting the value of a driver parameter. Record a problem if it already has another value."""
         if value is not None and self._settings.setdefault(name, value).strip().lower() != value.lower():
-            self._problems[name] = "a parameter of the driver gives it a different value: remove one"
+            self._problems[name] = "this setting conflicts with a driver parameter: remove one of the two"

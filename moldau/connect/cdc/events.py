@@ -141,8 +141,8 @@ class TableEvents:
                 break
             if rule.hides and rule.columns.spells_out(name):
                 raise ConfigError(
-                    f"a column.mask setting names {name}, but masks apply only to text, and its type is "
-                    f"{column.type_name}. Exclude the column. To publish its values, remove it from that setting"
+                    f"a column.mask setting matches {name} of type {column.type_name}, but masks apply only to text. "
+                    "Exclude the column, or remove it from the mask setting to publish its values"
                 )
         type_name = f"{self.table}.{column.type_name}"
         if connector.propagated_columns.match(name) or connector.propagated_types.match(type_name):

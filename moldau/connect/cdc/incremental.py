@@ -132,8 +132,8 @@ class IncrementalSnapshot:
         # Skip this warning for offsets of older releases, which do not record the masks.
         if self._placement.position and stored.get(_MASKS, 0) != self._masks:
             logger.warning(
-                "The masks of %s have changed since its last run. Copies keep the earlier form of the existing rows "
-                "until you send a snapshot signal for their tables. Topics keep that form until their records expire",
+                "The masks of %s have changed since its last run. Existing rows in sinks keep the old masking until "
+                "you send a snapshot signal for their tables. Existing records in topics keep it until they expire",
                 connector.name,
             )
         self._chunk: Chunk | None = None
@@ -211,8 +211,8 @@ class IncrementalSnapshot:
             self._history.awaits(table, is_awaited=False)
             connector.counts["skipped_rereads"] += 1
             logger.warning(
-                "%s: the rows of %s may have changed without events: %s. It is not read again, because %s; "
-                "an execute-snapshot signal reads it",
+                "%s: the rows of %s may have changed without events: %s. The table is not read again, because %s; to "
+                "read it, send an execute-snapshot signal",
                 *(connector.name, table, reason, obstacle),
             )
             return
@@ -227,8 +227,8 @@ class IncrementalSnapshot:
             self._queue(scan)
         else:
             logger.warning(
-                "%s reads %s with your own SELECT, so each unselected column becomes NULL in copies. If the table "
-                "has such columns, add them to the SELECT, and send a signal for a blocking snapshot",
+                "%s reads %s with your own SELECT, so each unselected column becomes NULL in sinks. If the table has "
+                "such columns, add them to the SELECT, and send a signal for a blocking snapshot",
                 *(connector.name, table),
             )
             self._queue_blocking(scan)
@@ -270,7 +270,7 @@ class IncrementalSnapshot:
             tables = list(filter(signal.names, captured))
             if not tables:
                 self._connector.counts["invalid_signals"] += 1
-                logger.warning("%s: an execute-snapshot signal names no captured table", self._connector.name)
+                logger.warning("%s: an execute-snapshot signal matches no captured table", self._connector.name)
             for table in tables:
                 self._queue(TableScan(table, signal.condition(table), signal.surrogate_key, is_unannounced=True))
         elif signal.type == "stop-snapshot":
@@ -324,7 +324,7 @@ class IncrementalSnapshot:
             return None
         if self._chunk is None:
             if scan.is_carrier and not self._reader.describe(scan.table)[0].key_fields:
-                raise CannotScan("it has no key, so consumers would take a repeated row for a new row")
+                raise CannotScan("the table has no key, so consumers could not tell a repeated row from a new row")
             # Wait until queries see all streamed changes. Otherwise the query for the greatest key could miss a row.
             if scan.last is None and self._reader.visible_end() is None:
                 return None

@@ -24,8 +24,8 @@ from moldau.serialization.changes.snapshot_marks import AWAITS_SNAPSHOT, find_ma
 _FIELD = "moldau_placements"
 _KEY_SCHEMA = attrgetter("key_schema")
 _EFFECT = (
-    "which moves rows among partitions. A consumer that lags may keep older values. Send a snapshot signal once "
-    "it has caught up. A SQL sink that removes the rows that are gone needs no signal"
+    "so rows move to other partitions, and a lagging consumer may keep outdated values. Send a snapshot signal once "
+    "your consumers have caught up. A SQL sink needs no signal if it deletes rows that a snapshot lacks"
 )
 
 
@@ -77,9 +77,9 @@ class KeyPlacement:
             placement = self._placements[topic]
             if 0 < placement.partitions < count:
                 self._connector.history.repartitioned(placement.table)
-                moved.append((placement.table, f"its topic has got more partitions, {_EFFECT}"))
+                moved.append((placement.table, f"its topic now has more partitions, {_EFFECT}"))
             elif placement.has_new_form and count > 1:
-                moved.append((placement.table, f"a key column has another name, type or default, {_EFFECT}"))
+                moved.append((placement.table, f"the name, type or default of a key column changed, {_EFFECT}"))
             placement.partitions, placement.has_new_form, self._position = count, False, None
             self._unchecked.remove(topic)
         return moved

@@ -51,8 +51,8 @@ def require_current_names(
         require_hidden(connector, f"{table}.{old}", f"{table}.{new}")
         if connector.columns.include.match(f"{table}.{old}") and not connector.columns.match(f"{table}.{new}"):
             logger.warning(
-                "%s: the column %s.%s of column.include.list was renamed to %s, so it becomes outdated in copies. Add "
-                "the new name to that setting",
+                "%s: the column %s.%s of column.include.list was renamed to %s, so sinks no longer get its values. "
+                "Add the new name to that setting",
                 *(connector.name, table, old, new),
             )
 
@@ -66,8 +66,8 @@ def require_no_successor(connector: CaptureSource, table: TableId, before: Set[s
     for old, new in product(sorted(before - after), sorted(after - before)):
         if setting := uncovered(connector, f"{table}.{old}", f"{table}.{new}"):
             raise ConfigError(
-                f"the column {table}.{old} of {setting} is gone, and the new column {new} may have its values. Add "
-                f"{table}.{new} to that setting. If the column is unrelated, undo that once the connector has caught up"
+                f"the column {table}.{old} of {setting} is gone, and may have been renamed to {new}. Add "
+                f"{table}.{new} to that setting. If it was not a rename, undo this once the connector has caught up"
             )
 
 
@@ -82,7 +82,7 @@ def require_no_hidden_key(connector: CaptureSource, table: TableId, added: Itera
         if (is_masked or not connector.columns.match(name)) and not connector.message_key(table, [column], ()):
             raise ConfigError(
                 f"the masked or excluded column {name} has become a part of the key, so its values would be published. "
-                "Name other unique columns in message.key.columns. To publish the values, name the new key's columns"
+                "Set message.key.columns to other unique columns, or to the new key's columns to allow publishing"
             )
 
 
@@ -94,7 +94,7 @@ def require_hidden(connector: CaptureSource, old: str, new: str) -> None:
     if setting := uncovered(connector, old, new):
         raise ConfigError(
             f"the column {old} of {setting} was moved or copied to {new}, so its values would be published. "
-            f"{_ADD_NAME}. Or exclude a table that only a migration uses. To publish the values, remove the old name"
+            f"{_ADD_NAME}. If only a migration uses the table, exclude it. To publish the values, remove the old name"
         )
 
 

@@ -141,7 +141,12 @@ def test_jobs_that_cannot_be_recovered_are_reported_and_not_queued(moldau, queue
     write(moldau, queue.letters, b"job", letter_headers(queue.group, "gone"))
     write(moldau, queue.letters, b"job", letter_headers(queue.group, queue.topic.name, "x"))
     messages = moldau(f"group retry {queue.group}", Exit.ERROR)
-    for text in ("original was deleted", "does not exist", "do not name a record", "3 jobs cannot be recovered"):
+    for text in (
+        "original was deleted",
+        "does not exist",
+        "do not identify the original record",
+        "3 jobs cannot be recovered",
+    ):
         assert text in messages
     assert records(moldau, queue.topic.name, "%o:%v") == ["1:job-0", "2:job-0"]
 

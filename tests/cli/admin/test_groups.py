@@ -160,7 +160,7 @@ def test_an_invalid_or_unconfirmed_reset_commits_nothing(
 def test_partitions_without_a_leader_are_named(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
     cluster.leaderless = {("b", 0)}
     assert run(["group", "reset", "new", "--to", "end", "--yes"]) == Exit.ERROR
-    assert "no leader, or it does not respond: b-0" in capsys.readouterr().err
+    assert "no leader, or their leader does not respond: b-0" in capsys.readouterr().err
     cluster.held["a"] = a_topic("a")
     assert run(["group", "reset", "new", "--to", "end", "-t", "a:0", "--yes"]) == Exit.OK
     assert cluster.orders == [("commit", "new", {("a", 0): 10})]

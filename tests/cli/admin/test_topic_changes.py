@@ -96,4 +96,4 @@ def test_a_leaderless_partition_shows_no_offsets_and_cannot_be_trimmed(
         ["a", "1", "0", "12", "4"],
     ]
     assert run(["topic", "trim", "a", "--before", "end", "--yes"]) == Exit.ERROR
-    assert "no leader, or it does not respond: a-0" in capsys.readouterr().err
+    assert "no leader, or their leader does not respond: a-0" in capsys.readouterr().err

@@ -109,7 +109,7 @@ def test_an_own_setting_wins_in_any_unit(tmp_path: Path, capsys: pytest.CaptureF
 
 def test_a_login_setting_that_only_the_new_node_has_is_reported(tmp_path: Path, capsys) -> None:
     join(tmp_path, own={"sasl.enabled.mechanisms": "SCRAM-SHA-512"})
-    assert "this node sets sasl.enabled.mechanisms, which the cluster did not" in capsys.readouterr().out
+    assert "this node sets sasl.enabled.mechanisms, but the cluster did not" in capsys.readouterr().out
 
 
 def test_the_user_must_choose_where_the_nodes_differ(tmp_path: Path) -> None:

@@ -99,7 +99,9 @@ def test_a_partition_that_is_not_being_moved_fails_the_wait(
 ) -> None:
     rig.hold(2)
     monkeypatch.setattr(draining, "reassign", lambda *_: None)
-    with pytest.raises(CliError, match="node 2 still has t-0: they are new, or their reassignment was cancelled"):
+    with pytest.raises(
+        CliError, match="node 2 still has t-0: these replicas are new, or their reassignment was cancelled"
+    ):
         rig.drain(2)
     assert capsys.readouterr().err.count("still being copied") == 1
 

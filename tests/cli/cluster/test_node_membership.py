@@ -112,7 +112,7 @@ def test_leave_waits_until_the_active_controller_has_found_its_successor(
 def test_a_stopped_node_is_emptied_and_unregistered(rig: Rig, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["cluster", "leave", "3", "--yes"]) == Exit.OK
     assert rig.asked == [("drain", 3, None), ("take vote", 3, "dir-3"), ("forget", 3)]
-    assert "a later node 3 may be cordoned" in capsys.readouterr().err  # the controller is of an earlier release
+    assert "node with id 3 may be cordoned" in capsys.readouterr().err  # the controller is of an earlier release
 
 
 def test_a_cluster_that_cannot_record_a_departure_still_removes_the_node(
@@ -141,7 +141,7 @@ def test_with_an_older_controller_the_user_is_told_to_stop_the_node(rig: Rig, mo
     assert "stop it, then run this command again" in capsys.readouterr().err
     rig.voters = (1, 2)
     assert run(["cluster", "leave", "2", "--yes"]) == Exit.ERROR
-    assert "the other one would lose its majority" in capsys.readouterr().err
+    assert "the quorum would lose its majority" in capsys.readouterr().err
 
 
 def test_a_node_that_stops_during_the_drain_is_removed(rig: Rig, monkeypatch) -> None:
@@ -265,7 +265,7 @@ def test_leave_is_rejected_if_the_remaining_controllers_would_lack_a_majority(
     joins = [ConfigDescription(commands.AUTO_JOIN, "true", "STATIC_BROKER_CONFIG")]
     monkeypatch.setattr(rig.cluster, "broker_configs", lambda _: joins, raising=False)
     assert run(["cluster", "leave", "2", "--yes"]) == Exit.ERROR  # it would get it back
-    assert "the other one would lose its majority" in capsys.readouterr().err
+    assert "the quorum would lose its majority" in capsys.readouterr().err
 
 
 @pytest.mark.slow

@@ -58,7 +58,7 @@ def test_a_broken_plan_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[st
     plan = tmp_path / "plan.json"
     plan.write_text("{}")
     assert run(["reassign", "apply", str(plan), "--yes"]) == Exit.USAGE
-    assert "plan.json: it names no partitions" in capsys.readouterr().err
+    assert "plan.json: no list of partitions" in capsys.readouterr().err
 
 
 def test_apply_needs_confirmation(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

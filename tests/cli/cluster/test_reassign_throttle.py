@@ -54,7 +54,7 @@ def test_wait_outlasts_a_restart_and_removes_the_throttle(
         moldau(f"topic create always -X {FOLLOWERS}=*")
         moldau(f"cluster alter 1 --set {RATES[0]}=5")
         assert "1 partitions are throttled but not being moved" in moldau("reassign status")
-        assert "no partition is being copied" in moldau("reassign throttle 1MB", Exit.NOT_FOUND)
+        assert "no manual reassignment is copying" in moldau("reassign throttle 1MB", Exit.NOT_FOUND)
         monkeypatch.setattr(reassign_throttle, "list_reassignments", under_way)
         assert "the moves continue" in moldau("reassign wait", Exit.INTERRUPTED)
         assert "down: trying again\nthe moves have ended\nremoved the throttle of 1" in moldau("reassign wait")
@@ -70,4 +70,4 @@ def test_the_balancers_moves_are_not_claimed_to_be_throttled(capsys, monkeypatch
     monkeypatch.setattr(reassign_throttle, "_set", lambda _, selected, _rate: throttled.extend(selected))
     reassign_throttle.throttle_moves_off(None, 1, 1000)
     assert throttled == moves[1:]
-    assert "1 moves are the balancer's" in capsys.readouterr().err
+    assert "1 moves were started by the balancer" in capsys.readouterr().err

@@ -15,7 +15,9 @@ def test_partitions_without_a_leader_are_named() -> None:
     cluster: Any = FakeCluster(ends={("a", 0): 10})
     assert offset_ranges_of(cluster, [("a", 0)]) == ({("a", 0): 0}, {("a", 0): 10})
     cluster.leaderless = {("a", number) for number in range(1, 8)}
-    with pytest.raises(CliError, match=r"no leader, or it does not respond: a-1, a-2, a-3, a-4, a-5 and 2 more$"):
+    with pytest.raises(
+        CliError, match=r"no leader, or their leader does not respond: a-1, a-2, a-3, a-4, a-5 and 2 more$"
+    ):
         offset_ranges_of(cluster, [("a", number) for number in range(8)])
 
 

@@ -144,7 +144,10 @@ def test_an_unclean_election_is_named_where_a_replica_runs() -> None:
 def test_one_replica_is_a_warning_only_in_a_cluster() -> None:
     topics = {"single": topic((1, [1], [1])), "safe": topic((1, [1, 2], [1, 2]))}
     (found,) = doctor_cluster.single_replicas(topics, 2)
-    assert (found.status, found.found) == (CheckStatus.WARN, "topics with one replica on 2 brokers: single")
+    assert (found.status, found.found) == (
+        CheckStatus.WARN,
+        "topics with one replica in a cluster of 2 brokers: single",
+    )
     assert list(doctor_cluster.single_replicas(topics, 1)) == []
 
 

@@ -35,16 +35,16 @@ def parsed(text, *overrides, **environment):
 @pytest.mark.parametrize(
     ("text", "error"),
     [
-        ("[console]", "broker: add [broker] to start one, or bootstrap"),
+        ("[console]", "broker: add [broker] to start a broker, or bootstrap"),
         (BROKER + "[consol]", "consol: unknown key; did you mean console?"),
         ("broker = 1", "broker: must be a section"),
         ('bootstrap = "a:b"', "bootstrap: 'a:b' is not HOST:PORT"),
         (BROKER + '[streams]\napp = "jobs:app"', "streams.app: the section needs a name: write [streams.NAME]"),
         (BROKER + "[streams.errors]", "streams.errors.app: is missing"),
-        (BROKER + '[streams."../x"]\napp = "a:b"', "streams.../x: a name has up to 100"),
+        (BROKER + '[streams."../x"]\napp = "a:b"', "streams.../x: the name must consist of up to 100"),
         (BROKER + '[projections.p]\nprojection = "a:b"\nstore = "a:c"', "projections.p.database: is missing"),
         (BROKER + "[connectors.files]", "connectors: connectors need a worker: add the section [connect]"),
-        (BROKER + '[connect]\n[connectors.a]\nname = "b"', "connectors.a.name: it differs"),
+        (BROKER + '[connect]\n[connectors.a]\nname = "b"', "connectors.a.name: differs"),
         (BROKER + "[topics.logs]\npartitons = 3", "topics: logs: partitons is unknown"),
         (BROKER + "[services.load]", "services.load.command: must be a list"),
         (BROKER + '[services.load]\ncomand = "x"', "services.load.comand: unknown key; did you mean command?"),
@@ -59,7 +59,7 @@ def parsed(text, *overrides, **environment):
         ("[broker]\nlistener = 70000", "broker.listener: '70000' is not HOST:PORT"),
         ('[broker]\nlistener = "SASL_SSL://127.0.0.1:0"', "client: the listener SASL_SSL requires a login"),
         ('[broker]\nconfig = "absent.properties"', "broker.config: absent.properties: No such file"),
-        (BROKER + '[registry]\nlistener = "https://127.0.0.1:0"', "registry.listener: https needs the key certificate"),
+        (BROKER + '[registry]\nlistener = "https://127.0.0.1:0"', "registry.listener: https needs a PEM file"),
     ],
 )
 def test_an_error_names_the_key(text, error, ports):
@@ -204,7 +204,7 @@ def test_a_port_in_use_is_an_error_unless_it_is_only_the_default(ports):
 
 def test_two_parts_cannot_have_one_port(ports):
     port = free_port()
-    with pytest.raises(ConfigError, match=f"connect.listener: broker.listener has port {port} too"):
+    with pytest.raises(ConfigError, match=f"connect.listener: broker.listener already uses port {port}"):
         wire(parsed(f'[broker]\nlistener = "0.0.0.0:{port}"\n[connect]\nlistener = {port}'), ports)
 
 

@@ -103,7 +103,7 @@ def test_a_setting_that_is_fixed_at_creation_is_restored(moldau: Commands, resto
     moldau("eventstore delete prices a --expected 1")
     warnings = restore("again")
     assert warnings.count("warning") == 1
-    assert "repeats their commands" in warnings
+    assert "repeat their commands" in warnings
     moldau("topic describe again")
     assert "moldau.append.condition" in moldau.out
     assert "retention.ms=-1" in moldau.out

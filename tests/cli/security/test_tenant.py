@@ -260,7 +260,7 @@ def test_prune_moves_the_name_of_a_share_that_apply_has_created(moldau: Shell, s
     file.write_text(declared)
     moldau("apply -f cluster.toml --yes")
     file.write_text(declared.replace('"a"', '"b"'))
-    assert "use --prune" in moldau("apply -f cluster.toml --yes", Exit.ERROR)
+    assert "add --prune" in moldau("apply -f cluster.toml --yes", Exit.ERROR)
     assert "- share blue in (was red.a)" in moldau("apply -f cluster.toml --prune --yes")
     assert tenants.describe_tenant(site.root, "blue").tenant.shares == {"in": "red.b"}
     file.write_text(declared.replace("shares =", "#"))

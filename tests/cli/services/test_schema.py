@@ -92,7 +92,7 @@ def test_invalid_arguments_and_an_unreachable_registry_have_their_exit_codes(
         assert run(["schema", *arguments]) == Exit.USAGE, arguments
     with refusing_port() as port:
         assert run(["schema", "list", "--registry", f"http://127.0.0.1:{port}"]) == Exit.TIMEOUT
-    assert "moldau registry` starts one" in capsys.readouterr().err
+    assert "moldau registry` starts a registry" in capsys.readouterr().err
 
 
 def test_the_encoding_of_a_file_does_not_change_its_schema(

@@ -50,7 +50,7 @@ def test_a_token_is_created_listed_renewed_and_expired(broker: InProcessBroker) 
     assert users.renew_token(connection(broker, "bob", "b"), made.id, 3_600_000) < made.expires_ms
     users.expire_token(admin, made.id)
     assert users.tokens(admin) == []
-    with pytest.raises(NotFound, match="no delegation token"):
+    with pytest.raises(NotFound, match=r"delegation token .* does not exist"):
         users.renew_token(admin, made.id)
 
 

@@ -48,7 +48,7 @@ def test_the_plan_describes_additions_and_changes() -> None:
 def test_an_impossible_change_names_the_next_step() -> None:
     fewer, moved = said({ORDERS: TopicSize(2)}, {ORDERS: TopicSize(3, 1)}), {ORDERS: TopicSize(3, 3)}
     assert fewer[0].startswith(
-        "topic orders has 3 partitions, but 2 are declared: partitions cannot be removed. Write 3"
+        "topic orders has 3 partitions, but 2 are declared: partitions cannot be removed. Declare 3"
     )
     assert "moldau reassign plan --topic orders --replication-factor 3" in said(moved, {ORDERS: TopicSize(3, 1)})[0]
     assert "has no password source" in said({ALICE: PasswordSource()}, {})[0]

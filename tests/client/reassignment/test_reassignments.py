@@ -66,8 +66,8 @@ def test_a_plan_is_a_file_of_apache_kafkas_tool() -> None:
     ("text", "words"),
     [
         ("{", "not valid JSON"),
-        ("[]", "names no partitions"),
-        ('{"partitions": null}', "names no partitions"),
+        ("[]", "no list of partitions"),
+        ('{"partitions": null}', "no list of partitions"),
         ('{"partitions": [{"topic": "t", "partition": 2147483648, "replicas": [1]}]}', "needs topic"),
         ('{"partitions": [{"topic": "t", "partition": 0, "replicas": [2147483648]}]}', "needs topic"),
         ('{"partitions": [{"topic": "t", "partition": 0}]}', "needs topic, partition and replicas"),

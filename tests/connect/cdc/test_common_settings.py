@@ -52,7 +52,7 @@ def test_the_names_of_older_versions_work() -> None:
         ("converters", "boolean", "use a transform"),
         ("slot.drop.on.stop", "true", "supports only false"),
         ("slot.name", "My-Slot", "lower-case"),
-        ("snapshot.select.statement.overrides.public.orders", "SELECT 1", "needs both"),
+        ("snapshot.select.statement.overrides.public.orders", "SELECT 1", "set this together with"),
         ("table.includes.list", "x", "did you mean table.include.list"),
     ],
 )

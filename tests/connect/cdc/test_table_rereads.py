@@ -202,7 +202,7 @@ def test_rows_that_the_user_does_not_want_are_not_read(
     capture = Capture([1], settings)
     capture.incremental.reread(TABLE, "it was swapped")
     assert (capture.finish(), capture.connector.counts["skipped_rereads"]) == ([], 1)
-    assert f"it was swapped. It is not read again, because {next(iter(settings))}" in caplog.text
+    assert f"it was swapped. The table is not read again, because {next(iter(settings))}" in caplog.text
 
 
 @pytest.mark.parametrize(

@@ -398,7 +398,7 @@ def test_a_restore_asks_before_it_tears_transactions_apart(tmp_path, broker, fol
     restore = f"remote restore events -X moldau.remote.storage.url=file://{folder}"
     with ThreadedBroker(tmp_path / "other", tiered_settings(folder)) as other:
         moldau = Commands(other.bootstrap, capsys)
-        assert "`atomically` can be stored in some streams only" in moldau(restore, Exit.USAGE)
+        assert "`atomically` calls may be only partly restored" in moldau(restore, Exit.USAGE)
         assert "deletions of streams" in moldau(f"{restore} --yes")
 
 

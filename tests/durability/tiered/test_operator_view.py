@@ -154,4 +154,4 @@ def test_a_tenant_sees_sizes_but_not_the_reason_of_a_problem(tmp_path, folder, c
 
 def test_a_restore_does_not_advise_deleting_the_original(topic, folder, moldau):
     printed = moldau(f"remote restore logs -X moldau.remote.storage.url=file://{folder}", Exit.ERROR)
-    assert "deleting this one also deletes its remote records" in printed
+    assert "delete the original: that also deletes its remote records" in printed

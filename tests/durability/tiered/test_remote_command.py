@@ -121,7 +121,7 @@ def test_verify_compares_an_incomplete_copy_with_the_logs_of_the_cluster(tmp_pat
         assert f"does not list offsets {last.base_offset} to 299" in moldau(verify, Exit.CHECK_FAILED)
         stored.rename(stored.with_name("A" * 22))
         printed = moldau(verify, Exit.CHECK_FAILED)
-        assert f"the bucket lacks its id {stored.name}" in printed
+        assert f"the bucket has no folder for its id {stored.name}" in printed
         assert "not compared with the brokers' logs: logs-0, logs-1" in printed
         assert "does not list" not in printed
 
@@ -166,7 +166,7 @@ def test_a_restore_warns_of_the_new_clusters_retention_and_asks_if_it_applies_at
     with ThreadedBroker(tmp_path / "new", tiered_settings(folder) | KEYS | {"log.retention.ms": "60000"}) as broker:
         moldau = Commands(broker.bootstrap, capsys)
         warning = moldau(f"remote restore logs {bucket}")
-        assert "delete up to 250 records right after a takeover" in warning
+        assert "delete up to 250 records once this cluster owns the prefix" in warning
         moldau("topic delete logs --yes")
         wait_until(lambda: "stay in the store" in broker.log_tail(200), "the objects are left alone")
         claim = folder / "cluster.json"

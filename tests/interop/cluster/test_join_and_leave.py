@@ -246,7 +246,7 @@ def test_a_node_that_was_removed_while_down_stays_out_and_its_id_is_not_reused(
     lost.stop()
     wait_until(lambda: nodes(connection).away, "it is fenced")
     assert run(["cluster", "leave", "2", "--yes", "-b", first.bootstrap]) == Exit.OK
-    assert "it stays out" in capsys.readouterr().err
+    assert "the cluster will reject it" in capsys.readouterr().err
     new.start()
     lost.launch()
     assert lost.wait(90) == 0
@@ -271,7 +271,7 @@ def test_a_node_stays_if_it_has_the_only_replica_of_a_hidden_topic(tmp_path: Pat
     lost.stop()
     wait_until(lambda: nodes(connection).away, "it is fenced")
     assert run(["cluster", "leave", "2", "--yes", "-b", first.bootstrap]) == Exit.ERROR
-    assert "that ACLs hide from you" in capsys.readouterr().err
+    assert "ACLs hide them from you" in capsys.readouterr().err
     lost.start()
     wait_until(lambda: not nodes(connection).away, "it is back")
     assert set(nodes(connection).brokers) == {1, 2}

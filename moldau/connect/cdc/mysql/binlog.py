@@ -57,9 +57,9 @@ class HistoryLost(BinlogGone, StoredStop):
     """
 
     def __init__(self, place: Place, why: str, first_step: str = "") -> None:
-        cause = first_step or "It was restored from a backup, its binlog was reset, or it was a replica that lagged"
+        cause = first_step or "The server was restored from a backup, had its binlog reset, or was a lagging replica"
         super().__init__(
-            f"the server's binlog does not continue the offset {place.file}:{place.pos}: {why}. {cause}. The topics of"
+            f"the server's binlog does not match the offset {place.file}:{place.pos}: {why}. {cause}. The topics of"
             f" all captured tables may differ from the database, so {NEW_SNAPSHOT}"
         )
 
@@ -95,7 +95,7 @@ class Binlog:
         self._place = place
         self.by_gtids = bool(place.gtids) if is_probe else server.resumes_by_gtids(place)
         if not self.by_gtids and place.server_id not in (None, server.id):
-            raise _cannot_send(place, f"that is a file of server {place.server_id}, and this is server {server.id}")
+            raise _cannot_send(place, f"that file belongs to server {place.server_id}, but this is server {server.id}")
         self._connection = self._ask_for_dump(server)
         self._socket, ahead = self._connection.take_socket()
         self._buffer = bytearray(ahead)
@@ -148,7 +148,7 @@ class Binlog:
         code, text = code_of(error), str(error.args[-1])
         if code == _SAME_SERVER_ID or (code == _CANNOT_DUMP and "same server_" in text):
             return ConnectionError(
-                f"another replica or connector uses database.server.id {self._settings.server_id}; give each its own"
+                f"another replica or connector uses database.server.id {self._settings.server_id}; choose a unique id"
             )
         return _cannot_send(self._place, text) if code == _CANNOT_DUMP else error
 

@@ -145,9 +145,9 @@ class Cascades:
         if settings.is_builtin(table.namespace):
             return
         self._warnings.warn(
-            "%s: a change in the database %s was logged as a statement, which hides what views, triggers and"
-            " functions do. Captured tables of that database may have changed, and changes in other databases are"
-            " missed. Let all sessions use binlog_format=ROW",
+            "%s: a change in the database %s was logged as a statement, so the effects of views, triggers and "
+            "functions are unknown. Captured tables of that database may have changed, and effects on other "
+            "databases are missed. Set binlog_format=ROW for all sessions",
             *(settings.name, table.namespace),
         )
         if self._captured is None:

@@ -59,7 +59,7 @@ def edited(before: KnownTable, edits: Sequence[ColumnEdit], is_captured: Callabl
         elif edit.new.lower() in dropped:
             causes.append(f"the column {edit.new} was dropped and added again")
         elif edit.sets_values or (old is not None and not is_captured(old)):
-            causes.append(f"its rows got values for the column {edit.new}")
+            causes.append(f"existing rows got values for the column {edit.new}")
         elif old_type and edit.type and not keeps_values(old_type, edit.type):
             causes.append(f"the new type of the column {edit.new} may have changed its values")
     columns = kept | added

@@ -237,7 +237,7 @@ class Migrations:
             tables.append(effect.to)
         # CREATE and DROP are never ambiguous, because the server logs them with the word TEMPORARY.
         if isinstance(effect, ddl.Truncated | ddl.Altered | ddl.Moved) and self.known.may_be_temporary(effect.table):
-            cause = "a statement changed it or a temporary table of its name"
+            cause = "a statement changed either this table or a temporary table with the same name"
             return [ddl.Altered(table, cause=cause) for table in tables]
         return [effect]
 
@@ -246,7 +246,7 @@ class Migrations:
         for table, why in gone.items():
             self._settings.counts["dropped_tables"] += 1
             logger.warning(
-                "%s: %s was %s. Its topic and its copies keep their rows until a table has this name again",
+                "%s: %s was %s. The old rows stay in its topic and in sinks until a table has this name again",
                 *(self._settings.name, table if table.name else f"each table of {table.namespace}", why),
             )
 
@@ -295,7 +295,7 @@ class Migrations:
             for column in source.columns if source else ():
                 require_hidden(self._settings, f"{effect.table}.{column}", f"{effect.to}.{column}")
             self._succeed(effect.to, source)
-            causes[effect.to] = f"{effect.table} was renamed to it"
+            causes[effect.to] = f"{effect.table} was renamed, and now has this table's name"
 
     def _succeed(self, table: TableId, successor: KnownTable | None) -> None:
         """Record that another table has taken the name `table`. `successor` is its definition, or None if unknown."""
@@ -363,7 +363,7 @@ class Migrations:
         names = [*after.columns, *filter(None, moved.values())]  # `after` may not know all columns
         require_current_names(self._settings, table, moved, self._settings.message_key(table, names, after.key or ()))
         if cause is None and {steps.get(name, name) for name in self._key(table, before)} != self._key(table, after):
-            cause = "message.key.columns gives it another key now"
+            cause = "message.key.columns now selects different key columns"
         # Restart an unfinished snapshot, because the statement may have changed the sort order of its key.
         if cause is None and self._incremental.is_queued(table):
             cause = "it was altered before its snapshot had finished"

@@ -126,8 +126,8 @@ class ServerHistory:
         if before is not None and now and now != before:
             raise HistoryLost(
                 place,
-                "it has replicated changes without writing them to its binlog",
-                "If it is still a replica, add log_slave_updates=ON to [mysqld] in its option file, and restart it",
+                "the server has replicated changes without writing them to its binlog",
+                "If the server is still a replica, add log_slave_updates=ON to [mysqld] in its option file and restart",
             )
 
     def _has_file(self, place: Place) -> bool | None:
@@ -159,13 +159,13 @@ class ServerHistory:
         """
         gtids, gtid = GtidSet(place.gtids or ""), last.gtid if last else None
         if missing := gtids.missing_from(self._server.executed_gtids(), gtid):
-            lost = HistoryLost(place, f"it lacks the transaction {missing}")
+            lost = HistoryLost(place, f"the server lacks the transaction {missing}")
             if self._server.is_replicating():
                 raise ConfigError(f"the connector waits for this replica to catch up. If it never does, {lost}")
             raise lost
         theirs = self._find_transaction(gtids, gtid) if gtid else None
         if last and theirs and not last.is_same(theirs):
-            raise HistoryLost(place, f"its transaction {gtid} is not the one that the connector has read")
+            raise HistoryLost(place, f"the server's transaction {gtid} is not the one that the connector has read")
         return theirs
 
     def _last_before(self, place: Place) -> TransactionMark | None:
@@ -228,7 +228,7 @@ class ServerHistory:
 
 
 def _other_file(place: Place) -> HistoryLost:
-    return HistoryLost(place, f"its file {place.file} is not the one that the connector has read")
+    return HistoryLost(place, f"the server's file {place.file} is not the one that the connector has read")
 
 
 def _checksum(place: Place) -> int:

@@ -73,7 +73,7 @@ class Rights:
             for database in sorted({table.namespace for table in tables}):
                 if not server.may_read(TableId(database, _ABSENT)):
                     logger.warning(
-                        "%s sees only the tables of %s that it may read. If it should capture others, run: %s",
+                        "%s sees only the tables of %s that its user may read. To capture other tables, run: %s",
                         *(settings.name, database, f"GRANT SELECT ON {quoted(database)}.* TO {server.account};"),
                     )
 
@@ -174,5 +174,5 @@ def _denial(server: Server, tables: Sequence[TableId]) -> str:
     grants = " ".join(f"GRANT SELECT ON {quoted(*table)} TO {server.account};" for table in tables)
     return (
         f"the user may not read all captured columns of {', '.join(map(str, tables))}, so existing rows would be"
-        f" missing or incomplete. Take such a table out of the connector's lists, or run as an administrator: {grants}"
+        f" missing or incomplete. Exclude these tables from the connector, or run as an administrator: {grants}"
     )

@@ -30,7 +30,7 @@ def row_images(event: Event, table: TableId, readers: Sequence[cells.Reader]) ->
     body = event.body
     if event.kind == _PARTIAL_UPDATE:
         raise Unreadable(
-            f"only a part of a JSON value of {table} was logged. Let all sessions use binlog_row_value_options=''"
+            f"only a part of a JSON value of {table} was logged. Set binlog_row_value_options='' for all sessions"
         )
     op, has_extra, is_compressed = _ROWS[event.kind]
     count, at = cells.packed_integer(body, 8 + (int.from_bytes(body[8:10], "little") if has_extra else 0))
@@ -38,7 +38,7 @@ def row_images(event: Event, table: TableId, readers: Sequence[cells.Reader]) ->
     for _ in range(2 if op == "u" else 1):
         if count != len(readers) or int.from_bytes(body[at : at + size], "little") & every != every:
             raise Unreadable(
-                f"a change of {table} was logged without all its columns. Let all sessions use binlog_row_image=FULL"
+                f"a change of {table} was logged without all its columns. Set binlog_row_image=FULL for all sessions"
             )
         at += size
     return cells.rows(readers, cells.inflated(body[at:]) if is_compressed else body[at:])

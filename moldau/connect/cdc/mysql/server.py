@@ -71,7 +71,7 @@ class Server:
             except pymysql.MySQLError as error:
                 if code_of(error) != _NOT_OWNER:
                     raise
-                logger.warning("%s may not end a session of its last task; run: KILL %s;", settings.name, session)
+                logger.warning("%s is not allowed to end its old session; run: KILL %s;", settings.name, session)
         self._session_locks = dict.fromkeys(names)
 
     def connect(self) -> Connection:

@@ -140,7 +140,7 @@ class BinlogSettings(CaptureSource):
         "enable.time.adjuster",
         bool,
         None,
-        doc="Whether years below 100 become 1970 to 2069. By default they do in records, but not in a SQL sink's copy.",
+        doc="Whether years below 100 become 1970 to 2069. By default this applies to records, but not to SQL sinks.",
     )
     xa_mode = Setting(
         "xa.handling.mode",
@@ -203,7 +203,7 @@ class BinlogSettings(CaptureSource):
     def check(self) -> None:
         super().check()
         if not (find_spec("pymysql") and find_spec("pymysqlreplication")):
-            self._problems["connector.class"] = f"it needs the mysql extra; run: {install_command('mysql')}"
+            self._problems["connector.class"] = f"this connector needs the mysql extra; run: {install_command('mysql')}"
 
     @property
     def server_id(self) -> int:

@@ -61,7 +61,7 @@ def variable_steps(variables: Mapping[str, str]) -> list[str]:
         turn_on = "" if has_binlog else service.binlog
         steps = [f"open {service.parameters}; {'; '.join(filter(None, [lines and f'set {lines}', turn_on]))}."]
     elif not has_binlog:
-        steps = [f"add log_bin=binlog{lines and ', '}{lines} to [mysqld] in its option file, and restart it."]
+        steps = [f"add log_bin=binlog{lines and ', '}{lines} to [mysqld] in the option file, and restart the server."]
     else:
         is_mariadb = "mariadb" in variables["version"].lower()
         scope = "GLOBAL" if is_mariadb else "PERSIST"
@@ -71,7 +71,7 @@ def variable_steps(variables: Mapping[str, str]) -> list[str]:
     if service is None:
         steps.append("On a managed service, use its parameter group, flags or server parameters instead.")
     if has_binlog and wrong.keys() != {"binlog_row_metadata"}:
-        steps.append("Then reconnect the applications that write.")
+        steps.append("Then reconnect the applications that write to the database.")
     return steps
 
 
@@ -96,7 +96,7 @@ def _warn_of_short_retention(settings: BinlogSettings, server: Server) -> None:
             "SELECT 1 FROM mysql.rds_configuration WHERE name = 'binlog retention hours' AND value IS NULL"
         ):
             logger.warning(
-                "%s: RDS deletes binlogs within minutes, also during a snapshot or a stop. As an administrator, run:"
+                "%s: RDS deletes binlogs within minutes, even if they were not read yet. As an administrator, run:"
                 " CALL mysql.rds_set_configuration('binlog retention hours', 168);",
                 settings.name,
             )
@@ -124,7 +124,7 @@ def _filtered_databases(server: Server, tables: Sequence[TableId]) -> str | None
     option = "binlog_do_db" if only else "binlog_ignore_db"
     lines = ", ".join(f"{option}={name}" for name in left_out)
     return (
-        f"the binlog leaves out the databases {', '.join(left_out)}. Take them out of the connector's lists, or"
+        f"the binlog leaves out the databases {', '.join(left_out)}. Exclude them from the connector, or"
         f" {'add' if only else 'remove'} the lines {lines} under [mysqld] in the server's option file, and restart it"
     )
 
@@ -137,6 +137,6 @@ def _unlogged_replication(server: Server) -> str | None:
     service = _service(server.variables)
     where = service.parameters if service else "[mysqld] in its option file"
     return (
-        "the server is a replica that does not write replicated changes to its binlog (if no captured table is"
-        f" replicated, set replica.updates.required=false). Add {option}=ON to {where}, and restart it"
+        f"the server is a replica that does not write replicated changes to its binlog. Add {option}=ON to {where}, "
+        "and restart the server. If no captured table is replicated, set replica.updates.required=false instead"
     )

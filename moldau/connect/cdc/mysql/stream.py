@@ -286,11 +286,11 @@ class Stream:
             self._roll_back(transaction, statement.rest)
         elif (kind, statement.rest) == ("XA", "ROLLBACK") and settings.xa_mode == "prepared":
             settings.counts["xa_rollbacks"] += 1
-            logger.warning("%s: %s; changes that it prepared stay in the topics", settings.name, text)
+            logger.warning("%s: %s; the rolled-back changes stay in the topics", settings.name, text)
         elif kind == "DML":
             if changed := [table for table in tables if table.name]:
                 why = f"a change of {changed[0]} was logged as a statement, without its rows"
-                raise self._unreadable_change(changed, f"{why}. Let all sessions use binlog_format=ROW")
+                raise self._unreadable_change(changed, f"{why}. Set binlog_format=ROW for all sessions")
             for table in named:
                 self._migrations.cascades.changed_by_statement(table)
         elif kind == "TEMPORARY" and not settings.captures(statement.effects[0].table):
@@ -324,8 +324,8 @@ class Stream:
         transaction.has_changes = bool(transaction.released or transaction.held)
         if not is_undone:
             raise Unreadable(
-                "a transaction rolls back more changes than max.batch.size, and some are in the topics already."
-                " Take a new snapshot of its tables"
+                "a transaction rolls back more changes than max.batch.size, and some of them are already in the "
+                "topics. Take a new snapshot of the affected tables"
             )
 
     def _is_unread(self, table: TableId) -> bool:
@@ -375,8 +375,8 @@ class Stream:
         table = mapped.captured.table
         if transaction.is_xa and self._settings.xa_mode == "fail":
             raise ConfigError(
-                f"an XA transaction changes {table.id}, and the binlog has its rows before it commits. Set"
-                " xa.handling.mode=prepared to write such rows at once, as Debezium does. A rollback will not undo them"
+                f"an XA transaction changes {table.id}, and its rows are logged before it commits. Set "
+                "xa.handling.mode=prepared to write such rows at once, as Debezium does. A rollback will not undo them"
             )
         try:
             op, images = OPERATIONS[event.kind], row_images(event, table.id, mapped.readers)

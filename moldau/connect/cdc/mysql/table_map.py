@@ -160,7 +160,7 @@ class TableMap:
             raise Unreadable(
                 f"{self._id} has times in an old format; run ALTER TABLE {self._id} FORCE, and reset the offsets"
             )
-        raise Unreadable(f"{self._id} has a column of the unknown type {kind}; add it to table.exclude.list")
+        raise Unreadable(f"{self._id} has a column of the unknown type {kind}; add the table to table.exclude.list")
 
     def _enumerated(self, kind: int, size: int) -> tuple[dict[str, Any], Reader]:
         """Return the attributes and the value decoder of an ENUM or SET column."""

@@ -108,8 +108,8 @@ class CapturedTable:
         if at in self._unwarned_keys:
             self._unwarned_keys.remove(at)
             logger.warning(
-                "%s: a key cannot hold the value %s of %s.%s, so its row may replace another in a copy. Correct such "
-                "values, or choose other columns with message.key.columns",
+                "%s: the record key cannot hold the value %s of %s.%s, so this row may overwrite another row in a "
+                "sink. Correct such values, or choose other columns with message.key.columns",
                 *(self._settings.name, text, self.table.id, self.table.columns[at].name),
             )
         return InexactRow(row, {**row.texts, at: text} if isinstance(row, InexactRow) else {at: text})

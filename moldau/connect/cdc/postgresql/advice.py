@@ -35,8 +35,8 @@ def changes_lost(settings: PostgresSettings, why: str, *, is_slot_invalid: bool 
     drop = f"run SELECT pg_drop_replication_slot('{settings.slot}'); then " if is_slot_invalid else ""
     return (
         f"{why}. The changes since the stored offset cannot be read. Set snapshot.mode=when_needed: the connector then "
-        f"reads all tables again, and Moldau's SQL sink removes the rows that are gone. Or {drop}stop the connector, "
-        f"empty any copy of its tables, and reset its offsets (`moldau connector offsets {settings.name} --reset`)"
+        f"reads all tables again, and Moldau's SQL sink removes deleted rows. Alternatively, {drop}stop the connector, "
+        f"empty its tables in all sinks, and reset its offsets (`moldau connector offsets {settings.name} --reset`)"
     )
 
 
@@ -44,7 +44,7 @@ def instructions(settings: PostgresSettings, steps: Sequence[str]) -> str:
     """Return an error message that lists the setup statements to run, one per line."""
     listed = "".join(f"\n  {_with_block_comment(step)}" for step in steps)
     return (
-        f"database {settings.database} is not set up for capture. Run this in it as a superuser, "
+        f"database {settings.database} is not set up for capture. Run the following in that database as a superuser, "
         f"or as the administrator of a managed service:{listed}"
     )
 

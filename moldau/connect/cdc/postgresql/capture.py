@@ -34,8 +34,8 @@ logger = logging.getLogger("moldau.connect")
 _QUIET_COMMIT_S = 1.0  # how often the offset is advanced while there are no records
 _CHUNK_WAIT_S = 0.01
 _HIDDEN_KEY = (
-    "an update may have changed a key, which its replica identity does not show. REPLICA IDENTITY FULL or DEFAULT "
-    "makes these snapshots unnecessary"
+    "an update may have changed a key, and the table's replica identity hides such changes. Set REPLICA IDENTITY "
+    "FULL or DEFAULT to make these snapshots unnecessary"
 )
 _LOOK_SOON_S = 0.05  # a short delay, so that one catalog check covers all statements of a migration
 
@@ -170,8 +170,8 @@ class Capture:
             if settings.snapshot_mode in ("no_data", "never") or not settings.snapshots(table):
                 if not has_new_lists:
                     self._context.warn_once(
-                        f"the new table {table} is captured from now on, and the settings exclude a snapshot of its "
-                        "earlier rows; an execute-snapshot signal reads them"
+                        f"the new table {table} is captured from now on, but the settings exclude a snapshot of its "
+                        "earlier rows; to read them, send an execute-snapshot signal"
                     )
                 continue
             stored = read_table(self._connection, table, settings.publication)

@@ -469,8 +469,8 @@ class ChangeDecoder:
             self._context.watch.doubt(table.id, _KEY_NOT_LOGGED)
             return []
         problem = (
-            f"a delete in {table.id} lacks the columns of the record's key, which are not in the table's replica "
-            "identity. Set REPLICA IDENTITY FULL on the table, which is then read again"
+            f"a delete in {table.id} lacks the columns of the record's key, because they are not in the table's "
+            "replica identity. Set REPLICA IDENTITY FULL on the table to have it read again"
         )
         if self._settings.failure_mode == "fail":
             raise ConfigError(f"{problem}; event.processing.failure.handling.mode=warn skips this delete")

@@ -58,9 +58,9 @@ class PostgresChunks:
             stored = self._read_table(scan.table)
             key = [scan.surrogate_key] if scan.surrogate_key else stored.facts.row_key
             if not key or not {*key} <= {column.name for column in stored.relation.columns}:
-                raise CannotScan("it has no primary key; give a surrogate-key column, or use a blocking snapshot")
+                raise CannotScan("the table has no primary key; give a surrogate-key, or use a blocking snapshot")
             if scan.last is not None and len(scan.last) != len(key):
-                raise CannotScan("its key has changed while it was read")
+                raise CannotScan("the table's key has changed during the snapshot")
             with self._connection.transaction():
                 self._connection.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ READ ONLY")
                 self._connection.execute("SET LOCAL lock_timeout = '2s'")
@@ -97,7 +97,7 @@ class PostgresChunks:
             )
             rows = list(raw_rows(self._connection, query))
             if rows and None in rows[0]:
-                raise CannotScan("its surrogate key has NULL values")
+                raise CannotScan("the table's surrogate key has NULL values")
             return order.place(rows[0], range(len(rows[0]))) if rows else None
 
     def read_chunk(self, scan: TableScan, limit: int) -> Chunk | None:
@@ -124,7 +124,7 @@ class PostgresChunks:
         identity = table.places(self.identity) or []
         by_identity = {tuple(row[at] for at in identity): row for row in rows}
         if len(by_identity) < len(rows):
-            raise CannotScan("its surrogate key is not unique")
+            raise CannotScan("the table's surrogate key is not unique")
         last = order.place(rows[-1], table.places(order.columns) or []) if len(rows) == limit else None
         return Chunk(dict(by_identity.items()), None if last == scan.last else last, self.log_end())
 

@@ -132,7 +132,7 @@ class Connections:
                 "On a managed service, allow this address in its firewall, and set database.sslmode=require"
             )
         if "unsupported startup parameter: replication" in why:
-            return ConfigError(f"{problem}. This is a pooler; set database.port to PostgreSQL's own port")
+            return ConfigError(f"{problem}. This is a connection pooler; set database.port to PostgreSQL's own port")
         if "max_wal_senders" in why:
             return ConfigError(f"{problem}. Raise the limit: {advice.server_setting('max_wal_senders', '...')}")
         if re.search("to start (walsender|WAL sender)", why):

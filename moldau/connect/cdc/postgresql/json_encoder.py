@@ -215,9 +215,9 @@ def _writer(field: Field, kind: ColumnType, converter: JsonConverter) -> Callabl
 
     def parse(text: bytes) -> Any:
         if text is UNCHANGED:
-            raise ValueError("it needs a placeholder")
+            raise ValueError("the value needs the slow path, because PostgreSQL omitted it as unchanged")
         if exact_prefix and not text.startswith(exact_prefix):
-            raise ValueError("it needs a header with its text")
+            raise ValueError("the value needs the slow path, because its exact text must be sent in a header")
         return kind.parse(text)
 
     schema: Schema = field.schema
@@ -231,7 +231,7 @@ def _writer(field: Field, kind: ColumnType, converter: JsonConverter) -> Callabl
 def _without_nulls(elements: list[Any]) -> list[Any]:
     """Return an array's elements unchanged, or raise ValueError if any element is NULL."""
     if None in elements:
-        raise ValueError("the schema has to allow null elements first")
+        raise ValueError("the array contains NULL, but its schema does not allow null elements yet")
     return elements
 
 

@@ -110,7 +110,7 @@ class History:
             if log.end < max(_reached(place), evidence.relied_on):
                 raise ConfigError(
                     f"the standby has not replayed the log up to the stored offset {format_lsn(_reached(place))} yet; "
-                    "the task continues when it has. If it never will, connect to the primary"
+                    "the task waits for it. If the standby cannot catch up, connect to the primary"
                 )
             why = self._why_rewritten(slot, evidence, place)
             if why is None:
@@ -161,8 +161,8 @@ class History:
                     return f"the log lacks the last captured transaction, at {format_lsn(expected[0])}: {_RESTORED}"
             if not place.commit and (unknown := next(transactions, None)):
                 return (
-                    f"the log has a transaction at {format_lsn(unknown[0])} that it did not have when it was read up "
-                    f"to the stored offset {format_lsn(place.lsn)}: {_RESTORED}"
+                    f"the log has a transaction at {format_lsn(unknown[0])} that the connector never saw, although it "
+                    f"had read up to the stored offset {format_lsn(place.lsn)}: {_RESTORED}"
                 )
         return None
 
@@ -238,7 +238,7 @@ class History:
         replication = self._connections.open(replication=True)
         log = identify(replication)
         if log.system != evidence.system or evidence.timeline not in (None, _current_timeline(log)):
-            raise ConnectionError(f"{settings.hostname} has become another server since the task started")
+            raise ConnectionError(f"{settings.hostname} now points to another server than when the task started")
         enable_failover(self._connection, replication, settings)
         stream = ReplicationStream(replication, settings, place.lsn)
         # Check the slot again, now that the open stream keeps others from moving it.
@@ -279,16 +279,16 @@ def _why_diverged(log: ServerLog, evidence: Evidence, place: StreamPlace) -> str
     """
     if log.system != evidence.system:
         return (
-            f"the stored offset belongs to database cluster {evidence.system}, but this is {log.system}: "
-            "it was upgraded with pg_upgrade or loaded from a dump, or it is another server"
+            f"the stored offset belongs to database cluster {evidence.system}, but this is {log.system}: the database "
+            "was upgraded with pg_upgrade or loaded from a dump, or this is another server"
         )
     needed = max(_reached(place), evidence.relied_on)
     left_at = log.left_at(evidence.timeline) if evidence.timeline else None
     if evidence.timeline and left_at is not None and left_at < needed:
         if left_at < evidence.relied_on:
             return (
-                f"the stored offset {format_lsn(place.lsn)} is on timeline {evidence.timeline.number}, in a part that "
-                f"the server's timeline {log.timelines[-1].number} does not have: {_RESTORED}"
+                f"the stored offset {format_lsn(place.lsn)} is on timeline {evidence.timeline.number}, but the "
+                f"server's timeline {log.timelines[-1].number} lacks a part of what was read: {_RESTORED}"
             )
         place.lsn = left_at
     elif log.end < needed and not log.is_standby:

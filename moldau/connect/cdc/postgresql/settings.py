@@ -141,21 +141,21 @@ class PostgresSettings(CaptureSource):
         "snapshot.generated.columns",
         bool,
         True,
-        doc="Whether blocking snapshots have generated columns, which the log lacks.",
+        doc="Whether blocking snapshots include generated columns. The log omits them.",
     )
     fetches_generated = Setting(
         "moldau.generated.columns.fetch",
         bool,
         True,
-        doc="Whether each change fetches the snapshot's generated columns from the table. With "
-        "`false` they become outdated in a copy, as with Debezium.",
+        doc="Whether generated columns are fetched from the table for each change. With `false` they become outdated "
+        "in sinks, as with Debezium.",
     )
     reread_interval_ms = Setting(
         "moldau.reread.interval.ms",
         int,
         60_000,
         least=0,
-        doc="A table whose replica identity lacks its key is read again after updates. This is the pause in between.",
+        doc="The pause between the snapshots that updates trigger when a table's replica identity lacks its key.",
     )
     includes_unknown = Setting(
         "include.unknown.datatypes",
@@ -179,8 +179,8 @@ class PostgresSettings(CaptureSource):
         int,
         50,
         least=1,
-        doc="How long the connector waits for a table lock. Writers are blocked meanwhile. It tries five times "
-        "at each poll of the catalog.",
+        doc="How long the connector waits for a table lock, blocking writers meanwhile. The connector tries five "
+        "times at each poll of the catalog.",
     )
     former_tables_max = Setting(
         "moldau.former.tables.max",
@@ -214,9 +214,9 @@ class PostgresSettings(CaptureSource):
     def check(self) -> None:
         super().check()
         if not re.fullmatch(r"[a-z0-9_]{1,63}", self.slot):
-            self._problems["slot.name"] = "a slot's name has 1 to 63 lower-case letters, digits and underscores"
+            self._problems["slot.name"] = "a slot's name must be 1 to 63 lower-case letters, digits and underscores"
         if not 0 < len(self.publication.encode()) < 64:
-            self._problems["publication.name"] = "a publication's name has 1 to 63 bytes"
+            self._problems["publication.name"] = "a publication's name must be 1 to 63 bytes long"
         if self.snapshot_mode == "recovery":
             self._problems["snapshot.mode"] = "PostgreSQL needs no schema history to recover; use no_data"
         self.messages = self._selection("message.prefix")

@@ -98,7 +98,7 @@ def test_what_a_logged_statement_changes_indirectly_reaches_the_copy(mariadb_rig
     for statement in ("UPDATE a_view SET n = 2", "INSERT INTO other VALUES (1)", "DO a_function()"):
         run(rig, "SET binlog_format = STATEMENT", statement)
         assert_equal(rig, "items")
-    assert "Let all sessions use binlog_format=ROW" in caplog.text
+    assert "Set binlog_format=ROW for all sessions" in caplog.text
     elsewhere = ("CREATE DATABASE elsewhere", "CREATE TABLE elsewhere.a (id INT)", "INSERT INTO elsewhere.a VALUES (1)")
     assert run(rig, "SET binlog_format = STATEMENT", *elsewhere, "DROP DATABASE elsewhere") == set()
 

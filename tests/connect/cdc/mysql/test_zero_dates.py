@@ -22,4 +22,4 @@ def test_replacing_a_zero_date_by_null_is_a_change(mariadb_rig: Rig) -> None:
 def test_zero_dates_in_a_key_cause_one_warning(mariadb_rig: Rig, caplog: pytest.LogCaptureFixture) -> None:
     mariadb_rig.sql(LENIENT, "CREATE TABLE t (day DATE PRIMARY KEY)", "INSERT INTO t VALUES (0), ('2020-00-00')")
     mariadb_rig.run()
-    assert caplog.text.count("a key cannot hold the value") == 1
+    assert caplog.text.count("the record key cannot hold the value") == 1

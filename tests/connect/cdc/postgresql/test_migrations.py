@@ -364,7 +364,7 @@ def test_an_unlogged_table_is_warned_of_and_read_once_it_is_logged(
 ) -> None:
     run = started(source, f"{PLAIN}; ALTER TABLE t SET UNLOGGED; {FOR_ALL}")
     assert run.source.gauges["unlogged_tables"] == 1
-    source.run(caplog.text.split("It is read once you run: ")[1].splitlines()[0])
+    source.run(caplog.text.split("To capture the table, run: ")[1].splitlines()[0])
     run.catch_up()
     assert is_equal(run)
 

@@ -122,7 +122,7 @@ def test_a_recovery_to_a_new_timeline_stops(source: Database) -> None:
     source.server.restore(backup, new_timeline=True)
     reconnect(source)
     grow_past_offset(run)
-    with pytest.raises(StoredStop, match=r"is on timeline \d+, in a part"), run:
+    with pytest.raises(StoredStop, match=r"is on timeline \d+, but the server's timeline"), run:
         pass
 
 
@@ -273,7 +273,7 @@ def test_a_failover_stops_only_if_the_standby_lagged(lags: bool, version: int) -
         grow_past_offset(run)
         run.settings["database.port"] = str(standby.port)
         if lags:
-            with pytest.raises(StoredStop, match="timeline 2 does not have"), run:
+            with pytest.raises(StoredStop, match="timeline 2 lacks a part"), run:
                 pass
         else:
             with run:

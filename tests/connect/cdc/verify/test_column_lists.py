@@ -176,7 +176,7 @@ def test_a_hidden_column_that_a_swapped_table_has_under_another_name_stops_captu
     connector.settings |= {"column.exclude.list": ".*[.]t.b", "table.include.list": ".*[.]t"}
     catch_up()
     sql("DROP TABLE t", "ALTER TABLE u RENAME TO t")
-    with pytest.raises(ConfigError, match="the new column c may have its values"):
+    with pytest.raises(ConfigError, match="may have been renamed to c"):
         catch_up()
     assert len(connector.records) == 1
 

@@ -189,14 +189,14 @@ def test_the_command_prints_keys_and_the_repair(users: Pair, capsys: pytest.Capt
 
 def test_a_missing_table_is_a_difference(users: Pair, capsys: pytest.CaptureFixture[str]) -> None:
     code, out, _ = command(users, capsys)
-    assert (code, out.splitlines()[-1]) == (1, "users: the table does not exist, and the source has rows for it")
+    assert (code, out.splitlines()[-1]) == (1, "users: the table does not exist, but the source has rows for it")
 
 
 def test_comparing_no_table_is_an_error(users: Pair, capsys: pytest.CaptureFixture[str]) -> None:
     users.sink["topics.regex"] = "other.*"
     code, _, err = command(users, capsys)
     assert code == 6
-    assert "the sink reads no topic of public.users" in err
+    assert "the sink reads no topic for public.users" in err
 
 
 def test_a_topic_without_a_table_is_named(users: Pair, capsys: pytest.CaptureFixture[str]) -> None:

@@ -98,7 +98,7 @@ def test_the_state_in_a_later_backup_is_not_ahead_of_the_topics_of_another_node(
         assert run(["backup", f"{tmp_path}/backup-2", "--data-dir", data, "--max-skew", "0.1"]) == 0
         output = capsys.readouterr().err
         assert "must start within 0.1 s" in output
-        assert "did not start with this one: 1." in output
+        assert "not backed up at the same time as this node: 1." in output
         reject_one(2)
         return 60
 
@@ -117,7 +117,7 @@ def test_the_state_in_a_later_backup_is_not_ahead_of_the_topics_of_another_node(
         assert back_up(paths, FolderTarget(f"{tmp_path}/alone"), lambda: 60).unaligned_nodes == (2,)
         assert back_up(paths, FolderTarget(f"{tmp_path}/backup-1"), back_up_the_topics).unaligned_nodes == ()
     assert run(["restore", f"{tmp_path}/alone", "--data-dir", f"{tmp_path}/unused"]) == 0
-    assert "did not start with this one: 2." in capsys.readouterr().err
+    assert "not backed up at the same time as this node: 2." in capsys.readouterr().err
     for node_id, node in cluster.nodes.items():
         node.data_dir = restore(tmp_path / f"backup-{node_id}")
     with cluster, ExitStack() as stack:

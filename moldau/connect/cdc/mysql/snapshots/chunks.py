@@ -23,7 +23,7 @@ from moldau.connect.cdc.names import TableId
 _TRY_AGAIN = (1205, 1213, 1412)
 # The error codes of an invalid query: unknown column, syntax error, unknown table, and unknown function.
 _INVALID = (1054, 1064, 1146, 1305)
-_KEY_CHANGED = "its key has changed while it was read"
+_KEY_CHANGED = "the table's key has changed during the snapshot"
 
 
 class Chunks:
@@ -60,7 +60,7 @@ class Chunks:
         """Return a table with its current definition. Raise CannotScan if it is gone or no longer captured."""
         table = self._catalog.describe(name)
         if table is None or not self._settings.captures(name):
-            raise CannotScan("it does not exist, or is not captured any more")
+            raise CannotScan("the table does not exist, or is not captured any more")
         if self._table is None or self._table.table != table:
             self._table = CapturedTable(self._settings, table, is_read=True)
         return self._table
@@ -113,7 +113,7 @@ class Chunks:
         names = (scan.surrogate_key,) if scan.surrogate_key else table.key
         required = {column.name for column in table.columns if not column.nullable}
         if not names or not required.issuperset(names):
-            raise CannotScan("it needs a primary key, or a signal whose surrogate-key is a unique NOT NULL column")
+            raise CannotScan("the table needs a primary key, or a unique NOT NULL column as the signal's surrogate-key")
         if any(key is not None and len(key) != len(names) for key in (scan.after, scan.last)):
             raise CannotScan(_KEY_CHANGED)
         return captured, KeyOrder(table, names)

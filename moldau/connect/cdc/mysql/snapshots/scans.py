@@ -141,7 +141,7 @@ def _stored(column: Column, value: Any) -> Any:
     kind = column.type
     if kind == "enum":
         if value and value not in column.members:  # the catalog has "?" for a character outside of utf8mb3
-            raise ConfigError(f"the catalog misspells the member {value!r} of the key column {column.name}; rename it")
+            raise ConfigError(f"the catalog garbles the ENUM value {value!r} of key column {column.name}; rename it")
         return column.members.index(value) + 1 if value in column.members else 0
     if kind == "set":
         return sum(1 << bit for bit, name in enumerate(column.members) if name in value.split(","))

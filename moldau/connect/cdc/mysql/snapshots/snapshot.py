@@ -157,11 +157,11 @@ class Snapshot:
         if self._watch.yielded is not None:
             why = f"another session waits for {self._watch.yielded}"
         elif code_of(error) == _NEWER_THAN_VIEW and not self._settings.previewing:
-            why = "a table was changed after the view began"
+            why = "a table was altered after the snapshot's transaction began"
         else:
             raise error
         self._settings.counts["interrupted_snapshots"] += 1
-        logger.warning("%s continues its snapshot in a new view: %s", self._settings.name, why)
+        logger.warning("%s continues its snapshot in a new transaction: %s", self._settings.name, why)
         self.needs_new_view = True
         self.close()
 

@@ -57,7 +57,7 @@ def begin_snapshot(
             time.sleep(_COMMIT_WAIT_S)
         server.begin_view(connection)
         if server.log_end() != place.order:
-            logger.warning("%s: without a lock, some changes are also in the snapshot's rows", settings.name)
+            logger.warning("%s: the snapshot started without a lock, so some changes may be sent twice", settings.name)
         return place
     deadline_s = time.monotonic() + settings.lock_timeout_ms / 1000
     idle_s = max(2, math.ceil(settings.lock_timeout_ms / 1000))
@@ -75,8 +75,8 @@ def begin_snapshot(
                     return place
         if time.monotonic() >= deadline_s:
             raise ConfigError(
-                "the snapshot got no lock within snapshot.lock.timeout.ms, because of a long statement or transaction"
-                " that SHOW PROCESSLIST shows. Wait for it or end it, or set snapshot.locking.mode=none"
+                "the snapshot got no lock within snapshot.lock.timeout.ms, because a long statement or transaction "
+                "is running (see SHOW PROCESSLIST). Wait for it or end it, or set snapshot.locking.mode=none"
             )
         time.sleep(_PAUSE_S)
 

@@ -187,5 +187,5 @@ def rows(readers: Sequence[Reader], data: bytes) -> list[list[Any]]:
             nulls >>= 1
         images.append(row)
     if at != end:
-        raise ValueError("the rows do not end with the event")
+        raise ValueError("the length of the rows does not match the length of the event")
     return images

@@ -57,7 +57,7 @@ class Charsets:
         try:
             text = content.decode(codec)
             if text.encode(codec) != content:
-                raise ValueError("the codec has one character for two codes")
+                raise ValueError("the codec decodes two different byte sequences to the same character")
         except ValueError:
             return self._ask(charset, [content])[0]
         new = [character for character in set(text) if ord(character) not in known]

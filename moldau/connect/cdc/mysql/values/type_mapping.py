@@ -140,7 +140,7 @@ def _integer(settings: BinlogSettings, column: Column) -> Mapped:
 def _long(value: int) -> int:
     """Return a BIGINT UNSIGNED value unchanged, or raise ValueError if it does not fit into int64."""
     if value >> 63:
-        raise ValueError("it does not fit into int64; set bigint.unsigned.handling.mode=precise")
+        raise ValueError("the value does not fit into int64; set bigint.unsigned.handling.mode=precise")
     return value
 
 
@@ -150,7 +150,7 @@ def _geometry(value: bytes) -> dict[str, Any]:
 
 def _point(value: bytes) -> dict[str, Any]:
     if len(value) != 25:
-        raise ValueError("it is not a point")
+        raise ValueError("the value is not a point")
     x, y = struct.unpack_from("<2d" if value[4] else ">2d", value, 9)
     return {"x": x, "y": y, "wkb": value[4:], "srid": int.from_bytes(value[:4], "little") or None}
 
@@ -174,13 +174,13 @@ def _instant(micros: int, digits: int | None = None) -> str:
 def _of_day(micros: int) -> int:
     """Return a TIME value unchanged, or raise ValueError if it is negative or at least 24 hours."""
     if not 0 <= micros < DAY_US:
-        raise ValueError("it is not a time of day; set time.precision.mode=adaptive_time_microseconds")
+        raise ValueError("the value is not a time of day; set time.precision.mode=adaptive_time_microseconds")
     return micros
 
 
 def _nanoseconds(micros: int) -> int:
     if abs(micros * 1000) >> 63:
-        raise ValueError("it does not fit into int64; set time.precision.mode=microseconds")
+        raise ValueError("the value does not fit into int64; set time.precision.mode=microseconds")
     return micros * 1000
 
 

@@ -64,7 +64,7 @@ def difference(
     if new.oid != old.oid:
         return REPLACED
     if new.memberships != old.memberships and not {*new.memberships} & {*old.memberships}:
-        return "the publication was altered, or did not have the table for a time"
+        return "the publication was altered, or temporarily did not include the table"
     if new.shape.key != old.shape.key or (old.shape.is_deferrable and not new.shape.is_deferrable):
         return NEW_KEY
     if any(new.labels.get(label, xid) != xid for label, xid in old.labels.items()):
@@ -103,7 +103,7 @@ def _column_difference(old: TableState, observed: Observation, layout: Layout | 
         if was is None and column.number <= old.shape.width:
             return f"its column {column.name} was not captured before"
         if was is not None and was.type_oid != column.type_oid and {was.type_oid, column.type_oid} != _TEXT_TYPES:
-            return f"its column {column.name} has another type"
+            return f"the type of its column {column.name} has changed"
         if in_records.get(column.name, UNKNOWN) not in (UNKNOWN, column.number):
             return f"another column has taken the name {column.name}"
     return None

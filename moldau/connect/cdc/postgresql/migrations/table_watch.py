@@ -367,9 +367,9 @@ class TableWatch:
         self._settings.history.doubts(table)
         self._settings.counts["skipped_rereads"] += 1
         logger.warning(
-            "%s: %s has lost its key, so its copies become outdated. It is read again once it has a key. If no key "
-            "is planned, drop the primary key of each copy, restart its sink, and send a signal for a "
-            "blocking snapshot",
+            "%s: %s has lost its key, so its rows in sinks become outdated. The table is read again once it has a "
+            "key. If it will stay without a key, drop the primary key of each target table, restart the sinks, and "
+            "send a signal for a blocking snapshot",
             *(self._settings.name, table),
         )
 
@@ -394,7 +394,7 @@ class TableWatch:
             if self._has_forgotten:
                 return _NAMESAKE
         elif entry.generated and has_new_expression(entry.state, observed.state):
-            return "a virtual generated column has another expression"
+            return "the expression of a virtual generated column has changed"
         return difference(
             entry.state or as_created(observed, horizon),
             observed,

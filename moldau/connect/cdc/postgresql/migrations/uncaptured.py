@@ -41,8 +41,8 @@ class UncapturedTables:
         unlogged |= {leaf.table for table in captured for leaf in table.leaves.values() if not leaf.is_logged}
         for table in sorted(unlogged - self._unlogged):
             logger.warning(
-                "%s: %s is unlogged, so PostgreSQL sends none of its changes, and copies of it become outdated. "
-                "It is read once you run: ALTER TABLE %s SET LOGGED;",
+                "%s: %s is unlogged, so PostgreSQL sends none of its changes, and its rows in sinks become outdated. "
+                "To capture the table, run: ALTER TABLE %s SET LOGGED;",
                 *(settings.name, table, sql.Identifier(*table).as_string(self._connection)),
             )
         self._unlogged = unlogged
@@ -60,7 +60,7 @@ class UncapturedTables:
             event = f"was renamed to {name}"
         elif row[3] and not settings.via_root:
             event = (
-                "is partitioned now, so its changes have the names of its partitions. To keep its name, set "
+                "is partitioned now, so changes are published under the partitions' names. To keep the old name, set "
                 "publish.via.partition.root=true, and run ALTER PUBLICATION "
                 f"{sql.Identifier(settings.publication).as_string(self._connection)} "
                 "SET (publish_via_partition_root = true)"
@@ -69,7 +69,7 @@ class UncapturedTables:
             event = f"is no longer in publication {settings.publication} under this name"
         settings.counts["lost_tables"] += 1
         logger.warning(
-            "%s: the captured table %s %s. Its topic and its copies keep their rows; delete them if they are not "
-            "needed. If a table of this name is captured again, it is read again",
+            "%s: the captured table %s %s. The old rows stay in its topic and in sinks; delete them if they are not "
+            "needed. If a table with this name is captured later, the connector reads all its rows",
             *(settings.name, table, event),
         )
