@@ -54,7 +54,7 @@ class Decider(Generic[C, S]):
         for name in ("initial", "decide", "evolve"):
             require_sync(getattr(self, name), f"a decider's {name}")
         if not isinstance(self.snapshots, Snapshots | None):
-            raise TypeError("snapshots must be like Snapshots('account', Account, every=100)")
+            raise TypeError("snapshots must be a Snapshots object, such as Snapshots('account', Account, every=100)")
 
     @cached_property
     def _none_is_state(self) -> bool:

@@ -116,7 +116,7 @@ class StoreParts:
         if after is None:
             return Position((0,) * partitions, identity)
         if not isinstance(after, Position):
-            raise TypeError(f"after must be a Position, not {type(after).__name__}: use Position.parse(text)")
+            raise TypeError(f"`after` must be a Position, not {type(after).__name__}: use Position.parse(text)")
         if len(after.offsets) != partitions:
             raise ForeignPosition(f"position {after} is from another store: this topic has {partitions} partitions")
         if after.topic_id not in ("", identity):

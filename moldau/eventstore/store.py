@@ -391,7 +391,7 @@ class Store:
             encoded, timeout_s = encode_metadata(metadata), self._conflict_timeout_s
             end = await delete_stream(parts.log, stream, expected, metadata=encoded, conflict_timeout_s=timeout_s)
         if kept:
-            logger.warning("Stream %r is only hidden: %s", stream, kept)
+            logger.warning("Stream %r is only hidden, not erased: %s", stream, kept)
         return Deletion(parts.position_after(stream, end), parts.log.removes_deleted and not kept)
 
     async def import_history(self, events: Iterable[PastEvent]) -> Imported:
@@ -509,7 +509,7 @@ class Store:
         stream, parts = text_of(stream, "stream"), self.parts
         parts.require_open()
         if not isinstance(after, int) or not isinstance(before, int | None) or not isinstance(limit, int | None):
-            raise TypeError("after and before must be versions, and limit an int")
+            raise TypeError("`after` and `before` must be versions, and `limit` must be an int")
         if limit is not None and limit < 0:
             raise ValueError("limit must be 0 or more")
         after, upto = max(after, 0), None if before is None else before - 1

@@ -34,7 +34,7 @@ class ObjectCipher:
         try:
             return self._aes.decrypt(content[:NONCE_BYTES], memoryview(content)[NONCE_BYTES:], name.encode())
         except InvalidTag:
-            raise ValueError(f"the key {name} is not the one that was used") from None
+            raise ValueError(f"the key {name} is not the one that was used for encryption") from None
 
 
 class MasterKeys:

@@ -205,7 +205,7 @@ def _checked(principal: str, entry: Mapping[str, Any]) -> tuple[str, str, dict[s
         if key == "role" or option is None or option in ((), []):
             continue
         if key not in _RIGHTS[role]:
-            raise ValueError(f"the role {role} has no {key}: it takes {', '.join(_RIGHTS[role])}")
+            raise ValueError(f"the role {role} has no option {key}: its options are {', '.join(_RIGHTS[role])}")
         listed = [option] if isinstance(option, str) else option
         if not isinstance(listed, (list, tuple)) or not all(isinstance(value, str) for value in listed):
             raise ValueError(f"{key} of the role {role} must be a name or a list of names")
@@ -221,7 +221,7 @@ def _value(role: str, key: str, value: str) -> str:
     if not 0 < len(value) <= VALUE_LENGTH_MAX:
         raise ValueError(f"a name in {key} must have 1 to {VALUE_LENGTH_MAX} characters")
     if key in _TOPIC_KEYS and not _TOPIC_PATTERN.fullmatch(value):
-        raise ValueError(f"'{value}' in {key} is not a topic name, or a prefix followed by *")
+        raise ValueError(f"'{value}' in {key} is neither a topic name nor a prefix followed by *")
     if "*" in value and (role == EVENT_STORE or key == "worker_group"):
         raise ValueError(f"'{value}' in {key} cannot be a prefix: other names are derived from it")
     return value
@@ -230,5 +230,5 @@ def _value(role: str, key: str, value: str) -> str:
 def _name(role: str, name: str) -> str:
     """Return the name of a stream program or connector in a grant. Raise ValueError if it is invalid."""
     if not name or "*" in name or ":" in name:
-        raise ValueError(f"'{name}' cannot be the name of a {role}: give one without '*' and ':'")
+        raise ValueError(f"'{name}' cannot be the name of a {role}: use a name without '*' or ':'")
     return name

@@ -192,7 +192,7 @@ class SchemaCache:
             return self._check(self.latest(subject, topic), kind, local, "latest", settings.latest_strict)
         if text is None:
             raise ConfigError(
-                f"no schema to write to {topic} with: give one, or set auto.register.schemas=false and "
+                f"there is no schema for writing to {topic}: provide a schema, or set auto.register.schemas=false and "
                 "use.latest.version=true"
             )
         schema_id = self._id_of(subject, kind, text, references)
@@ -297,7 +297,7 @@ def _check_compatible(
         reasons = [str(error)]
     if reasons:
         raise SchemaRejected(
-            f"schema {chosen.id} cannot read the values to write: {'; '.join(reasons)}. "
+            f"schema {chosen.id} is incompatible with the values to write: {'; '.join(reasons)}. "
             f"Set {setting}.compatibility.strict=false to check each value instead"
         )
     return chosen

@@ -49,9 +49,9 @@ def test_a_history_keeps_its_times_ids_and_order(run, partitions):
     ("changes", "message"),
     [
         ({"version": 0}, "start at 1"),
-        ({"version": 3}, "where 2 is due"),
-        ({"id": "other"}, "not the imported event"),
-        ({"event": Deposited(-1)}, "not the imported event"),
+        ({"version": 3}, "where 2 is expected"),
+        ({"id": "other"}, "differs from the imported event"),
+        ({"event": Deposited(-1)}, "differs from the imported event"),
         ({"id": "x" * 37}, "36 bytes"),
         ({"time": START.replace(tzinfo=None)}, "time zone"),
         ({"time": START.replace(year=9000)}, "between 1970 and now"),

@@ -99,8 +99,8 @@ def test_revoking_leaves_exactly_the_other_roles(tenant: str) -> None:
     [
         ({"role": "boss"}, "use one of reader"),
         ({"role": "reader"}, "needs topics"),
-        ({"role": "reader", "topics": ["a"], "writes": ["b"]}, "has no writes"),
-        ({"role": "reader", "topics": ["a,b"]}, "not a topic name"),
+        ({"role": "reader", "topics": ["a"], "writes": ["b"]}, "has no option writes"),
+        ({"role": "reader", "topics": ["a,b"]}, "neither a topic name"),
         ({"role": "reader", "topics": 3}, "list of names"),
         ({"role": "event-store", "topics": ["a*"]}, "cannot be a prefix"),
         ({"role": "stream-program", "name": "*", "reads": ["a"]}, "cannot be the name"),

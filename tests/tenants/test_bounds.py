@@ -254,7 +254,7 @@ def test_the_event_store_shortens_only_the_retention_of_snapshots(tenant: Tenant
     asyncio.run(use("accounts"))
     assert config_of(red, "accounts-snapshots", "retention.ms") == WEEK_MS
     assert config_of(red, "accounts", "retention.ms") == "-1"
-    with pytest.raises(KafkaError, match=r"limited by topic\.max\.retention.* later must keep its records for ever"):
+    with pytest.raises(KafkaError, match=r"limited by topic\.max\.retention.* later must keep its records forever"):
         asyncio.run(use("later"))
 
 

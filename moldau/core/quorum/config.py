@@ -35,8 +35,8 @@ class QuorumConfig:
         "controller.quorum.fetch.timeout.ms",
         2000,
         at_least=0,
-        doc="How long a controller goes on without a successful fetch from the leader before it starts an election. "
-        "A leader resigns when a majority did not fetch for one and a half times as long.",
+        doc="How long a controller waits for a successful fetch from the leader before it starts an election. A "
+        "leader resigns if no majority has fetched for 1.5 times as long.",
     )
     election_backoff_max_ms: int = int32_option(
         "controller.quorum.election.backoff.max.ms",
@@ -73,8 +73,8 @@ class QuorumConfig:
         "moldau.quorum.first.election.wait.ms",
         20_000,
         at_least=0,
-        doc="How long a majority of controllers that formatted their own directories waits for all other voters "
-        "before the first election. A missing voter may have the only copy of the metadata.",
+        doc="How long the first election waits for missing voters, if the controllers formatted their own "
+        "directories. A missing voter may have the only copy of the metadata.",
     )
     auto_join: bool = option(
         "controller.quorum.auto.join.enable",

@@ -157,7 +157,7 @@ class QuorumDriver(QuorumReplica):
         `values` must not change meanwhile. A failure is logged, and retried when the next snapshot is due.
         """
         if id.offset > self.high_watermark:
-            raise InvariantBroken(f"a snapshot at {id.offset} is beyond what is committed, {self.high_watermark}")
+            raise InvariantBroken(f"snapshot offset {id.offset} is above the high watermark {self.high_watermark}")
         self._snapshot_generator.take(id, self.history.at(id.offset), values, timestamp_ms)
 
     def _snapshot_taken(self, id: SnapshotId) -> None:
@@ -565,11 +565,11 @@ class QuorumDriver(QuorumReplica):
         if voters.ids != (me.id,):
             raise StorageError(
                 f"{self._directory} belongs to a metadata quorum of nodes {', '.join(map(str, voters.ids))}; "
-                f"this node is {me.id}, and its controller.quorum.bootstrap.servers does not say where they are"
+                f"this node is {me.id}, and cannot find the others: set controller.quorum.bootstrap.servers"
             )
         raise StorageError(
-            f"{self._directory}: the quorum knows node {me.id} by another directory id: this directory was reformatted "
-            "or copied from elsewhere"
+            f"{self._directory}: the quorum has another directory id for node {me.id}, so this directory was "
+            "reformatted or copied from elsewhere"
         )
 
 

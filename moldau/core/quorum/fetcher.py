@@ -173,8 +173,8 @@ class QuorumFetcher:
         if not is_logged or not quorum.config.auto_join:
             if is_logged and known is not None:
                 self._warnings.warn(
-                    "this controller does not vote, because the voter with its id had another disk: restart it with "
-                    "controller.quorum.auto.join.enable=true to take that voter's place"
+                    "this controller does not vote, because its node id is registered with another disk: restart it "
+                    "with controller.quorum.auto.join.enable=true to replace the old voter"
                 )
             return None
         if not quorum.may_join():
@@ -279,7 +279,7 @@ class QuorumFetcher:
         if same or partition.snapshot_id.end_offset > 0:
             self._verified = True
         elif theirs is None and partition.diverging_epoch.epoch < 0:
-            raise CorruptData(f"the response lacks offset {anchor.before.offset}, which is committed")
+            raise CorruptData(f"the leader's response lacks the committed offset {anchor.before.offset}")
         else:
             self._quorum.halt_diverged(self._quorum.leader_id)
 

@@ -201,7 +201,7 @@ class Raft:
         """Handle expired timers."""
         if self.role is RaftRole.LEADER:
             if now_ms >= self._quorum_lost_ms:
-                log.warning("a majority of the voters does not follow: resigning from epoch %d", self.epoch)
+                log.warning("a majority of the voters has stopped fetching: resigning from epoch %d", self.epoch)
                 self.resign(now_ms)
         elif now_ms >= self._deadline_ms:
             self._on_timeout(now_ms)
@@ -450,7 +450,7 @@ class Raft:
                 self._become_unattached(epoch, now_ms)
         elif leader_id >= 0:
             if self.leader_id not in (NO_NODE, leader_id):
-                log.error("node %d claims to lead epoch %d, which node %d leads", leader_id, epoch, self.leader_id)
+                log.error("node %d claims to lead epoch %d, but node %d leads it", leader_id, epoch, self.leader_id)
                 return False
             knows_nobody = self.role is not RaftRole.PROSPECTIVE or self.leader_id == NO_NODE
             if self.role is RaftRole.FOLLOWER:

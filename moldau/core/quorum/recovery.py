@@ -66,8 +66,8 @@ def encode_rejoin(last_epoch: int, end_offset: int) -> bytes:
 def ahead_message(node_id: int, last_epoch: int, end_offset: int) -> str:
     """Return the message for a node that stops because it has metadata that the recovered quorum lacks."""
     return (
-        f"the metadata quorum was recovered without node {node_id}, whose metadata log has changes that the cluster no "
-        f"longer has (it ends at offset {end_offset} in epoch {last_epoch}). Nothing was removed. To drop those "
+        f"the metadata quorum was recovered without node {node_id}. This node's metadata log has changes that the "
+        f"cluster lacks (it ends at offset {end_offset} in epoch {last_epoch}). Nothing was removed. To drop those "
         "changes, run `moldau storage recover-quorum --rejoin` with this node's settings and start it again. If the "
-        "cluster does not need this node's partitions, leave it stopped and run `moldau cluster leave`"
+        "cluster does not need this node's partitions, leave the node stopped and run `moldau cluster leave`"
     )

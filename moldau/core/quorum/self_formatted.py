@@ -45,9 +45,9 @@ def is_claim(request: Any, cluster_id: str, me: ReplicaKey, *, alone: bool, just
 def claimed_message(directory: str, node_id: int, other_cluster_id: str) -> str:
     """Return the message for a node that formatted itself, although another cluster counts it as a member."""
     return (
-        f"node {node_id} found an empty data directory and formatted it, but the existing cluster {other_cluster_id} "
-        "addresses it as its member. The disk was probably lost or is not mounted. Mount the disk. If it is lost, move "
-        "this data directory aside (records that it accepted are not in that cluster) and start the node with the "
-        f"settings from `moldau cluster join --id {node_id}`, or restore a backup if it was the only controller. If "
-        f"the other cluster is the one that is wrong, stop it and remove {directory}/{FILE}"
+        f"node {node_id} found an empty data directory and formatted it, but is a member of the existing cluster "
+        f"{other_cluster_id}. Its disk is probably lost or not mounted. Mount the disk. If the disk is lost, move "
+        "this data directory aside (its records are not in that cluster). Then start the node with the settings from "
+        f"`moldau cluster join --id {node_id}`, or restore a backup if it was the only controller. If that cluster "
+        f"contacts this node by mistake, stop that cluster and remove {directory}/{FILE}"
     )

@@ -121,7 +121,7 @@ class SnapshotStore:
                 try:
                     self._files.unlink(f"{self._directory}/{other.file}")
                 except OSError as error:
-                    log.warning("snapshot %s cannot be removed, and stays: %s", other.file, error)
+                    log.warning("the old snapshot %s cannot be removed: %s", other.file, error)
 
     def _names(self) -> list[str]:
         return self._files.list(self._directory) if self._files.is_directory(self._directory) else []

@@ -148,8 +148,8 @@ class ReplicaRepairs:
         elif self._logged.get(key) is not damage:
             self._logged[key] = damage
             log.error(
-                "%s is damaged: %s. It is copied again as soon as another replica is in sync. If there is none, stop "
-                "the broker and run `moldau log repair`: it rebuilds indexes without loss, and drops damaged records",
+                "%s is damaged: %s. It is copied again as soon as another replica is in sync. Without another "
+                "replica, stop the broker and run `moldau log repair` to rebuild indexes and drop damaged records",
                 partition_log.directory,
                 damage.reason,
             )

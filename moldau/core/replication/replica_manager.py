@@ -169,7 +169,7 @@ class ReplicaManager:
             return False
         if partition.add_successor(follower, broker_epoch):
             log.warning(
-                "%s-%d ends at offset %d here and at %d on broker %d, which takes over as leader",
+                "%s-%d ends at offset %d here, but at %d on broker %d, so that broker takes over as leader",
                 *(partition.topic, partition.index, partition.log.end_offset, offset, follower),
             )
             self.repairs.handovers.add((topic.id, partition.index))
@@ -547,7 +547,7 @@ class ReplicaManager:
             log.error("%s cannot be set aside, trying again: %s", follower.log.directory, error)
         else:
             log.warning(
-                "%s-%d is copied from broker %d again; until then its old files are kept in %s",
+                "%s-%d is copied from broker %d again; during the copy, its old files are kept in %s",
                 *(follower.topic, follower.index, follower.leader, home.damaged_copies[key]),
             )
             self._delete_log_of(key, follower.topic)

@@ -245,7 +245,7 @@ class BrokerServer:
         elif not (notice := files.read_file(self._restored_file).decode(errors="replace")):
             return
         raise StorageError(
-            f"{notice}. Then delete {self._restored_file} and start again. To accept the loss, only delete that file"
+            f"{notice}. Then delete {self._restored_file} and start again. To accept the loss, just delete that file"
         )
 
     def _require_authorizer(self, image: MetadataImage) -> None:
@@ -264,8 +264,8 @@ class BrokerServer:
         minimum = overriding_min_isr(self.controller.image, configured)
         if minimum is not None:
             log.warning(
-                "%s=%s has no effect: %s was set for the whole cluster, at its first start or later. To change it: "
-                "moldau cluster alter --default --set %s=%s",
+                "%s=%s has no effect: the cluster-wide value %s overrides it. To change that value, run: moldau "
+                "cluster alter --default --set %s=%s",
                 *(MIN_ISR_CONFIG, configured, minimum, MIN_ISR_CONFIG, configured),
             )
 

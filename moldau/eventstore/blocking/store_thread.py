@@ -61,8 +61,8 @@ class StoreThread:
         """
         if self.is_current:
             raise RuntimeError(
-                "a SyncStore was called from its own event loop, where it would wait for itself: deciders must not "
-                "use the store, and an `async def` must use the Store that it is given"
+                "a SyncStore was called from its own event loop, and would deadlock. Do not use the store in a "
+                "decider. In an `async def` function, use the Store that is passed to it"
             )
         call = Call(self._loop)
         self._calls.add(call)

@@ -121,8 +121,8 @@ class EventCodec:
             ) from None
         if b"null" in data and _has_non_finite(msgspec.to_builtins(event, enc_hook=_model_fields)):
             raise InvalidEvent(
-                f"{type(event).__name__} was not appended: JSON has no NaN or Infinity, so it would be read back "
-                "with None. Use a Decimal or a string for such values"
+                f"{type(event).__name__} was not appended: JSON has no NaN or Infinity, so such a value would be read "
+                "back as None. Use a Decimal or a string instead"
             )
         return EncodedEvent(name, data), decoded
 
@@ -140,8 +140,8 @@ class EventCodec:
         """Raise InvalidEvent if the event has personal fields that would be stored unencrypted."""
         if name := unprotected_class(event, encrypted=type(event) in self.personal_types):
             raise InvalidEvent(
-                f"{type(event).__name__} was not appended: the personal fields of its {name} would be stored "
-                f"in plain text. Declare the field that holds it with the type {name}, or mark that field as Personal"
+                f"{type(event).__name__} was not appended: the personal fields of its {name} would be stored in plain "
+                f"text. Annotate the enclosing field with the type {name}, or mark that field as Personal"
             )
 
     def _require_stable(self, event: Any, data: bytes) -> None:
@@ -152,7 +152,7 @@ class EventCodec:
         tree = msgspec.json.decode(data)
         if field := varying_default(event, tree.get(WRAPPED, tree) if isinstance(tree, dict) else tree):
             raise JsonMismatch(
-                f"it lacks `{field}`, whose default factory can give another value at each read. Give the field a "
+                f"it lacks `{field}`, and the default factory may return a new value at each read. Give the field a "
                 "constant default such as None, or give the type a new name and set the field in an upcaster"
             )
 
@@ -179,7 +179,7 @@ class EventCodec:
         """
         name, data = stored.type, stored.data
         if data[:_ENCRYPTED_BYTES] == _ENCRYPTED:  # measurably faster than startswith
-            raise KeyMissing(f"{place_of(stored)} has encrypted personal fields: pass the store its `keys` database")
+            raise KeyMissing(f"{place_of(stored)} has encrypted personal fields: open the store with `keys`")
         try:
             if name in self._tags:
                 event = self._one.decode(data)

@@ -48,7 +48,7 @@ def stored_names(events: EventTypes) -> dict[Any, str]:
         name = tag_of(kind) if explicit is None else explicit
         if name is None:
             raise TypeError(
-                f"events: {kind.__name__} needs a tag to be stored under. Pass events={{'its-name': {kind.__name__}}}, "
+                f"events: {kind.__name__} needs a tag as its stored name. Pass events={{'its-name': {kind.__name__}}}, "
                 f"or declare {kind.__name__}(Struct, tag='...')"
             )
         if explicit is not None and (not isinstance(name, str) or not name or name.startswith("moldau.")):

@@ -101,7 +101,7 @@ def _rule(owner: type, field: Field, annotation: Any) -> _Rule:
         if marker is None:
             return _rule(owner, field, arguments[0])
         if any(inner.subject != marker.subject for inner in _markers(annotation, set(), deep=True)):
-            raise TypeError(f"{where} is personal and contains a value of another subject: mark its parts instead")
+            raise TypeError(f"{where} is personal and contains a value of another subject: mark only its inner fields")
         return _Marked(marker, _checked_mask(owner, field, annotation, marker))
     if origin in (typing.Union, types.UnionType):
         members = [member for member in arguments if member not in (types.NoneType, msgspec.UnsetType)]

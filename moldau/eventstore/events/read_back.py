@@ -23,7 +23,7 @@ from moldau.eventstore.events.value_codecs import codec_of, has_personal_attribu
 from moldau.worker.class_fields import ATOMS, annotation_parts, attribute_names, resolved_fields
 
 _ARRAYS = (list, tuple, set, frozenset, deque)
-_LOST_KEYS = "a dict has keys that its declared type lacks, which would be lost"
+_LOST_KEYS = "a dict has keys that would be lost, because its declared type lacks them"
 
 logger = logging.getLogger("moldau.eventstore")
 

@@ -54,8 +54,8 @@ class Upcasters:
         for kind, name in names.items():
             if name in functions:
                 raise ValueError(
-                    f"upcast: {name!r} is the tag of {kind.__name__} too. Give the new type its own tag, "
-                    "so that old events can be distinguished from new ones"
+                    f"upcast: {name!r} is the tag of the current type {kind.__name__}. Give that type a new tag, so "
+                    "that old events can be distinguished from new ones"
                 )
         for name, function in functions.items():
             require_sync(function, f"the upcaster of {name!r}")
@@ -121,7 +121,7 @@ class Upcasters:
             raise UpcastFailed(
                 name,
                 f"returned a dict whose {self._tag_field!r} does not name a type in `events` or `upcast`{detail}. "
-                f"Return it like {{**fields, {self._tag_field!r}: {self._closest_type(fields)!r}}}",
+                f"Return a dict like {{**fields, {self._tag_field!r}: {self._closest_type(fields)!r}}}",
             )
         if target in chain:
             raise UpcastFailed(name, f"closes a cycle: {' -> '.join([*chain, target])}. Return a newer type")
@@ -184,6 +184,6 @@ def _varying(name: str, field: str) -> UpcastFailed:
     """Return the error for an upcaster whose result differs between calls."""
     return UpcastFailed(
         name,
-        f"gives `{field}` another value at each read. Derive the value from the old fields or use a constant, "
+        f"gives `{field}` a different value at each read. Derive the value from the old fields or use a constant, "
         "even if the field has a default factory",
     )

@@ -82,15 +82,15 @@ def register_codec(
         [Granted(share=Fraction(1, 3))]
     """
     if not isinstance(kind, type) or kind is object or not callable(encode) or not callable(decode):
-        raise TypeError("use it like register_codec(Money, encode=str, decode=Money.parse)")
+        raise TypeError("expected a class and two functions: register_codec(Money, encode=str, decode=Money.parse)")
     if (
         issubclass(kind, _ENCODED_AS_BASE)
         or getattr(kind, _PYDANTIC_HOOK, _pydantic_schema) is not _pydantic_schema
         or not isinstance(msgspec.inspect.type_info(kind), msgspec.inspect.CustomType)
     ):
         raise TypeError(
-            f"{kind.__name__} has a JSON form already, which a codec cannot replace. Use it without a codec, or "
-            "replace it with a plain dict or list, or wrap it in a plain class with a codec"
+            f"{kind.__name__} has a JSON form already, so it cannot have a codec. To store it differently, use a "
+            "plain dict or list instead, or wrap it in a plain class with a codec"
         )
     if has_personal_attributes(kind):
         raise TypeError(f"a codec would hide the Personal markers in {kind.__name__}: mark the field that holds it")

@@ -66,4 +66,4 @@ class BrokerChecks:
             self.checks_versions = True
             self._checks_expect[partition] = leader or topic.leaders[partition], is_supported
             return is_supported
-        raise StoreError(f"The topic {topic.name} accepted a wrong version: it cannot hold an event store")
+        raise StoreError(f"The topic {topic.name} accepted a wrong version in a test, so it cannot hold an event store")

@@ -220,9 +220,9 @@ class BrokerStreams:
                 raise
             raise NoConfirmedLeader(
                 error.code,
-                f"no leader of {topic.name}-{partition} has answered in {self._connection.timeout_s:g} s: it is cut "
-                "off from the other nodes, or is still loading its index (from remote storage, for a tiered topic). "
-                "Check the cluster, and try again",
+                f"no leader of {topic.name}-{partition} has responded in {self._connection.timeout_s:g} s. The leader "
+                "is cut off from the other nodes, or is still loading its index (from remote storage, for a tiered "
+                "topic). Check the cluster, and try again",
             ) from None
         if fetched is None:
             self._earlier_release[partition] = topic.leaders[partition]

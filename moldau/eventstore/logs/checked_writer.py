@@ -130,7 +130,7 @@ class CheckedWriter:
                 raise
         # The command produced no events, so the only record to write holds the command's id. Old brokers do not support
         # that record, so skip it.
-        self._warnings.warn("Until the brokers are upgraded, the ids of commands without events are not remembered")
+        self._warnings.warn("Commands that produce no events are not deduplicated until the brokers are upgraded")
         return {partition: await self.log.end(partition)}
 
     async def _commit_batch(self, plan: CommitPlan) -> Mapping[int, int]:
@@ -157,7 +157,7 @@ class CheckedWriter:
                 # This conflict is not final: an earlier attempt may still be in flight, and could succeed once the
                 # stream is unlocked.
                 if sent > 1 and isinstance(conflict, PendingConflict):
-                    raise Unreachable(f"the outcome of a transaction is unknown: {conflict.stream!r} is held") from None
+                    raise Unreachable(f"the outcome of a transaction is unknown: {conflict.stream!r} is busy") from None
                 return conflict
 
         outcome = await self._with_retries(attempt)

@@ -76,7 +76,7 @@ class IndexUpdater:
             # Start over, because another process has cleared a partition of the index.
             if history != self._index.history:
                 return await self._verify(partition)
-            logger.warning("The local index differs from partition %d, as after a restore; it is rebuilt", partition)
+            logger.warning("The local index differs from partition %d (after a restore?); rebuilding it", partition)
             self._index.clear(partition)
         self._verified[partition] = interruptions
         return None

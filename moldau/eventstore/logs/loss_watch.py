@@ -82,7 +82,7 @@ class LossWatch:
             self.losses += 1
             self._newest[partition] = -1, 0
             logger.warning(
-                "%s-%d no longer has the record that was at offset %d, so states are loaded again",
+                "%s-%d no longer has the record that was at offset %d, so cached states are loaded again",
                 *(self._topic.name, partition, offset),
             )
         self._verified[partition] = interruptions

@@ -252,7 +252,7 @@ class MemoryLog:
         """
         if suffix not in self._siblings:
             if not create:
-                raise NotFound(f"There is no log {suffix} beside this one")
+                raise NotFound(f"This log has no sibling log {suffix}")
             self._siblings.setdefault(suffix, MemoryLog(self.partitions, self._now_ms))
         return self._siblings[suffix]
 

@@ -35,8 +35,8 @@ async def create_topic(topic: AsyncTopic, partitions: int, factor: int | None, c
             if is_permanent and limit is not None and limit.setting.startswith(TOPIC_MAX + "retention."):
                 raise KafkaError(
                     error.code,
-                    f"{error} The store's topic {topic.name} must keep its records for ever: ask for the bound to be "
-                    "lifted until the topic is created",
+                    f"{error} The store's topic {topic.name} must keep its records forever: ask an operator to lift "
+                    "the limit until the topic is created",
                 ) from None
             bounded = within_bound(topic.name, configs, str(error))
             if bounded is None:

@@ -192,7 +192,7 @@ class TopicLog:
         if "compact" in values.get("cleanup.policy", ""):
             raise StoreError(
                 f"The topic {name} has cleanup.policy={values['cleanup.policy']}, which keeps only the last event of "
-                "each stream. Choose another name and the store creates the topic, or set cleanup.policy=delete"
+                "each stream. Choose another name so that the store creates a new topic, or set cleanup.policy=delete"
             )
         first = await self._first_record()
         is_foreign = (CONDITION in values and not self._came_from_kafka) if first is None else first.version < 1
@@ -205,8 +205,8 @@ class TopicLog:
                 )
             settings = f"{CONDITION}={KEY_VERSION} and " if CONDITION in values else ""
             raise StoreError(
-                f"The topic {name} was not created as an event store and cannot be converted. Choose another name and "
-                f"the store creates the topic, or create it with {settings}retention.ms=-1"
+                f"The topic {name} was not created as an event store and cannot be converted. Choose another name so "
+                f"that the store creates a new topic, or create one with {settings}retention.ms=-1"
             )
 
     async def _first_record(self) -> StoredEvent | None:
@@ -271,8 +271,8 @@ class TopicLog:
         if self._warns_of_trim and not self._is_checked and pages[0].start_offset:
             self._warns_of_trim = False
             logger.warning(
-                "The oldest records of %s were deleted. On these brokers, a stream that has lost all its events looks "
-                "like a new one, unless the local index knows it. Remove streams only with `Store.delete`",
+                "The oldest records of %s were deleted. These brokers do not track stream versions, so a stream that "
+                "has lost all its events may look new. Remove streams only with `Store.delete`",
                 self._topic.name,
             )
         return [page._replace(history=history) for page in pages] if (history := self.history) else pages

@@ -75,8 +75,8 @@ class FieldEncryption:
                 keys[subject] = key
             elif any(item.subject == subject and item.value != item.mask for item in values):
                 raise SubjectForgotten(
-                    f"{name} was not appended: it has a personal value of {subject!r}, which was forgotten. "
-                    "Use a new subject for a person who returns"
+                    f"{name} was not appended: it has a personal value, but its subject {subject!r} was forgotten. If "
+                    "that person has returned, use a new subject"
                 )
         if not keys:
             return encoded
@@ -95,8 +95,8 @@ class FieldEncryption:
                 self._codec.decode(StoredEvent("", 0, 0, 0, 0, encoded.type, "", data))
             except UnknownEvent:
                 raise InvalidEvent(
-                    f"{name} was not appended, because it could not be read once its subject is forgotten: its "
-                    "validation rejects a mask. Choose masks that are valid"
+                    f"{name} was not appended: its validation rejects a mask, so it would be unreadable after its "
+                    "subject is forgotten. Choose masks that are valid"
                 ) from None
 
     async def reveal(self, events: Sequence[StoredEvent], subjects: set[str] | None = None) -> Sequence[StoredEvent]:

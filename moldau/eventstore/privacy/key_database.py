@@ -121,7 +121,7 @@ class KeyDatabase:
         except ArgumentError as error:
             raise ValueError(f"keys: {error}") from None
         if self._engine.dialect.is_async:
-            raise ValueError(f"keys: {parsed.drivername} is not supported. Use {backend}://, which runs in threads")
+            raise ValueError(f"keys: {parsed.drivername} is not supported. Use the blocking driver {backend}://")
         if self.is_sqlite:  # On macOS, a new key is durable only with `fullfsync`.
             sql.event.listen(self._engine, "connect", lambda driver, _: driver.execute("PRAGMA fullfsync = ON"))
         if self.in_memory:

@@ -29,7 +29,7 @@ from moldau.eventstore.positions import Position
 REBUILDING = ""  # stored as the position until the view's tables have been recreated
 LOST = "events-lost"
 REBUILD_COMMAND = "`moldau eventstore project MODULE:PROJECTION MODULE:STORE --database URL --rebuild --once`"
-HOW_TO_REBUILD = f"rebuild it with {REBUILD_COMMAND} or run(rebuild=True), or without downtime as a higher version"
+HOW_TO_REBUILD = f"rebuild it with {REBUILD_COMMAND} or run(rebuild=True), or raise its version to avoid downtime"
 
 _METADATA = MetaData()
 PROJECTIONS = Table(
@@ -105,7 +105,7 @@ def read_live(connection: Connection, name: str) -> Live | None:
     return Live(int(version or 1), topic, None if offsets == REBUILDING else Position.parse(offsets))
 
 
-def lost_events(view: str, cause: object = "its store has lost events, as after a restore") -> EventsLost:
+def lost_events(view: str, cause: object = "its store has lost events, perhaps in a restore") -> EventsLost:
     return EventsLost(f"the view {view} was built from events that no longer exist: {HOW_TO_REBUILD} ({cause})")
 
 

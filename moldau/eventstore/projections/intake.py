@@ -124,9 +124,9 @@ class Intake:
                     lost.add(name)
         if lost:
             raise StoreError(
-                f"the new version of the view {self.view} skips the types {sorted(lost)}, which the live version has "
-                "applied, so the live version stays. Add their handlers, or an upcaster for a renamed type. If the "
-                f"view no longer needs them, pass skips={sorted({*self.skips, *lost})} to its Projection"
+                f"the new version of the view {self.view} cannot go live: it skips the types {sorted(lost)}, but the "
+                "live version has applied them. Add their handlers, or an upcaster for a renamed type. If the view "
+                f"no longer needs them, pass skips={sorted({*self.skips, *lost})} to its Projection"
             )
 
     def _park(self, chunk: Chunk, connection: Connection, lineage: Lineage, error: str) -> list[Record]:
@@ -152,9 +152,9 @@ class Intake:
             lineage.parked += len(parked)
             if lineage.parked > self.max_parked:
                 raise StoreError(
-                    f"the view {self.view} cannot set aside an event of stream {parked[-1][0].stream!r}: it would have "
-                    f"more than max_parked={self.max_parked}. Replay or discard its parked events with `moldau "
-                    "eventstore view`, or raise max_parked, and run the projection again"
+                    f"the view {self.view} cannot park an event of stream {parked[-1][0].stream!r} without exceeding "
+                    f"max_parked={self.max_parked}. Replay or discard its parked events with `moldau eventstore "
+                    "view`, or raise max_parked. Then run the projection again"
                 )
             self.parked.add(connection, source.topic, topic_id, parked)
         return passed

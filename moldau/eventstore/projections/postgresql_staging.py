@@ -88,8 +88,8 @@ class PostgreSQLStaging:
             yield
         for (name,) in self._query(_TOUCHED, schema=self._live_schema, names=list(live)):
             raise StoreError(
-                f"a handler used the live table {self._live_schema}.{name} while a new version was built; that was "
-                "rolled back. In raw SQL, name the view's tables directly and without their schema"
+                f"a handler used the live table {self._live_schema}.{name} while building a new version, so its "
+                "changes were rolled back. In raw SQL, name the view's tables directly and without their schema"
             )
 
     def replace(self, live: Sequence[str]) -> None:

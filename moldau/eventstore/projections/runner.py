@@ -186,7 +186,7 @@ class ProjectionRunner:
         if edits := {edit for topic_id, input in self._inputs.items() for edit in input.code.edits(sources[topic_id])}:
             warning = (
                 f"the view {self.name} was edited without a new version ({', '.join(sorted(edits))}): it keeps the "
-                f"results of the old code until you {HOW_TO_REBUILD}. If those results are right, start it once with "
+                f"old code's results. To replace them, {HOW_TO_REBUILD}. To accept them, start the view once with "
                 "--keep-state, keep_state=True, or `keep-state = true` in its section of platform.toml"
             )
             if self._is_starting and await self._rebuilds_edits():

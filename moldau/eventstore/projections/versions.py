@@ -56,8 +56,8 @@ class Version:
         row = self._read(connection)
         if not (revert or (self.number > live if row is None else row.position is not None)):
             raise Superseded(
-                f"version {self.number} of the view {self._view} was superseded: version {live} is live. Run that "
-                f"version, give corrected code a higher version, or go back to version {self.number} with "
+                f"version {self.number} of the view {self._view} was superseded: version {live} is live. Run the live "
+                f"version, or give this code a higher version number. To go back to version {self.number}, use "
                 "revert=True or --revert"
             )
 
@@ -93,7 +93,7 @@ class Version:
             self._row, VERSIONS.c.topic == old[0], VERSIONS.c.position == position_text(old[1])
         )
         if connection.execute(mine.values(topic=new[0], position=position_text(new[1]))).rowcount != 1:
-            raise CheckpointConflict(f"another process builds version {self.number} of the view {self._view}")
+            raise CheckpointConflict(f"another process is building version {self.number} of the view {self._view}")
 
     def redirected(self, connection: Connection) -> AbstractContextManager[None]:
         """Return a context manager that directs statements to the tables being built, instead of the live tables."""

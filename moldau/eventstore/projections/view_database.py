@@ -106,7 +106,7 @@ class ViewDatabase:
             with self.database.transaction() as connection:
                 live = self._locked_live(connection, is_mine=True)
                 if live.position is None:
-                    raise CheckpointConflict(f"another process rebuilds the view {self._name}")
+                    raise CheckpointConflict(f"another process is rebuilding the view {self._name}")
                 self._resume(connection, (live.topic, live.position), unread)
             if not self._is_recorded:
                 self._record_tables()
@@ -365,12 +365,12 @@ class ViewDatabase:
                     connection.execute(table.delete().where(false()))
             except DBAPIError as error:
                 problem = (
-                    f"the view {self._name} cannot use the table {table.name} ({reason(error)}). Run it once as a role "
-                    "that may create tables, and grant SELECT, INSERT, UPDATE and DELETE on that table"
+                    f"the view {self._name} cannot use the table {table.name} ({reason(error)}). Run the view once as "
+                    "a role that may create tables, and grant SELECT, INSERT, UPDATE and DELETE on that table"
                 )
                 if is_needed:
                     raise StoreError(problem) from None
-                log.warning("%s. Until then, the view can miss edits, restores, skipped events and deletions", problem)
+                log.warning("%s. Until then, the view may not detect code edits, restores, skips or deletions", problem)
                 return False
         return True
 

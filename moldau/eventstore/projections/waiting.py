@@ -114,8 +114,8 @@ class ViewWaiter:
         if source.has_other_write(wanted):
             raise EventsLost(
                 f"the view {self._view} has another write at position {Position(wanted.offsets)}: {source.topic} has "
-                "lost events, as after a restore or an unclean election. Read the stream, and repeat the write if it "
-                "is missing. If it is there, rebuild the view"
+                "lost events, perhaps in a restore or an unclean election. Read the stream. If your write is "
+                "missing, repeat the write. Otherwise rebuild the view"
             )
         # Report a skip only if the view has applied no later event. Otherwise the write itself may have been applied.
         unapplied = [range(source.settled.get(partition, 0), end) for partition, end in enumerate(wanted.offsets)]
@@ -123,7 +123,7 @@ class ViewWaiter:
             for decoded, offsets in types.items():
                 is_handled = (name if decoded == UNKNOWN else decoded) in self._tags
                 if is_handled and any(offset in unapplied[partition] for partition, offset in offsets.items()):
-                    return f"a release that does not handle events of type {name!r} has skipped them"
+                    return f"events of type {name!r} were skipped by a release that has no handler for them"
         return ""
 
     def _look(self) -> str:
@@ -173,4 +173,4 @@ def _position_of(write: object) -> Position:
             return Position.parse(write)
         except ValueError:
             raise ValueError(f"{write[:80]!r} is not a position: pass `str(appended.position)`") from None
-    raise TypeError(f"wait for the result of append, handle or atomically, or a Position, not {type(write).__name__}")
+    raise TypeError(f"expected a Position or the result of append, handle or atomically, not {type(write).__name__}")

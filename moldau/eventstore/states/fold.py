@@ -24,7 +24,7 @@ def evolve(decider: Decider[Any, S], state: S, events: Iterable[Any]) -> S:
         if state is None and not decider._none_is_state:
             raise TypeError(
                 f"evolve returned None for {type(event).__name__}. Return the state, even for an event that does not "
-                "change it. If None is a state of this decider, annotate evolve with `-> YourState | None`"
+                "change it. If None is a valid state, annotate evolve with `-> YourState | None`"
             )
     return sync_result(state, "a decider's evolve")
 

@@ -45,7 +45,7 @@ class Snapshots:
         if not isinstance(self.name, str) or not self.name:
             raise ValueError("Snapshots needs a name first, such as Snapshots('account', Account)")
         if self.every < 1:
-            raise ValueError("every must be at least 1")
+            raise ValueError("`every` must be at least 1")
         if not self.timeout > 0:
             raise ValueError("timeout must be more than 0 seconds")
         try:

@@ -46,7 +46,7 @@ class StateCodec:
         except JsonMismatch as error:
             problem = str(error)
         if problem:
-            raise StateNotStorable(f"the state does not read back as it is: {problem}")
+            raise StateNotStorable(f"the state changes when it is stored and read back: {problem}")
         return data
 
 
@@ -71,7 +71,7 @@ def difference(state: Any, copy: Any) -> str:
         else:
             if not _is_frozen(one):
                 if id(one) in mutable:
-                    return f"{path} is a {kind.__name__} that occurs twice, and comes back as two objects"
+                    return f"{path} is a {kind.__name__} that is referenced twice, but comes back as two objects"
                 mutable.add(id(one))
             if codec_of(kind) is not None:
                 same = read_back.difference(one, other) is None

@@ -132,7 +132,7 @@ class Attempts:
         if self._calls:
             _, unfinished = await asyncio.wait(self._calls, timeout=timeout_s)
             if unfinished:
-                text = "subscription %s: unfinished events: %d. They will repeat, and later events may repeat too"
+                text = "subscription %s stops with %d unfinished events. They will repeat, and later events may too"
                 logger.warning(text, self._run.name, len(unfinished))
 
     async def _attempt(self, call: Call) -> BaseException | None:

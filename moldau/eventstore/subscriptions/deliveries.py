@@ -104,8 +104,8 @@ class Deliveries:
             now.lane == entry.process and is_parked_as(now, entry) for now in await self.of(stored)
         ):
             return (
-                f"process {entry.process!r} has begun to send its commands, and another process would repeat them. "
-                "Make `correlate` return that process id and replay the event, or discard the event"
+                f"process {entry.process!r} has begun to send its commands for this event, but `correlate` no longer "
+                "returns that id. Make `correlate` return that id and replay the event, or discard the event"
             )
         return ""
 

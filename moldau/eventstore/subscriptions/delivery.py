@@ -39,6 +39,6 @@ def changed_split(before: int, now: int) -> str:
     if before in (0, now):
         return ""
     return (
-        f"an upcaster that split an event into {before} parts now returns {now}, so it is unknown which were handled. "
-        "Make the upcaster return the former parts, and replay the event"
+        f"an upcaster that split an event into {before} parts now returns {now}, so it is unknown which parts were "
+        "handled. Make the upcaster return the former parts, and replay the event"
     )

@@ -197,7 +197,7 @@ async def request(log: EventLog, name: str, action: Request, stream: str | None,
     the subscription has never run.
     """
     if version is not None and stream is None:
-        raise ValueError("a version needs its stream")
+        raise ValueError("a version can only be given together with a stream")
 
     def marked(ledger: Ledger, keys: list[str]) -> dict[str, Owner | Parked | None]:
         rows = (ledger.get(key) for key in keys)

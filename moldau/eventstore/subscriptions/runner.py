@@ -59,7 +59,7 @@ class Subscriber:
     def __init__(self, name: str, **options: Unpack[OptionArguments]) -> None:
         if not isinstance(name, str) or not _NAME.fullmatch(name):
             raise ValueError(
-                f"a {self.kind}'s name has 1 to 100 letters, digits, dots, dashes or underscores: {name!r}"
+                f"a {self.kind}'s name must have 1 to 100 letters, digits, dots, dashes or underscores, not {name!r}"
             )
         if unknown := options.keys() - (known := OptionArguments.__annotations__):
             raise TypeError(f"a {self.kind} has no option {min(unknown)!r}; the options are {', '.join(known)}")
@@ -202,7 +202,7 @@ class Subscriber:
         from moldau.eventstore.subscriptions.kafka_group import KafkaGroup
 
         group = parking.group_id(parts.topic, self.name)
-        what = "its parked events, and those held behind them,"
+        what = "its parked events, and the events that wait for them,"
         lost = partial(self._topic_lost, f"{parts.topic}-{PARKED_SUFFIX}", what, skip_deleted=skip_deleted)
         return KafkaGroup(parts.log, parts.topic, group, self.options.stop_timeout, parked.identity, lost)
 
@@ -337,7 +337,7 @@ class _GroupMember:
         for partition in set(partitions) - self._tasks.keys():
             self._tasks[partition] = asyncio.create_task(self._work_on(partition), context=self._variables.copy())
         if not self._tasks:
-            logger.info("subscription %s stands by: other processes have all partitions", context.name)
+            logger.info("subscription %s stands by: all partitions are assigned to other processes", context.name)
 
     async def revoked(self, partitions: Collection[int], *, lost: bool) -> None:
         self._is_assigned = False

@@ -121,7 +121,7 @@ class StreamTable(Generic[V]):
             self._history = last.history
             if not last.events:
                 if last.version:
-                    logger.warning("%r was trimmed from its topic, with any parked events or timeouts", self._stream)
+                    logger.warning("%r was trimmed: any parked events or timeouts in it are lost", self._stream)
                 self._version = last.version
                 return
             self._version = self._decode(last.events[0]).floor

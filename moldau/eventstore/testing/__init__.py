@@ -55,9 +55,9 @@ def given(subject: object, /, *events: Any, now: datetime | None = None) -> Any:
     if isinstance(subject, ProcessManager):
         return ProcessScenario(subject, events, now)
     if now is not None:
-        raise TypeError("only a process manager's scenario has a clock")
+        raise TypeError("`now` is only allowed for a process manager's scenario")
     if isinstance(subject, Decider):
         return DeciderScenario(subject, events)
     if isinstance(subject, Projection):
         return ProjectionScenario(subject, events)
-    raise TypeError(f"given takes a Decider, a Projection or a ProcessManager first, not {type(subject).__name__}")
+    raise TypeError(f"the first argument must be a Decider, Projection or ProcessManager, not {type(subject).__name__}")

@@ -38,7 +38,7 @@ class ProcessScenario(Generic[S]):
 
     def __init__(self, manager: ProcessManager[S], events: Sequence[Any], now: datetime | None) -> None:
         if now is not None and now.utcoffset() is None:
-            raise ValueError("now needs a time zone, such as datetime.UTC")
+            raise ValueError("`now` needs a time zone, such as datetime.UTC")
         self.now = now or START
         self._manager = manager
         self._processes: dict[str, Process[S]] = {}  # the most recently run process comes last

@@ -125,7 +125,7 @@ async def _encode(parts: StoreParts, past: PastEvent) -> _Encoded:
     try:
         (encoded,), (decoded,) = await parts.encode(stream, [past.event], metadata)
     except SubjectForgotten as error:
-        error.add_note(f"import version {past.version} of stream {stream!r} with the masks as its personal values")
+        error.add_note(f"to import version {past.version} of stream {stream!r}, set its personal fields to their masks")
         encoded, decoded = EncodedEvent("", b"", metadata), error
     event = _Encoded(*encoded)
     event.stream, event.version, event.time_ms, event.id, event.decoded = stream, past.version, time_ms, id, decoded
@@ -179,8 +179,8 @@ def _require_consecutive(events: Sequence[_Encoded], stored: Mapping[str, int]) 
         versions[event.stream] += 1
         if event.version != versions[event.stream]:
             raise StoreError(
-                f"the history has version {event.version} of stream {event.stream!r} where {versions[event.stream]} "
-                "is due: number each stream's events from 1, in order and without gaps"
+                f"the import has version {event.version} of stream {event.stream!r} where {versions[event.stream]} is "
+                "expected: number each stream's events from 1, in order and without gaps"
             )
 
 
@@ -190,8 +190,8 @@ async def _require_stored(parts: StoreParts, events: Sequence[_Encoded]) -> None
     for event, page in zip(events, await parts.log.read_streams(queries) if queries else (), strict=True):
         if not page.events or not await _is_same(parts, event, page.events[0]):
             raise StoreError(
-                f"stream {event.stream!r} already has a version {event.version} that is not the imported event: import "
-                "a stream before anything else writes to it, and with the same values, times and ids in each run"
+                f"stream {event.stream!r} already has a version {event.version} that differs from the imported event. "
+                "Import a stream before anything else writes to it. Use the same values, times and ids in each run"
             )
 
 

@@ -163,7 +163,7 @@ class Transaction:
 
     def _require_running(self) -> None:
         if self._ended:
-            raise RuntimeError("this transaction has ended: await its calls before its function returns")
+            raise RuntimeError("this transaction has ended: await all its calls inside the `atomically` function")
 
     def _lock(self, stream: str) -> asyncio.Lock:
         self._require_running()

@@ -53,7 +53,7 @@ def _differences(
 ) -> list[str]:
     """Return the reasons why `schema` is incompatible with one stored version at this compatibility level."""
     if version.kind != schema.kind:
-        why = f"the old schema has the type {version.kind}, the new one {schema.kind}"
+        why = f"the schema type changed from {version.kind} to {schema.kind}"
         return [difference(schema.kind, "SCHEMA_TYPE_CHANGED", why)]
     schemas = {"new": schema, "old": parser.of(version)}
     return [

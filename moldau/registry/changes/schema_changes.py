@@ -240,7 +240,7 @@ def _version_number(state: RegistryState, subject: str, given: SubmittedSchema, 
         return following
     assert given.version is not None
     if mode != "IMPORT" and given.version != following:
-        raise errors.invalid_schema(f"version {given.version} cannot be given: the next one is {following}")
+        raise errors.invalid_schema(f"version {given.version} is not allowed: the next version is {following}")
     if not 0 < given.version <= INT32_MAX:
         raise errors.invalid_version(given.version)
     existing = state.version(subject, given.version)

@@ -55,12 +55,12 @@ class Caller:
         if not self.allowed(operation, [subject]):
             topic = self._topic_of(subject)
             raise RegistryError(
-                40301, f"You may not {operation.name.lower()} subject '{subject}': it counts as topic {topic}"
+                40301, f"You may not {operation.name.lower()} subject '{subject}': the ACLs of topic {topic} apply"
             )
 
-    def require_cluster(self, operation: AclOperation, why: str = "imports and global settings need") -> None:
+    def require_cluster(self, operation: AclOperation, why: str = "imports and global settings") -> None:
         if not self._permissions.allows_cluster(operation):
-            raise RegistryError(40301, f"You may not {operation.name.lower()} the cluster, which {why}")
+            raise RegistryError(40301, f"You may not {operation.name.lower()} the cluster (required for {why})")
 
 
 def authenticate(log_in: LogIn, authorization: str | None) -> Caller:

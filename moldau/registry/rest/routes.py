@@ -28,7 +28,7 @@ from moldau.registry.tenants.routing import routed
 from moldau.serialization.schemas import SCHEMA_TYPES
 from moldau.worker.rest import RestHandler, RestRequest, RestResponse, RestRoute, route
 
-_LEADS = gauge("moldau_registry_leads", "1 while this registry writes.")
+_LEADS = gauge("moldau_registry_leads", "1 on the leading registry.")
 _READ_ONLY = gauge("moldau_registry_read_only", "1 while nothing can be written.")
 _SUBJECTS = gauge("moldau_registry_subjects", "Subjects that are not deleted.")
 _POSITION = gauge("moldau_registry_position", "The offset up to which the topic was read.")

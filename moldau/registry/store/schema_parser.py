@@ -74,7 +74,7 @@ class SchemaParser:
 
         def follow(parent: str, wanted: Sequence[SchemaReference], depth: int) -> None:
             if depth > DEPTH_MAX or len(seen) > REFERENCES_MAX:
-                raise invalid_schema("it needs too many other schemas")
+                raise invalid_schema("it refers to too many other schemas")
             for reference in wanted:
                 version = self.referred(parent, reference)
                 if (place := (reference.name, *version.place)) in seen:

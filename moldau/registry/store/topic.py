@@ -44,7 +44,7 @@ def ensure_topic(connection: Connection, name: str) -> None:
         cluster.new_topics([name])
         return
     if len(topic.partitions) != 1:
-        raise ConfigError(f"topic {name} has {len(topic.partitions)} partitions; schemas need a topic with one")
+        raise ConfigError(f"topic {name} has {len(topic.partitions)} partitions; the registry needs exactly one")
     cluster.require_compacted(name, "schemas would be lost")
 
 

@@ -96,6 +96,6 @@ class SchemasWriter:
                 raise NotWritten("the topic no longer has this writer's earlier records") from None
             raise WriteOutcomeUnknown(why) from None
         if error.code() == KafkaError.MSG_SIZE_TOO_LARGE:
-            why = f"The schema is larger than a record of topic {self._topic} may be: {error.str()}"
+            why = f"The schema exceeds the maximum record size of topic {self._topic}: {error.str()}"
             raise RegistryError(TOO_LARGE, why)
         raise NotWritten(error.str())

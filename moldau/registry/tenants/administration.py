@@ -24,7 +24,7 @@ from moldau.security.acl import AclOperation
 def usage(directory: TenantDirectory, asked: RegistryRequest) -> Any:
     """Handle `GET /tenants`: list each tenant's subject count and stored bytes, and whether it was deleted."""
     require_operator(asked)
-    asked.caller.require_cluster(AclOperation.DESCRIBE_CONFIGS, "the list of tenants needs")
+    asked.caller.require_cluster(AclOperation.DESCRIBE_CONFIGS, "the list of tenants")
     stored = dict(asked.state.tenants)
     current = set(map(key_of, directory.all())) if stored else set()
     return [
@@ -45,7 +45,7 @@ def purge_deleted(directory: TenantDirectory, writes: WriteHandlers, asked: Regi
     The client repeats the request until `remaining` in the response is 0.
     """
     require_operator(asked)
-    asked.caller.require_cluster(AclOperation.ALTER, "deleting a tenant's schemas needs")
+    asked.caller.require_cluster(AclOperation.ALTER, "deleting a tenant's schemas")
     name = asked.request.path["name"]
     known = [key for key in list(asked.state.tenants) if key.name == name]
     current = directory.named(name) if known else None

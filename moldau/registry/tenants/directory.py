@@ -26,8 +26,8 @@ from moldau.security.tenants.tenant import Tenant
 T = TypeVar("T")
 
 NOT_SERVED = (
-    "This registry does not serve your tenant. To serve all tenants, it needs a login without a tenant that has "
-    "DESCRIBE_CONFIGS on the cluster"
+    "This registry does not serve your tenant. To serve all tenants, the registry's user must have DESCRIBE_CONFIGS "
+    "on the cluster, and must not belong to a tenant"
 )
 
 

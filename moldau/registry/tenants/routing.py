@@ -44,7 +44,7 @@ from moldau.serialization.wire_format import ORIGINS_MAX, TO_WRITE, TOPIC_ID_SEP
 
 ID_DIGITS_MAX = 10
 FORBIDDEN, NOT_FOUND = 403, 404
-_NAME_THE_TOPIC = "Add /topics/TOPIC to the registry's URL, or use a login that may read only one"
+_NAME_THE_TOPIC = "Add /topics/TOPIC to the registry's URL, or use a login that may read only one of these topics"
 _NO_SCHEMAS = RegistryState.of([])
 
 
@@ -79,7 +79,7 @@ def routed(directory: TenantDirectory, asked: RegistryRequest) -> RegistryReques
 def _for_operator(directory: TenantDirectory, asked: RegistryRequest) -> RegistryRequest:
     """Authorize a request below `/tenants/NAME`, and return it with a view of that tenant's schemas."""
     require_operator(asked)
-    asked.caller.require_cluster(AclOperation.DESCRIBE_CONFIGS, "access to a tenant's schemas needs")
+    asked.caller.require_cluster(AclOperation.DESCRIBE_CONFIGS, "access to a tenant's schemas")
     name = asked.request.path["tenant"]
     tenant = None if tenant_name_problem(name) else directory.named(name)
     if tenant is None:
@@ -161,8 +161,8 @@ class _Reader:
             if (versions := _resolved(shared)) and _content(shared) != _content(chosen):
                 return chosen._replace(
                     warning=f"records of {topic[:249]} with schema id {self._id()} are read with your tenant's schema, "
-                    f"but the shared subject {versions[0].subject} has another one with this id. If they are copies "
-                    "from its topic, their values are wrong: decode the originals and serialize them again"
+                    f"but the shared subject {versions[0].subject} has a different schema with this id. Records "
+                    "copied from the shared topic get wrong values: decode the originals and serialize them again"
                 )
         return chosen
 
@@ -177,7 +177,7 @@ class _Reader:
             raise RegistryError(
                 40403,
                 f"Schema {self._id()} not found: only the shared subject {subject} has this id. If the records of "
-                f"{topic[:249]} are copies from that topic, import its schema with this id into your tenant",
+                f"{topic[:249]} were copied from the shared topic, import its schema with this id into your tenant",
             )
 
     def _is_disputed(self, chosen: RegistryRequest) -> bool:
@@ -206,7 +206,7 @@ class _Reader:
         # A subject that is named after a record type may be in use in any of the caller's topics.
         may_be_own = self._owner(topic) is None and any(not topic_named_by(mine.subject) for mine in _resolved(own))
         if may_be_own and source != topic and _content(chosen) != _content(own):
-            raise self._ambiguous([topic, source], "Its record is a copy: decode the original instead")
+            raise self._ambiguous([topic, source], "The record is a copy: decode the original instead")
         return chosen
 
     def _has_subject_with_id(self, topic: str) -> bool:
@@ -243,7 +243,7 @@ class _Reader:
             return owners_name
         alias = next((alias for alias, shared in self.tenant.shares.items() if shared == stored), None)
         if alias is None and owner != name and not self._is_unique():
-            reason = f"the topic that its record was copied from as {origin} is not shared with your tenant"
+            reason = f"the record was copied from {origin}, and that topic is not shared with your tenant"
             raise RegistryError(40403, f"Schema {self._id()} not found: {reason}")
         return alias or topic
 

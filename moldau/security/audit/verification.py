@@ -66,9 +66,9 @@ def verify(files: Iterable[tuple[str, Iterable[bytes]]], known: KnownAuditLine |
     if previous is not None:
         verdict.last = AuditFileEnd(previous.sequence, previous.chain, torn, CLOSED in previous.said)
         if not verdict.last.closed:
-            verdict.remarks.append("the log is not closed: its broker is running or was killed, or it was truncated")
+            verdict.remarks.append("the log is not closed: it was truncated, or its broker is running or was killed")
     if torn:
-        verdict.remarks.append(f"the last line is half written ({torn} bytes), as after a crash")
+        verdict.remarks.append(f"the last line is half written ({torn} bytes), probably because of a crash")
     if known is not None and not found_known:
         verdict.problems.append(f"line {known.sequence} with the hash {known.chain} is missing: the log was truncated")
     return verdict

@@ -39,7 +39,7 @@ def keys_from(text: bytes) -> Keys:
         raise ValueError("the key set is not JSON") from None
     entries = document.get("keys") if isinstance(document, dict) else None
     if not isinstance(entries, list) or len(entries) > KEYS_MAX:
-        raise ValueError(f"a key set has a list of at most {KEYS_MAX} keys")
+        raise ValueError(f"a key set must have a list of at most {KEYS_MAX} keys")
     keys: dict[tuple[str, str], Any] = {}
     twice: set[tuple[str, str]] = set()
     for entry in entries:
@@ -62,7 +62,7 @@ def verify(text: str, keys: Keys, wanted: ExpectedClaims, now_ms: int) -> Valida
     token = parse(text)
     key = keys.get((token.key_id, token.algorithm))
     if key is None:
-        raise UnknownSigningKey("the key set has no key for its id (kid) and algorithm")
+        raise UnknownSigningKey("the key set has no key for the token's key id (kid) and algorithm")
     _check_signature(token, key)
     return validate_claims(token.claims, wanted, now_ms)
 

@@ -109,7 +109,7 @@ class SaslServerAuthenticator:
         self._tokens += 1
         try:
             if len(token) > self._token_bytes_max or self._tokens > TOKENS_MAX:
-                raise AuthenticationFailed("Authentication failed: the message is too large, or there are too many")
+                raise AuthenticationFailed("Authentication failed: too large or too many SASL messages")
             response = exchange.step(token)
             if not isinstance(response, Pending):
                 self._finish(exchange)

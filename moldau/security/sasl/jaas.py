@@ -50,12 +50,12 @@ def parse_jaas(text: str) -> LoginModule:
     tokens = _tokens(text)
     signs = [token.sign for token in tokens]
     if len(tokens) < 3 or signs[-1] != ";" or signs.count(";") != 1:
-        raise ConfigError("a JAAS configuration is one login module, a flag and options, closed by ;")
+        raise ConfigError("a JAAS configuration must have one login module, a flag and options, and end with ';'")
     module, flag, rest = tokens[0].text, tokens[1].text, signs[2:-1]
     if flag.lower() not in FLAGS:
         raise ConfigError(f"a JAAS configuration needs one of {', '.join(FLAGS)} after its login module")
     if rest != ["", "=", ""] * (len(rest) // 3):
-        raise ConfigError('the options of a JAAS configuration are written name="value"')
+        raise ConfigError('the options of a JAAS configuration must be written name="value"')
     return LoginModule(module.rpartition(".")[2], _options(tokens))
 
 
@@ -75,7 +75,7 @@ def parse_sections(text: str) -> dict[str, list[str]]:
     while at < len(text):
         section = _SECTION.match(text, at)
         if section is None:
-            raise ConfigError("a JAAS file has sections: a name, login modules in { }, closed by ;")
+            raise ConfigError("each section of a JAAS file must have the form: NAME { LOGIN MODULES };")
         entries = _ENTRY.findall(section[2])
         if "".join("".join(entries).split()) != "".join(section[2].split()):
             raise ConfigError(f"a login module of section {section[1]} is not closed by ;")
@@ -91,7 +91,7 @@ def plain_users(text: str) -> dict[str, str]:
     """
     module = parse_jaas(text)
     if module.name != "PlainLoginModule":
-        raise ConfigError(f"the JAAS configuration for PLAIN names {module.name}, not PlainLoginModule")
+        raise ConfigError(f"the JAAS configuration for PLAIN uses {module.name}, not PlainLoginModule")
     return {key.removeprefix(_USER): value for key, value in module.options.items() if key.startswith(_USER)}
 
 

@@ -56,7 +56,7 @@ def _scram(mechanism: ScramMechanism, user: str, password: str, nonce: str) -> S
     ):
         raise AuthenticationFailed("the broker's SCRAM message is invalid")
     if int(fields["i"]) > ITERATIONS_MAX * 64:
-        raise AuthenticationFailed(f"the broker asks for {fields['i']} iterations of SCRAM")
+        raise AuthenticationFailed(f"the broker asks for too many SCRAM iterations: {fields['i']}")
     salted = salted_password(mechanism, password, base64.b64decode(fields["s"]), int(fields["i"]))
     client_final = f"c=biws,r={fields['r']}"
     auth_message = f"{client_first_bare},{server_first},{client_final}".encode()

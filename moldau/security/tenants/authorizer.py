@@ -158,7 +158,7 @@ class TenantAuthorizer(Authorizer):
         if rules is not None:
             checked = rules.name_to_check(operation, resource, name)
             if checked is None:
-                return AuthorizationResult(False, None, f"no entry can allow it to the tenant {rules.tenant.name}")
+                return AuthorizationResult(False, None, f"no entry can allow this for the tenant {rules.tenant.name}")
             return rules.index.explain(principal, host, operation, resource, checked, groups)
         result = self._others.explain(principal, host, operation, resource, name, groups)
         by_default = result.allowed and result.acl is None and not self._others.is_super_user(principal, groups)

@@ -40,7 +40,7 @@ def deleted_tenant_problem(tenants: Mapping[str, Tenant], deleted: Collection[st
     name, separator, _ = principal.partition(":")[2].partition(USER_SEPARATOR)
     if not separator or name in tenants or name not in deleted:
         return ""
-    return f"the tenant {name} was deleted; to admit its users without a tenant, remove it from {DELETED_TENANTS}"
+    return f"the tenant {name} was deleted; to admit its users as non-tenant users, remove it from {DELETED_TENANTS}"
 
 
 def external_login_problem(tenants: Mapping[str, Tenant], principal: str) -> str:
@@ -52,9 +52,9 @@ def external_login_problem(tenants: Mapping[str, Tenant], principal: str) -> str
     if tenant is None or tenant.external_logins:
         return ""
     return (
-        f"the tenant {tenant.name} accepts only SCRAM users and delegation tokens, because other credentials may be "
-        f"those of a deleted tenant; an operator can allow other credentials with `moldau tenant alter {tenant.name} "
-        "--external-logins`"
+        f"the tenant {tenant.name} accepts only SCRAM users and delegation tokens, because other credentials may "
+        "belong to a deleted tenant of the same name; an operator can allow them with `moldau tenant alter "
+        f"{tenant.name} --external-logins`"
     )
 
 

@@ -29,4 +29,4 @@ def covers_tenant(tenant: Tenant, acl: AclBinding) -> bool:
 
 
 def overlap_text(name: str, existing: Sequence[str]) -> str:
-    return f"The name {name} overlaps what exists: {some_of(existing)}. Remove that, or choose another tenant name."
+    return f"The name {name} overlaps existing names: {some_of(existing)}. Remove them, or choose another tenant name."

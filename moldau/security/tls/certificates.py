@@ -49,7 +49,7 @@ def issue(by: KeyAndCertificate, name: str, hosts: Sequence[str], now: datetime,
     signer = serialization.load_pem_private_key(by.key, None)
     issuer = x509.load_pem_x509_certificate(by.certificate)
     if not isinstance(signer, ec.EllipticCurvePrivateKey):
-        raise ValueError("the CA key is not an EC key as `moldau cert ca` creates it")
+        raise ValueError("the CA key is not an EC key: create the CA with `moldau cert ca`")
     key = ec.generate_private_key(ec.SECP256R1())
     builder = _builder(_named(name), issuer.subject, key.public_key(), now, days)
     builder = builder.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)

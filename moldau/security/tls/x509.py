@@ -96,7 +96,7 @@ def _elements(data: bytes) -> Iterator[DerElement]:
             length = int.from_bytes(data[at : at + count], "big")
             at += count
         if at + length > len(data):
-            raise ValueError("a value reaches past its end")
+            raise ValueError("a DER value is truncated")
         yield DerElement(tag, data[at : at + length], data[begin : at + length])
         at += length
 

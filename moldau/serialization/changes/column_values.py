@@ -205,7 +205,7 @@ def _time_conversion(name: str, wanted: mi.Type) -> Conversion:
     # Only Timestamp may be read as a number, because its unit is milliseconds, like all integer times in Moldau.
     if name == "Timestamp":
         return lambda value: shapes.epoch_milliseconds(value) if isinstance(value, datetime) else value
-    return partial(_reject, f"its type is {name}, and a number would lose the unit; declare it as a {kind.__name__}")
+    return partial(_reject, f"its type is {name}, and a number has no unit; declare the field as a {kind.__name__}")
 
 
 def _without_unit(value: Any) -> Any:

@@ -92,7 +92,7 @@ def checked_renames(renames: Iterable[Sequence[object]]) -> tuple[DeclaredRename
             case [str() as old, str() | None as new, int() as time] if not checked or checked[-1][2] <= time:
                 checked.append((old, new, time))
             case _:
-                raise ValueError(f"renames takes (old, new, time in milliseconds) in order of time, not {rename!r}")
+                raise ValueError(f"renames must list (old, new, time in milliseconds), oldest first; got {rename!r}")
     return tuple(checked)
 
 

@@ -127,7 +127,7 @@ def test_a_value_without_its_unit_is_rejected(field: str, kind: type) -> None:
 @pytest.mark.parametrize(
     ("column", "kind", "reason"),
     [
-        (COLUMNS["at"], int, "would lose the unit"),
+        (COLUMNS["at"], int, "a number has no unit"),
         (COLUMNS["unused"], date, "outside the years"),
         ((schemas.NANO_TIMESTAMP, 1), datetime, "has nanoseconds"),
         ((schemas.MICRO_TIME, -1), time, "not a time of day"),

@@ -320,7 +320,7 @@ def test_the_first_node_of_a_grown_quorum_finds_the_others_in_its_log() -> None:
 
 def test_the_vote_of_another_directory_is_not_used() -> None:
     node = with_voters(lambda node: VoterSet((Voter(ReplicaKey(1, b"o" * 16)),)))
-    with pytest.raises(StorageError, match="knows node 1 by another directory id"):
+    with pytest.raises(StorageError, match="has another directory id for node 1"):
         leading(node)
 
 

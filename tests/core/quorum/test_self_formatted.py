@@ -85,7 +85,7 @@ def fetching(cluster_id: str, offset: int) -> Any:
 )
 def test_a_claimed_node_stops_and_does_not_start_again(claim: Any) -> None:
     node = founder()
-    with pytest.raises(Broken, match=f"cluster {claim.cluster_id} addresses it as its member"):
+    with pytest.raises(Broken, match=f"is a member of the existing cluster {claim.cluster_id}"):
         node.quorum.handle(claim, 1)
     node.stop(power=True)
     with pytest.raises(StorageError, match="moldau cluster join --id 1"):

@@ -226,10 +226,10 @@ def test_a_moved_voter_updates_its_endpoints() -> None:
 def test_a_voter_with_a_new_disk_says_how_it_can_vote_again(caplog) -> None:
     world = cluster(3, logged=3)
     world.run(3000)
-    assert "had another disk" not in caplog.text
+    assert "with another disk" not in caplog.text
     renewed = next(node for node in world.nodes.values() if node is not world.leader)
     renewed.stop(power=False)
     renewed.key = ReplicaKey(renewed.id, b"new" + bytes(13))
     renewed.start()
     world.run(10_000)
-    assert caplog.text.count("had another disk: restart it with controller.quorum.auto.join.enable=true") == 1
+    assert caplog.text.count("with another disk: restart it with controller.quorum.auto.join.enable=true") == 1

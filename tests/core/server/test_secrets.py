@@ -142,7 +142,7 @@ def test_no_secret_leaves_the_process(tmp_path: Path) -> None:
     said["config show"] = out.decode() + err
     file.write_text(file.read_text() + f"{LISTENER}.plain.sasl.jaas.config={PLAIN} user_alice={MARK}\n")
     said["a start that fails"] = run("serve", "-c", str(file))
-    assert "closed by ;" in said["a start that fails"]
+    assert "end with ';'" in said["a start that fails"]
     hidden = [MARK, *(secret.decode("latin-1") for secret in secrets)]
     assert len(hidden) == 3
     assert [(where, what) for where, text in said.items() for what in hidden if what in text] == []

@@ -415,7 +415,7 @@ def test_without_the_cleaner_uploads_wait_for_an_earlier_deletion_and_say_so_onc
         wait_for_problem(broker.bootstrap, "log.cleaner.enable")
         assert broker.log_tail(200).count("nothing is uploaded or deleted") == 2
         moldau("cluster health", Exit.CHECK_FAILED)
-        assert "first removes the events" in moldau.out
+        assert "until the cleaner removes deleted event streams" in moldau.out
         assert "works again" not in broker.log_tail(200)
         assert (manifest_in(folder).segments, manifest_in(folder).tiered_at > 0) == ((), True)
 

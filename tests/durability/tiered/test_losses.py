@@ -152,7 +152,7 @@ def test_a_transaction_whose_marker_is_lost_with_the_disk_ends_as_it_had(broker,
     *kept, first_new = topic.read()[:-199]
     assert (kept, first_new) == (list(range(len(kept))), 1000)
     assert 0 < len(kept) < 200 if commits else not kept
-    assert "had lost the end of the transaction at offset 0" in broker.log_tail(200)
+    assert "had lost the end marker of the transaction at offset 0" in broker.log_tail(200)
 
 
 def test_a_partition_that_was_empty_at_the_backup_stays_empty(tmp_path, broker, capsys):
@@ -300,7 +300,7 @@ def test_a_disk_snapshot_deletes_nothing_before_it_can_know_that_it_is_one(tmp_p
         moldau("topic alter expired -X retention.bytes=1")
         moldau("topic trim trimmed --before 100 --yes")
         moldau("topic delete deleted --yes")
-        wait_until(lambda: copy.log_tail(100).count("does not run on a disk snapshot") >= 2, "both wait")
+        wait_until(lambda: copy.log_tail(100).count("is not running on a disk snapshot") >= 2, "both wait")
         expired.write(range(100, 200))
         expired.wait_remote(200)
         assert before < set(objects(folder, "*.log"))

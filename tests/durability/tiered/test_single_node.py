@@ -167,7 +167,7 @@ def test_a_lost_partition_takes_no_records_during_an_outage(broker, topic, folde
     shutil.rmtree(broker.data_dir / "logs-0")
     away = folder.rename(folder.with_name("away"))
     broker.start()
-    wait_for_log(broker, "it takes no records until")
+    wait_for_log(broker, "it rejects writes until")
     (producer := topic.producer(**{"message.timeout.ms": 1000})).produce("logs", value_of(999))
     producer.flush(PATIENCE_S)
     away.rename(folder)

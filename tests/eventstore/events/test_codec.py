@@ -43,11 +43,11 @@ def test_events_are_stored_by_their_tag() -> None:
     ("events", "upcast", "problem"),
     [
         ([], {}, "at least one event type"),
-        ([Untagged], {}, "Untagged needs a tag to be stored under"),
+        ([Untagged], {}, "Untagged needs a tag as its stored name"),
         ([dict], {}, "not a msgspec.Struct"),
         ([Deposited, Twice], {}, "two types have the tag 'deposited'"),
         ([Deposited, Elsewhere], {}, "the same tag_field"),
-        ([Deposited], {"deposited": dict}, "its own tag"),
+        ([Deposited], {"deposited": dict}, "Give that type a new tag"),
     ],
 )
 def test_invalid_event_types_and_upcasters_are_rejected(

@@ -76,9 +76,9 @@ def test_events_dicts_and_lists_become_current_events(function: Any, events: lis
         (lambda _: {"type": "deposited"}, "does not match the type 'deposited'.*amount"),
         (lambda _: {"type": "deposited", "amount": object()}, "no JSON form"),
         (lambda _: {"type": "back"}, "old -> back -> old"),
-        (lambda _: Paid(uuid4().hex), r"`\$\.type` another value"),
-        (lambda _: [Booked()], "another value"),
-        (lambda _: Dated(), r"`Dated\.day` another value"),
+        (lambda _: Paid(uuid4().hex), r"`\$\.type` a different value"),
+        (lambda _: [Booked()], "a different value"),
+        (lambda _: Dated(), r"`Dated\.day` a different value"),
         (lambda _: {"type": "booked"}, r"lacks `Booked\.reference`"),
     ],
 )

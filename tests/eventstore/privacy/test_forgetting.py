@@ -103,7 +103,7 @@ def test_every_store_sees_the_mask_in_time_or_at_the_event(run: Run, keys: Path)
             assert await owner(told, "a") == "Ann"
             assert await forgotten(told) == ["a"]
             assert [await owner(told, "a"), await owner(told, "b")] == [MASK, "Bob"]
-            with pytest.raises(SubjectForgotten, match="'a', which was forgotten"):
+            with pytest.raises(SubjectForgotten, match="subject 'a' was forgotten"):
                 await timed.handle(owners, "a", "Ann")
             assert (await timed.handle(owners, "a", MASK)).version == 3
 

@@ -130,7 +130,7 @@ async def test_a_new_column_stops_the_live_view_and_restarts_a_build(database):
         await store.append("a", [Paid(1)])
         await projected(scaled(1), store, database)
         wider = scaled(1, Column("fee", Integer, default=5))
-        with pytest.raises(StoreError, match=r"declares entries\.fee, which its database lacks.*higher version"):
+        with pytest.raises(StoreError, match=r"declares entries\.fee, which its database lacks.*raise its version"):
             await projected(wider, store, database)
         await projected(wider, store, database, watched=True)
         assert sql(database, "SELECT fee FROM entries") == 5

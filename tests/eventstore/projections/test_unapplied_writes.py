@@ -21,7 +21,7 @@ def test_a_wait_does_not_confirm_a_write_that_an_older_release_has_skipped(tmp_p
         written = store.append("a", [Deposited(1)])
         store.run(old.run, url, once=True)
         old.wait_for_sync(written, url, timeout=0)
-        with pytest.raises(ViewTimeout, match="'deposited' has skipped"):
+        with pytest.raises(ViewTimeout, match="'deposited' were skipped"):
             new.wait_for_sync(written, url, timeout=0)
         store.run(new.run, url, once=True)
         new.wait_for_sync(written, url, timeout=0)

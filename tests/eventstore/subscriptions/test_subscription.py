@@ -368,7 +368,7 @@ async def test_invalid_options_names_and_handlers_are_rejected(store: Store) -> 
     for options in bad:
         with pytest.raises(ValueError, match=next(iter(options))):
             Subscription("n", **options)
-    with pytest.raises(ValueError, match="name has 1 to 100"):
+    with pytest.raises(ValueError, match="name must have 1 to 100"):
         Subscription("a/b")
     it = Subscription("n")
     with pytest.raises(ValueError, match="has no handler"):

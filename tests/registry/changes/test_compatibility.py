@@ -10,12 +10,12 @@ def test_the_level_decides_which_versions_count(topic: MemoryTopic) -> None:
     register(topic, "s", record("x"))
     with refused(40901) as error:
         register(topic, "s", record("x", "y"))
-    assert "and the new schema no default for it" in str(error.value)
+    assert "and the new schema has no default for it" in str(error.value)
     done(topic, config_changes.set_level(topic.state, "s", {"compatibility": "forward"}))
     register(topic, "s", record("x", "y"))
     with refused(40901) as error:
         register(topic, "s", record("z"))
-    assert "and the old schema no default for it" in str(error.value)
+    assert "and the old schema has no default for it" in str(error.value)
     assert "{oldSchemaVersion: 2}" in str(error.value)
     done(topic, config_changes.set_level(topic.state, None, {"compatibility": "FULL"}))
     done(topic, config_changes.delete_level(topic.state, "s"))
@@ -54,7 +54,7 @@ def test_another_type_of_schema_is_incompatible(topic: MemoryTopic) -> None:
     register(topic, "s", '"int"')
     with refused(40901) as error:
         register(topic, "s", '{"type":"integer"}', kind="JSON")
-    assert "the old schema has the type AVRO, the new one JSON" in str(error.value)
+    assert "the schema type changed from AVRO to JSON" in str(error.value)
     done(topic, config_changes.set_level(topic.state, "s", {"compatibility": "NONE"}))
     assert register(topic, "s", '{"type":"integer"}', kind="JSON").version == 2
 

@@ -72,7 +72,9 @@ def test_subjects_have_the_rights_of_their_topics(guarded: Connection) -> None:
     names = ["a-key", "a-value", "a", "b-value", "w1-value", ":.lab:a-value", "odd name/-value"]
     assert set(bob.allowed(AclOperation.READ, names)) == {"a-key", "a-value", "a", ":.lab:a-value"}
     assert set(bob.allowed(AclOperation.WRITE, names)) == {"w1-value"}
-    with pytest.raises(RegistryError, match="You may not write subject 'a-value': it counts as topic a") as refused:
+    with pytest.raises(
+        RegistryError, match="You may not write subject 'a-value': the ACLs of topic a apply"
+    ) as refused:
         bob.require(AclOperation.WRITE, "a-value")
     assert refused.value.code == 40301
     with pytest.raises(RegistryError, match="You may not alter the cluster"):

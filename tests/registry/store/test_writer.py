@@ -24,7 +24,7 @@ def test_a_later_writer_fences_the_earlier_one(connection: Connection) -> None:
 def test_an_oversized_record_is_rejected_and_the_writer_goes_on(connection: Connection) -> None:
     ensure_topic(connection, "small")
     writer = SchemasWriter(connection, "small", "large")
-    with pytest.raises(RegistryError, match="larger than a record of topic small may be") as refused:
+    with pytest.raises(RegistryError, match="exceeds the maximum record size of topic small") as refused:
         writer.write([SchemasRecord(b"a", b"x" * 2_000_000)])
     assert refused.value.code == 42209
     assert writer.write([SchemasRecord(b"a", b"1")]) >= 0

@@ -851,9 +851,9 @@ def test_a_reader_warns_of_records_that_may_be_unmarked_copies(
     served.topic(served.blue, "copy")
     cache = cache_of(served, served.blue)
     assert [read_payment(cache, topic) for topic in ("pay", "red-pay")] == [OF_BLUE, OF_RED]
-    assert "their values are wrong" not in caplog.text
+    assert "get wrong values" not in caplog.text
     assert [read_payment(cache, "copy") for _ in range(2)] == [OF_BLUE, OF_BLUE]
-    assert caplog.text.count("the shared subject red-pay-value has another one") == 1
+    assert caplog.text.count("the shared subject red-pay-value has a different schema") == 1
 
 
 def read_by_consume(served: Served, form: str | None) -> None:
@@ -882,7 +882,7 @@ def test_every_reader_logs_that_a_record_may_be_an_unmarked_copy(
     served: Served, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     unmarked_copy(served)
-    warning = "the shared subject red-pay-value has another one"
+    warning = "the shared subject red-pay-value has a different schema"
     for readers, form in enumerate((None, "avro"), 1):
         read_by_consume(served, form)
         assert caplog.text.count(warning) == readers
@@ -896,7 +896,7 @@ def test_the_console_shows_that_a_record_may_be_an_unmarked_copy(served: Served)
     with Web({"here": unmarked_copy(served)}, ConsoleOptions(registry=served.url)) as web:
         log_in(web, user_of(served.blue), PASSWORD)
         for page in ("record?partition=0&offset=0", "stream"):
-            assert "red-pay-value has another one" in web.get(f"/topics/copy/{page}").source
+            assert "red-pay-value has a different schema" in web.get(f"/topics/copy/{page}").source
             assert "may be wrong" not in web.get(f"/topics/pay/{page}").text
 
 

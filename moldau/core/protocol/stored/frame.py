@@ -35,7 +35,7 @@ def decode_metadata(value: Buffer) -> Any:
         key, position = read_uvarint(value, position)
         version, position = read_uvarint(value, position)
     except IndexError:
-        raise CorruptData("a metadata record ends within its frame") from None
+        raise CorruptData("a metadata record ends within its frame header") from None
     if frame != _FRAME_VERSION:
         raise CorruptData(f"a metadata record has frame version {frame}, not {_FRAME_VERSION}")
     cls = METADATA_RECORDS.get(key)

@@ -41,7 +41,7 @@ log = logging.getLogger("moldau.replication")
 _LOADING = Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER, "The partition's key versions are being loaded")
 COLD = Refusal(ErrorCode.REQUEST_TIMED_OUT, "The stream index must be read from the disk")  # never reaches a client
 _MEMORY_FULL = Refusal(
-    ErrorCode.KAFKA_STORAGE_ERROR, "The stream index waits for the disk (moldau.append.index.memory.bytes)"
+    ErrorCode.KAFKA_STORAGE_ERROR, "The stream index is full until it is flushed (moldau.append.index.memory.bytes)"
 )
 _TRANSACTION_TOO_LARGE = Refusal(
     ErrorCode.POLICY_VIOLATION,
@@ -125,7 +125,7 @@ class ConditionalLog:
         except StopIteration:
             if self._keeper.replayed:
                 replayed = self._keeper.replayed
-                log.info("%s: %d records replayed for the versions of keys", partition_log.directory, replayed)
+                log.info("%s: %d records replayed into the stream index", partition_log.directory, replayed)
             self._end_offset = partition_log.end_offset
             self._refusal = None
         except DamagedIndex as error:

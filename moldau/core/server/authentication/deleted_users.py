@@ -37,8 +37,8 @@ def must_close(ctx: RequestContext, deleted: frozenset[str]) -> bool:
     if authentication.by_token or not _may_be_a_node(ctx):
         return True
     log.warning(
-        "%s was deleted, but its connection from %s stays open because it may come from a node. If so, "
-        "create the user again, or the node cannot reconnect",
+        "%s was deleted, but its connection from %s stays open because it may come from a node. If a node logs in as "
+        "this user, create the user again so that the node can reconnect",
         ctx.principal,
         ctx.client_host,
     )

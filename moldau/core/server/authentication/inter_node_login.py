@@ -41,7 +41,7 @@ def login_at(listener: str, given: Mapping[str, str], config: BrokerConfig, clus
     mechanism = cluster.controller_mechanism if to_controllers else cluster.inter_broker_mechanism
     key = "sasl.mechanism.controller.protocol" if to_controllers else "sasl.mechanism.inter.broker.protocol"
     if mechanism not in MECHANISMS:
-        raise ConfigError(f"{key} is {mechanism}: nodes can log in to each other by {', '.join(MECHANISMS)}")
+        raise ConfigError(f"{key} is {mechanism}, but nodes can log in to each other only with {', '.join(MECHANISMS)}")
     jaas = f"{LISTENER_PREFIX}{listener.lower()}.{mechanism.lower()}.sasl.jaas.config"
     options = jaas_options(given.get(jaas, ""))
     if not options.get("username") or not options.get("password"):

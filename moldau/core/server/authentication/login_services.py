@@ -94,8 +94,8 @@ class LoginServices:
             stored = scram.find(image, login.name, login.mechanism)
             if stored != scram.find(before, login.name, login.mechanism) and not login.matches(stored):
                 log.error(
-                    "this node can no longer log in to others as %s: restore that password, or restart the node with "
-                    "valid credentials",
+                    "this node can no longer log in to other nodes as %s: restore that user's password, or restart "
+                    "the node with valid credentials",
                     login.name,
                 )
 

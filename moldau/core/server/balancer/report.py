@@ -118,7 +118,7 @@ def _state(balancer: Balancer, planned: int, total: int, displaced: int) -> tupl
     elif not balancer.config.enabled and planned:
         summary = (
             f"it would move {count_text(planned, 'partition')} and copy {size_text(total)}. "
-            f"`moldau cluster alter --default --set {ENABLE}=true` turns it on"
+            f"`moldau cluster alter --default --set {ENABLE}=true` turns the balancer on"
         )
     elif running or planned:
         summary = f"{count_text(running, 'move')} running and {planned} planned, with {size_text(total)} left to copy"

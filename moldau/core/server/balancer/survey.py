@@ -155,7 +155,7 @@ class Survey:
     def pause(self) -> str | None:
         """Return the reason why no move may start, or None if moves are allowed."""
         if nodes := self.config.maintenance_nodes:
-            return f"maintenance of node {', '.join(nodes)}. `moldau cluster maintenance {nodes[0]} --end` ends it"
+            return f"maintenance of node {', '.join(nodes)}. End it with `moldau cluster maintenance {nodes[0]} --end`"
         down = self._with_replicas(BrokerState.DOWN) + self._with_replicas(BrokerState.GONE)
         total = len(down) + sum(state <= BrokerState.CORDONED for state in self.states.values())
         if down and total > 1 and 100 * len(down) >= self.config.down_percent_max * total:
@@ -173,9 +173,9 @@ class Survey:
             for id, count in sorted((self.stranded - self.lost).items())
         ]
         lost = [
-            f"broker {id} is gone, and {count} of its partitions have no leader and no running replica. Bring it back. "
-            f"If its data is lost, delete their topics, or start an empty node with node.id={id} and then, if they "
-            "still have no leader, run `moldau cluster elect --unclean`"
+            f"broker {id} is gone, and {count} of its partitions have no leader and no running replica. Bring it "
+            f"back. If its data is lost, delete the affected topics, or start an empty node with node.id={id}. If "
+            "that node does not become their leader, run `moldau cluster elect --unclean`"
             for id, count in sorted(self.lost.items())
         ]
         blocked = [
@@ -184,7 +184,7 @@ class Survey:
             for id, names in sorted(self.blocked.items())
         ]
         full = [
-            f"the disk of broker {id} is full, so it counts as {state.name.lower()}. Free space there, or enlarge it"
+            f"the disk of broker {id} is full, so the broker counts as {state.name.lower()}. Free or add disk space"
             for id, state in sorted(self.states.items())
             if state in (BrokerState.DOWN, BrokerState.GONE) and _is_full(self.reports.get(id))
         ]
@@ -195,8 +195,8 @@ class Survey:
         notes = [f"load is not evened out while broker {id} is down" for id in self._with_replicas(BrokerState.DOWN)]
         if self.held_back:
             notes.append(
-                f"the balancer leaves {count_text(self.held_back, 'partition')} alone for moldau.balancer.cooldown.ms, "
-                "after an operator's reassignment or a cancelled move"
+                f"the balancer leaves {count_text(self.held_back, 'partition')} alone after an operator's "
+                "reassignment or a cancelled move, until moldau.balancer.cooldown.ms has passed"
             )
         if self.short_tenants:
             notes.append(

@@ -34,8 +34,8 @@ def static_quorum_problem(levels: Mapping[str, int]) -> str | None:
     if levels.get(KRAFT_VERSION, 0) > 0:
         return None
     return (
-        f"the controllers are fixed by {VOTERS}: `moldau cluster upgrade --feature {KRAFT_VERSION}=1` lets them "
-        "join and leave"
+        f"the controllers are fixed by {VOTERS}: to add or remove controllers, first run `moldau cluster upgrade "
+        f"--feature {KRAFT_VERSION}=1`"
     )
 
 

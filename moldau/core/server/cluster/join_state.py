@@ -52,9 +52,9 @@ def read_proposal(files: Files, directory: str) -> JoinState | None:
     state = _read(files, f"{directory}/{JOIN_PENDING_FILE}")
     if state is None and files.exists(f"{directory}/{META_FILE}"):
         raise ConfigError(
-            f"{directory} belongs to a node that was not added with --join, or its {JOINED_FILE} is lost. Start it "
-            "with its own settings, or join with an empty directory. A node that had joined also needs the settings "
-            "that it copied from the cluster. Without them, a shorter retention could delete records"
+            f"{directory} belongs to a node that was not added with --join, or its {JOINED_FILE} is lost. Start the "
+            "node with its own settings, or join with an empty directory. If the file is lost, add the settings that "
+            "the node had copied from the cluster: otherwise a shorter retention could delete records"
         )
     return state
 

@@ -333,8 +333,8 @@ class ClusterMembership:
         for name, value in self._controller.image.config(ResourceType.BROKER, str(node_id)).items():
             if is_shared(name):
                 log.warning(
-                    "this node inherits %s=%s from the earlier node %d, which overrides the cluster's setting: "
-                    "`moldau cluster alter %d --reset %s` removes it",
+                    "this node inherits %s=%s from the earlier node %d. This value overrides the cluster's setting: "
+                    "remove it with `moldau cluster alter %d --reset %s`",
                     *(name, value, node_id, node_id, name),
                 )
 

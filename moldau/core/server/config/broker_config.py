@@ -75,9 +75,8 @@ class BrokerConfig:
     format_marker_dir: str = option(
         "moldau.auto.format.marker.dir",
         "",
-        doc="A directory on a different disk than the data, in which a node creates the file node-ID at its "
-        "first start. While that file exists, the node does not format an empty data directory, because its "
-        "disk must be lost or not mounted.",
+        doc="A directory outside the data disk, where a node creates the file node-ID at its first start. While that "
+        "file exists, an empty data directory indicates a lost or unmounted disk, and is not formatted.",
     )
     listeners: tuple[str, ...] = option(
         "listeners", (DEFAULT_LISTENER,), doc="The addresses to listen on, as NAME://HOST:PORT."
@@ -289,8 +288,8 @@ class BrokerConfig:
         "moldau.frame.stall.timeout.ms",
         30_000,
         at_least=100,
-        doc="A connection is closed if a partly sent request does not progress for this time, or if the client has not "
-        "logged in by then.",
+        doc="How long a partly sent request may stall, or a client may take to log in, before the broker closes the "
+        "connection.",
     )
     shutdown_timeout_ms: int = option(
         "moldau.shutdown.timeout.ms", 10_000, at_least=0, doc="How long a shutdown waits for requests and syncs."
@@ -360,7 +359,7 @@ class BrokerConfig:
         "authorizer.class.name",
         "",
         choices=("", STANDARD_AUTHORIZER),
-        doc="The class name of Kafka's StandardAuthorizer enables ACLs, which the broker evaluates itself. If empty, "
+        doc="Set this to Kafka's StandardAuthorizer class to enable the broker's built-in ACL checks. If empty, "
         "everyone may do everything.",
     )
     super_users: str = option(
@@ -463,7 +462,7 @@ class BrokerConfig:
         nameless = [user for user in sorted(parse_super_users(self.super_users)) if ":" not in user]
         if nameless and self.authorizer_class_name:
             raise ConfigError(
-                f"Invalid value {self.super_users} for configuration super.users: users are written as Type:name: "
+                f"Invalid value {self.super_users} for configuration super.users: write users as Type:name, as in "
                 f"User:{nameless[0]}"
             )
 

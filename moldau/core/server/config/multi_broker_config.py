@@ -201,7 +201,7 @@ def check_no_broker_omitted(config: BrokerConfig, count: int) -> None:
     omitted = find_omitted_broker(config, count)
     if omitted is not None:
         raise ConfigError(
-            f"--brokers {count} leaves out broker {omitted.broker_id}, and {omitted.path} holds {omitted.partition}: "
+            f"--brokers {count} leaves out broker {omitted.broker_id}, but {omitted.path} holds {omitted.partition}: "
             "move its partitions to the other brokers first, or start with "
             f"--brokers {omitted.broker_id - config.node_id + 1}"
         )

@@ -183,7 +183,7 @@ def _ca_path(jaas: str) -> str:
     """Return the PEM trust store that an OAUTHBEARER JAAS configuration names, or "" if there is none."""
     module = parse_jaas(jaas)
     if module.name != _LOGIN_MODULE:
-        raise ConfigError(f"the JAAS configuration for OAUTHBEARER names {module.name}, not {_LOGIN_MODULE}")
+        raise ConfigError(f"the JAAS configuration for OAUTHBEARER uses {module.name}, not {_LOGIN_MODULE}")
     path = module.options.get(_CA, "")
     if path and module.options.get(_CA_KIND, "JKS").upper() != "PEM":
         raise ConfigError(f"{_CA} of the JAAS configuration for OAUTHBEARER must be a PEM file: {_CA_KIND}=PEM")

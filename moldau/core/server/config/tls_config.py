@@ -257,11 +257,11 @@ def _store(listener: str, kind: str, form: str, location: str, password: str) ->
         if form == "JKS" and location.lower().endswith(_PEM_FILES):
             raise ConfigError(f"listener {listener}: {location} looks like PEM: set ssl.{kind}.type=PEM")
         raise ConfigError(
-            f"listener {listener}: ssl.{kind}.type is {form}, and this broker reads PEM. Convert it: "
+            f"listener {listener}: ssl.{kind}.type is {form}, but this broker reads only PEM. Convert the file: "
             f"{_conversion(kind, form, location)} . Then set ssl.{kind}.type=PEM and ssl.{kind}.location={location}.pem"
         )
     if password:
-        raise ConfigError(f"listener {listener}: ssl.{kind}.password cannot be given for PEM, only ssl.key.password")
+        raise ConfigError(f"listener {listener}: ssl.{kind}.password cannot be given for PEM; use ssl.key.password")
     return location
 
 

@@ -211,4 +211,4 @@ def _host(address: bytes) -> str:
     try:
         return str(ipaddress.ip_address(address))
     except ValueError:
-        raise CorruptData(f"an IP address of {len(address)} bytes") from None
+        raise CorruptData(f"an IP address cannot have {len(address)} bytes") from None

@@ -31,7 +31,7 @@ PARTITION_COUNT = gauge("kafka_server_replicamanager_partitioncount", "Partition
 LEADER_COUNT = gauge("kafka_server_replicamanager_leadercount", "Partitions this broker leads.")
 UNDER_REPLICATED = gauge(
     "kafka_server_replicamanager_underreplicatedpartitions",
-    "Partitions led by this broker with replicas that are not in sync, other than those that the balancer is adding.",
+    "Partitions led by this broker with out-of-sync replicas. Replicas that the balancer is adding do not count.",
 )
 UNDER_MIN_ISR = gauge(
     "kafka_server_replicamanager_underminisrpartitioncount",

@@ -133,7 +133,7 @@ class ControlSocket:
                     else:
                         await _respond(writer, {"error": f"unexpected request: {request!r}"})
         except TimeoutError:
-            log.warning("a backup took more than %d s to copy its files, which may now be deleted", self.hold_s)
+            log.warning("a backup took more than %d s, so its source files may now be deleted", self.hold_s)
         finally:
             if hold is not None:
                 hold.release()

@@ -222,7 +222,7 @@ class ConnectionManager:
         self.refused += 1
         if self.now_ms >= self._refusal_log_due_ms:
             self._refusal_log_due_ms = self.now_ms + REJECTION_LOG_INTERVAL_MS
-            log.warning("rejected a connection from %s: %d are open, %s", host, len(self._sessions), why)
+            log.warning("rejected a connection from %s (%d are open): %s", host, len(self._sessions), why)
         return False
 
     # -- memory

@@ -100,7 +100,7 @@ class SaslSession(ClientSession):
         if unknown and now_ms - self._connected_ms > self._connections.services.config.frame_stall_timeout_ms:
             return "it did not authenticate in time"
         if self._authentication is not None and self._authentication.has_outdated_credential:
-            return "it logged in with a credential that the cluster's metadata does not have"
+            return "it logged in with a credential that is not in the cluster's metadata"
         return super().timeout_reason(now_ms)
 
     def _open_gate(self) -> None:

@@ -307,7 +307,7 @@ class ClientSession(asyncio.BufferedProtocol):
     def _dispatch(self, view: memoryview, start: int, end: int) -> None:
         """Decode and handle one request, then send or queue its response."""
         if start + HEAD_BYTES > end:
-            raise CorruptData("a request shorter than its header")
+            raise CorruptData("a request is shorter than its header")
         key, version, correlation = _unpack_head(view, start)
         endpoint = self._table.ready.get(key << 16 | version)
         if endpoint is None:

@@ -159,7 +159,7 @@ def _likely_key_problem(own: bytes) -> str:
         return "there is no private key in PEM form"
     if b"BEGIN CERTIFICATE-----" not in own:
         return "there is no certificate in PEM form"
-    return "the key is encrypted, and ssl.key.password does not open it" if b"ENCRYPTED" in own else ""
+    return "the key is encrypted, and ssl.key.password does not decrypt it" if b"ENCRYPTED" in own else ""
 
 
 def _reason(error: Exception) -> str:

@@ -27,9 +27,9 @@ def kafka_tiering_problem(image: MetadataImage) -> str | None:
     if not topics or all(map(is_moldau_broker, image.brokers.values())):
         return None
     return (
-        f"the cluster has Apache Kafka's brokers and tiered topics ({some_of(topics)}), whose remote segments Moldau "
-        f"cannot read. Copy these topics to ones without tiering, or set {ENABLE}=false and "
-        "remote.log.delete.on.disable=true, which deletes their remote records"
+        f"the cluster has Apache Kafka's brokers and tiered topics ({some_of(topics)}). Moldau cannot read Kafka's "
+        "remote segments. Copy the records to topics without tiering. Or delete the remote records by setting "
+        f"{ENABLE}=false and remote.log.delete.on.disable=true"
     )
 
 
@@ -41,6 +41,6 @@ def warn_about_kafka_segments(image: MetadataImage) -> None:
     if KAFKA_SEGMENTS_TOPIC in image.topics_by_name and (topics := sorted(tiered_topics(image))):
         log.warning(
             "this cluster has used Apache Kafka's tiered storage. Records of %s that exist only in that storage "
-            "cannot be read by Moldau. If none are needed, delete the topic %s",
+            "cannot be read by Moldau. If you do not need those records, delete the topic %s",
             *(some_of(topics), KAFKA_SEGMENTS_TOPIC),
         )

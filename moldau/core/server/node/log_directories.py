@@ -82,7 +82,7 @@ def _why_not_format(config: BrokerConfig, files: Files) -> str:
             "start once with that setting true (Helm: --set storage.format=always)"
         )
     if config.format_marker_dir and files.exists(_format_marker(config)):
-        return f"This node had data. If its disk was replaced, remove {_format_marker(config)} and start it again"
+        return f"This node had data before. If its disk was replaced, remove {_format_marker(config)} and start again"
     return ""
 
 

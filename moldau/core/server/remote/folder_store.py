@@ -63,7 +63,7 @@ class FolderStore:
                 fcntl.flock(lock, fcntl.LOCK_EX)
                 stored = self.get(key)
                 if (None if stored is None else stored.version) != version:
-                    raise Conflict(f"{path} was changed at the same time")
+                    raise Conflict(f"{path} was changed by another writer")
                 self._files.write_file(path, content)
         return _version(content)
 

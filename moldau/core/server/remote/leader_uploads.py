@@ -41,7 +41,7 @@ _SWAPPED = "a local segment is being replaced or deleted, so the upload is repea
 def missing_offsets(log: PartitionLog, path: str, start: int, end: int) -> str:
     """Return the error message for offsets that are neither in the local log nor in a remote manifest."""
     return (
-        f"no manifest in {path} lists offsets {start} to {end - 1}, which are not local any more. "
+        f"no manifest in {path} lists offsets {start} to {end - 1}, and the local log no longer has them. "
         f"Check {URL}, or restore the manifest. To accept the loss: "
         f"`moldau topic trim {log.topic}:{log.partition} --before {end}`. That also deletes all earlier records, "
         "so save them with `moldau remote records` first"
@@ -161,7 +161,7 @@ class LeaderUploads:
         if index is None or not index.is_loaded:
             return True
         if index.last_marker >= max(self.remote.cleaned_offset, log.start_offset):
-            raise RemoteError("the cleaner first removes the events of deleted streams. It needs log.cleaner.enable")
+            raise RemoteError("uploads wait until the cleaner removes deleted event streams: check log.cleaner.enable")
         return False
 
     def _continued(self, stored: Manifest, claim: Claim) -> tuple[Manifest, Manifest | None]:
@@ -181,11 +181,11 @@ class LeaderUploads:
         ):
             if not is_takeover:
                 raise RemoteError(
-                    "the bucket has newer or other records than this log, as after a restore or an unclean election. "
-                    f"To set those records aside and continue from this log, run {takeover_hint(claim.token)}"
+                    "the bucket's records differ from this log's, probably after a restore or an unclean election. "
+                    f"To set the bucket's records aside and continue from this log, run {takeover_hint(claim.token)}"
                 )
             logger.warning(
-                "%s-%d: the bucket has other records from offset %d on. They stay in %s, outside of the log",
+                "%s-%d: the bucket has different records from offset %d on. They stay in %s, outside of the log",
                 *(log.topic, log.partition, log.start_offset, self.remote.path),
             )
             manifest, abandoned = planning.forked(stored, log), stored

@@ -28,7 +28,7 @@ def hanging_problem(log: PartitionLog, watch: TransactionWatch, timeout_max_ms: 
     first = log.producers.first_open()
     if not watch.is_late(first, timeout_max_ms, now_ms) or first is None or first >= log.segments[-1].base_offset:
         return ""
-    return f"the transaction at offset {first} does not end: see `moldau txn list --hanging` and `moldau txn abort`"
+    return f"the transaction at offset {first} is overdue: see `moldau txn list --hanging` and `moldau txn abort`"
 
 
 class LostMarker(NamedTuple):
@@ -71,7 +71,7 @@ def write_marker(partition: Partition, lost: LostMarker, now_ms: int) -> None:
         return  # the producer's next marker will also end the transaction whose marker was lost
     partition.append(build_marker((producer_id, state.epoch), state.coordinator_epoch, now_ms, commit=commit))
     logger.warning(
-        "%s-%d had lost the end of the transaction at offset %d, which was %s",
+        "%s-%d had lost the end marker of the transaction at offset %d. The transaction was %s",
         *(log.topic, log.partition, state.first_offset, "committed and may lack records" if commit else "aborted"),
     )
 

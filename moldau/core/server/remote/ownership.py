@@ -44,7 +44,7 @@ STAMPS = "stamps"
 # controller may have been started from a disk snapshot. The wait then lets the original cluster write a newer timestamp
 # first, which reveals the restore.
 FIRST_STAMP_INTERVALS = 3
-STAMP_WAIT = "the cluster has made sure that it does not run on a disk snapshot, a few minutes after a start"
+STAMP_WAIT = "the cluster has verified that it is not running on a disk snapshot (a few minutes after startup)"
 
 
 class Ownership:
@@ -102,7 +102,7 @@ class Ownership:
         """The reason why this node must not upload or delete, or "" if it uses the active controller's store."""
         named = self._controller.image.config(*CLAIMED).get(URL)
         if named is None:
-            return f"the active controller has not named a store. Give every controller {ENABLE} and {URL}"
+            return f"the active controller has not published a store URL. Set {ENABLE} and {URL} on every controller"
         return "" if named == self._url else f"the active controller has {URL}={named}. Use one URL on all nodes"
 
     def publish(self) -> None:

@@ -242,9 +242,9 @@ class PartitionTask:
         problem, log = "" if error is None else str(error), self._log
         if problem and self.holds_appends and not self._has_lost_records:
             problem += (
-                ". The log is empty, so it takes no records until the store shows whether it has earlier ones"
+                ". The log is empty, so it rejects writes until the store has been checked for earlier records"
                 if self.remote.is_searching
-                else ". The log takes no records until the store shows whether it has lost the end of a transaction"
+                else ". The log rejects writes until the store has been checked for lost transaction markers"
             )
         if problem and not self.remote.problem:
             logger.warning("%s-%d: nothing is uploaded or deleted: %s", log.topic, log.partition, problem)
@@ -343,8 +343,8 @@ class PartitionTask:
         loss = f"{log.topic}-{log.partition} has lost its local records, and the store ends before offset {offset}"
         if config.unclean_leader_election_enable:
             logger.warning(
-                "%s. As %s=true, new records reuse the offsets from there on. If groups or sinks had read past that "
-                "offset, reset them to it. Also rebuild stream programs",
+                "%s. Because %s=true, new records reuse the offsets from there on. Rewind any groups and sinks that "
+                "are past that offset, and rebuild stream programs",
                 *(loss, UNCLEAN),
             )
             return
@@ -353,10 +353,10 @@ class PartitionTask:
             self._has_lost_records, self.remote.problem = True, ""
         self._hold_clients()
         raise RemoteError(
-            f"{loss}. It serves no clients, because readers past that offset would skip new records. Bring its disk "
-            f"back, or stop the readers and accept the loss: `moldau topic alter {log.topic} --set {UNCLEAN}=true`. "
-            "When it is online, reset that config, rewind any groups and sinks that are past this offset, and "
-            "rebuild stream programs"
+            f"{loss}. The partition serves no clients, because readers past that offset would skip new records. Bring "
+            f"its disk back, or stop the readers and accept the loss: `moldau topic alter {log.topic} --set "
+            f"{UNCLEAN}=true`. When the partition is online, reset that config, rewind any groups and sinks that are "
+            "past this offset, and rebuild stream programs"
         )
 
     def _committed(self, manifest: Manifest) -> None:
@@ -399,7 +399,7 @@ class PartitionTask:
         earliest = min(manifest.start_offset, log.start_offset)
         if earliest > log.earliest_offset and self._is_leader and self._context.writer().is_restored:
             logger.warning(
-                "%s-%d: offsets %d to %d are not in the backup, and have been deleted from the store since",
+                "%s-%d: offsets %d to %d are not in the backup, and are no longer in the store",
                 *(log.topic, log.partition, log.earliest_offset, earliest - 1),
             )
         log.advance_start_offset(earliest)

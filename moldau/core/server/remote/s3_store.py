@@ -136,7 +136,7 @@ class BucketStore:
             # If a response was lost, the retry conflicts with its own first attempt.
             stored_id, etag = self._read(key, _last_write) or (None, "")
             if stored_id != write_id:
-                raise Conflict(f"{self._url}/{key} was changed at the same time") from None
+                raise Conflict(f"{self._url}/{key} was changed by another writer") from None
         if not etag:
             raise RemoteError(f"{self._url}/{key} has no ETag, which conditional writes need; check any proxy")
         return etag
@@ -172,7 +172,7 @@ class BucketStore:
         """
         has_claim = self._read(CLAIM, _etag) is not None
         if has_claim and not self._request("list", "", self._store.list_with_delimiter)["objects"]:
-            raise RemoteError(f"the store does not list {self._url}/{CLAIM}, which exists; check any proxy")
+            raise RemoteError(f"{self._url}/{CLAIM} exists, but the store does not list it; check any proxy")
         self._has_confirmed_listing = has_claim
 
     def _read(self, key: str, take: Callable[[GetResult], T]) -> T | None:

@@ -41,7 +41,7 @@ class StoreCheck:
                     self._store.delete_folder(self._folder)
                 if version is None or not is_in_use:
                     raise
-                log.warning("tiered storage continues with its store, which fails a test: %s", error)
+                log.warning("the store fails a test, but tiered storage continues to use it: %s", error)
             self._has_passed = True
 
     def _test_creation(self, key: str) -> str:

@@ -62,8 +62,8 @@ class TopicPurge:
         folders = set(self._controller.image.config(*DELETIONS)) if self._ownership.has_other_url else set()
         for folder in sorted(folders - self._strays):
             log.warning(
-                "the objects of the deleted topic %s may stay in this node's store: %s. If `moldau remote list` still "
-                "shows the objects once that is fixed, run `moldau remote restore`, and delete the topic again",
+                "the objects of the deleted topic %s may stay in this node's store: %s. Fix that first. If `moldau "
+                "remote list` still shows the objects, run `moldau remote restore`, and delete the topic again",
                 *(folder, self._ownership.url_problem),
             )
         self._strays = folders
@@ -105,8 +105,8 @@ class TopicPurge:
         # took over the store, it would delete the other cluster's objects.
         if failure is not None:
             log.warning(
-                "the objects of the deleted topic %s stay in the store, even after a takeover: this cluster does not "
-                "own the prefix. To delete them later, run `moldau remote restore`, and delete the topic again",
+                "the objects of the deleted topic %s stay in the store, because this cluster does not own the "
+                "prefix. To delete them after a takeover, run `moldau remote restore`, and delete the topic again",
                 folder,
             )
         if failure is not None or folder in self._last_pass_ms:

@@ -192,7 +192,7 @@ class DeadLetterQueue:
 
     def _warn_of_missing_copy(self, offset: int, why: str) -> None:
         self._warnings.warn(
-            "share group %r, %s-%d: the dead letter of offset %d has no copy. %s",
+            "share group %r, %s-%d: the dead letter of offset %d has no copy of the original record. %s",
             *(self._key.group_id, self._partition.topic, self._key.partition, offset, why),
             key=why,
         )

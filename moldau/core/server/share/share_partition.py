@@ -476,7 +476,7 @@ class SharePartition:
         self._env.counters["dropped"] += count
         if self._warnings.allow("exhausted"):
             self._warn(
-                "records that run out of deliveries are skipped; set errors.deadletterqueue.topic.name to keep them"
+                "records that reach the delivery limit are skipped; set errors.deadletterqueue.topic.name to keep them"
             )
 
     def _skip_deleted(self) -> None:

@@ -99,7 +99,7 @@ class RecompressionPool:
         left = list(process.works)
         process.works.clear()
         if left:
-            log.warning("a record validation process %s; it had %d batches", why, len(left))
+            log.warning("a record validation process %s; %d batches were unfinished", why, len(left))
             left[0].tries += 1
         for work in left:
             if work.tries < TRIES:

@@ -137,7 +137,7 @@ class UsageExchange:
         if problem is not None:
             self._forget(peer)
             if not peer.warned:
-                log.warning("tenants' limits do not count broker %d until it reports their usage: %s", id, problem)
+                log.warning("usage on broker %d is unknown, so tenants' limits do not count it: %s", id, problem)
         peer.warned = problem is not None
         if rewound:
             peer.cursor = ""

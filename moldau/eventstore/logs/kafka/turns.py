@@ -73,7 +73,7 @@ class TurnQueue(AsyncTopic):
         is_first = ticket in (0, self._last_turn + 2)
         while not is_first and not await self._is_stable(ticket - 1):
             if clock() - started > self.timeout_ms / 1000:
-                raise Interrupted(f"other processes kept their turn in {self.name} for {clock() - started:.0f} s")
+                raise Interrupted(f"other writers blocked the write queue {self.name} for {clock() - started:.0f} s")
             if head != (stable := await self.end(0)):
                 head, since = stable, clock()
             elif head < ticket and clock() - since >= patience_s:

@@ -42,7 +42,7 @@ class VersionWatch:
             versions[event.stream] = max(known or 0, event.version)
         if wrong:
             logger.error(
-                "%s-%d: %d records do not continue their streams, the first at offset %d (stream %r, version %d). "
+                "%s-%d: %d records have an unexpected stream version, the first at offset %d (stream %r, version %d). "
                 "They were written by a plain producer or repeated by a mirror, and views built from them may be wrong",
                 *(self._topic, partition, len(wrong), wrong[0].offset, wrong[0].stream, wrong[0].version),
             )

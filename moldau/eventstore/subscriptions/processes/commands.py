@@ -123,7 +123,7 @@ def _renames(labels: list[str], names: list[str]) -> dict[str, str]:
     renames = dict(zip(new, gone, strict=False))
     if renames and len(gone) + len(new) > 2 and [renames.get(name, name) for name in names] != labels:
         raise NeedsOperator(
-            f"a step that sent {', '.join(gone)} now sends {', '.join(new)} to that stream, so it is unknown which "
+            f"a step that sent {', '.join(gone)} now sends {', '.join(new)} instead, so it is unknown which "
             "commands were handled. Give the renamed classes their former names, and replay the event"
         )
     return renames

@@ -111,7 +111,7 @@ class StepHistory:
             events = page.events
         if not events or trigger.digest not in (0, Anchor.of(events[0]).digest):
             raise EventsDeleted(
-                f"a process needs version {trigger.version} of stream {trigger.stream!r}: it is deleted"
+                f"a process needs version {trigger.version} of stream {trigger.stream!r}, but that event was deleted"
             )
         return events[0]
 

@@ -1,8 +1,8 @@
 """Defines `ProcessManager`, which reacts to events and timeouts with commands, and keeps a state per process.
 
 A process is one instance of a workflow, such as one order. Handling one event or timeout, with all its commands, is
-called a step. A process gets its events one at a time, in the order of their partition. Events of different partitions
-have no fixed order.
+called a step. A process gets its events one at a time. Events of the same partition arrive in order, but events of
+different partitions may arrive in any order.
 
 An event is parked (set aside) if its handler keeps failing. The timeouts of its process then wait. Later events for
 that process wait too, if they are in the same partition.
@@ -41,16 +41,16 @@ def _now() -> datetime:
 class ProcessManager(Subscriber, ProcessRules[S]):
     """Reacts to events and timeouts with commands, and keeps a state for each process, such as an order.
 
-    Each event, timeout and command takes effect once. But a handler may run again for the same step, so it must depend
-    only on its arguments, and have no other effects. Retries and parking work as in a `Subscription`.
+    Each event, timeout and command takes effect once. But a handler may be called again, so it must depend only on its
+    arguments, and change only its process. Retries and parking work as in a `Subscription`.
 
     Args:
-        name: The name of the process manager. It has 1 to 100 letters, digits, dots, dashes or underscores. Processes
+        name: The name of the process manager. It has 1 to 100 letters, digits, dots, dashes or underscores. Programs
             that use the same name share the store's partitions, through a consumer group.
         state: The type of a process's state: `dict`, or a struct, dataclass or pydantic model whose fields all have
             defaults.
-        **options: The options of `Subscription`, where `concurrency` and `hold_stream` apply to processes instead of
-            streams. `keep_finished` (default 86,400) is how many seconds the steps of a finished process are kept.
+        **options: The options of `Subscription`. Here, `concurrency` and `hold_stream` apply to processes instead of
+            streams. `keep_finished` (default 86,400) is how many seconds a finished process's earlier states are kept.
 
     Raises:
         ValueError: The name or an option's value is not valid.
@@ -120,7 +120,7 @@ class ProcessManager(Subscriber, ProcessRules[S]):
             TypeError: The name is empty, or the function is async.
         """
         if not isinstance(name, str) or not name:
-            raise TypeError(f'process manager {self.name}: name the timeout, as in @it.on_timeout("payment")')
+            raise TypeError(f'process manager {self.name}: name the timeout, as in @manager.on_timeout("payment")')
         if name in self.timeout_rules:
             raise ValueError(f"process manager {self.name}: the timeout {name!r} already has a handler")
         return self._registering(lambda it: self.timeout_rules.update({name: it}))
@@ -133,8 +133,7 @@ class ProcessManager(Subscriber, ProcessRules[S]):
 
         Args:
             *commands: The command types that the function handles.
-            errors: The exception class, or a tuple of them, with which `decide` rejects a command for good. By default,
-                any exception does.
+            errors: The exceptions of `decide` that count as rejections: a class or a tuple. By default, all count.
 
         Returns:
             A decorator, which returns the function unchanged.
@@ -169,14 +168,14 @@ class ProcessManager(Subscriber, ProcessRules[S]):
     ) -> None:
         """Deliver the store's events and the due timeouts to the handlers, until the task is cancelled.
 
-        Outages of the cluster and the key database are retried.
+        It retries while the cluster or key database is unavailable.
 
         Args:
             store: An open `Store`. With a `SyncStore`, pass this method to its `run` or `start`.
             targets: The other open stores to which handlers send commands.
-            once: Whether to return after the events up to the current end, and the timeouts that are due at the start.
+            once: Whether to return after handling the events that already exist and the timeouts that are already due.
             skip_deleted: Whether to log a warning and continue if unhandled events were deleted, or if a topic was
-                recreated. After a restore, it starts from the last checkpoint before the loss.
+                recreated. After a restore, handling resumes at the last checkpoint before the loss.
             status: The status that `moldau eventstore subscribe` serves over HTTP. Other callers omit it.
             clock: A function that returns the current time, for tests of timeouts.
 
@@ -184,7 +183,7 @@ class ProcessManager(Subscriber, ProcessRules[S]):
             EventsDeleted: Unhandled or parked events were deleted, and `skip_deleted` is false.
             EventsLost: Records that were read or written no longer exist, for example after a restore.
             StoreError: A topic was recreated, and `skip_deleted` is false.
-            ValueError: There is no event handler, or one is for a type that the store does not have.
+            ValueError: There is no event handler, or a handled type is not in the store's `events`.
         """
         self.check_types(store)
         store.parts.require_open()
@@ -215,8 +214,8 @@ class ProcessManager(Subscriber, ProcessRules[S]):
 
         Raises:
             EventsLost: The process depends on lost events, and has not been repaired yet.
-            EventsDeleted: Its state must be rebuilt, and its steps or events were removed.
-            StoreError: Its state must be rebuilt, but events are now split or commands rejected differently.
+            EventsDeleted: The state cannot be rebuilt, because the necessary records were deleted.
+            StoreError: The state cannot be rebuilt, because upcasters or rejected commands have changed.
         """
         store.parts.require_open()
         try:

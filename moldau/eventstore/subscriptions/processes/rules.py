@@ -184,7 +184,7 @@ class ProcessRules(Generic[S]):
         if current != data:
             old, new = msgspec.json.decode(data), msgspec.json.decode(current)
             if not _has_fields(old, new) or (needs_all_fields and not _has_fields(new, old)):
-                raise JsonMismatch("it was stored with other fields than the type has")
+                raise JsonMismatch("the stored fields differ from the fields of the state's type")
         return state
 
     def decode_final_state(self, data: bytes) -> S:

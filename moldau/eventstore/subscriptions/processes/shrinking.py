@@ -39,7 +39,7 @@ class Shrinker:
                 await self._shrink()
         except MoldauError as error:
             if not is_outage(error):
-                logger.warning("process manager %s keeps the steps of finished processes: %s", self._steps.name, error)
+                logger.warning("process manager %s cannot clean up finished processes: %s", self._steps.name, error)
 
     async def _shrink(self) -> None:
         """Continue the scan for finished workflows, and delete their history. Stop at the first that is too recent."""

@@ -107,13 +107,14 @@ class Step(msgspec.Struct, frozen=True, omit_defaults=True):
     command_names: tuple[tuple[str, str], ...] = ()  # see `CommandKeys`
     events: tuple[Trigger, ...] = ()  # the newest handled event of each partition, except `trigger` itself
     receipts: tuple[Written, ...] = ()  # for each partition, the record that proves that the newest command ran
-    # A token from the last check of `events` and `receipts` for data loss. The current token changes with each run and
-    # after each possible loss, so an older token means that they must be checked again.
+    # Identifies when `events` and `receipts` were last checked for data loss. If the manager has restarted since then,
+    # or a topic may have lost records, the check is repeated.
     verified: str = ""
     undone: tuple[tuple[int, int], ...] = ()  # the version ranges of the steps that were undone after a data loss
     redo: tuple[int, ...] = ()  # the versions of undone steps that must still run again
     command_order: tuple[int, ...] = ()  # checksums that fix the commands' order; see `command_order.py`
-    # Whether the state was rebuilt from events. If so, older code may have rebuilt it, and fields may be missing.
+    # Whether the state was rebuilt from events. Such a state is rebuilt again if it lacks a field of the current type,
+    # because an older release of the application may have rebuilt it without that field.
     was_rebuilt: bool = False
 
     @property

@@ -225,7 +225,7 @@ class ProcessSteps:
             valid = Step(0, Trigger(0), last.now, done=True)
         else:
             if valid.trigger.partition < 0:
-                self._warn(id, "keeps steps of an earlier Moldau release that may rely on lost events: check its state")
+                self._warn(id, "may depend on lost events, through steps of an earlier Moldau release: check its state")
             valid = await self._states.write(valid, await self._states.read(id, valid, at))
         await schedule(id, {**valid.timeouts, REPAIR: _AT_ONCE}, {})
         undone = (*last.undone, (at + 1, version))
@@ -482,7 +482,7 @@ class ProcessSteps:
                     await self._trigger(process, earlier, None, subjects)
                 except Exception:
                     source = earlier.trigger.timeout or f"{earlier.trigger.stream}@{earlier.trigger.version}"
-                    self._warn(id, f"cannot rebuild its state: the next error is from repeating the step for {source}")
+                    self._warn(id, f"cannot rebuild its state: repeating the step for {source} raised the next error")
                     raise
                 rejections = dict(earlier.rejections)
                 if len(rejections) == 1 and _is_only_command(earlier, process):
@@ -493,7 +493,7 @@ class ProcessSteps:
                     if reason := rejections.pop(key, None):
                         self.rules.apply_rejection(process, Rejection(sent.command, sent.stream, *reason))
                 if rejections:
-                    self._warn(id, f"continues without a rejection of step {earlier.number}, whose command is gone")
+                    self._warn(id, f"ignores a rejection of step {earlier.number}: the command is no longer sent")
         return process.state, StateText("", frozenset(subjects))
 
     async def _read_events(self, id: str, trigger: Trigger, subjects: set[str]) -> list[Recorded]:
@@ -503,8 +503,8 @@ class ProcessSteps:
         """
         if (stored := await self._history.event(trigger)) is None:
             logger.warning(
-                "process manager %s: process %r continues without version %d of the deleted stream %r, and without "
-                "any commands for it that were not yet sent",
+                "process manager %s: process %r continues without version %d of the deleted stream %r. Any unsent "
+                "commands for that event are dropped",
                 *(self.name, id, trigger.version, trigger.stream),
             )
             return []
@@ -549,8 +549,8 @@ def _has_passed(head: Head, trigger: Trigger, time_ms: int) -> bool:
 def _beyond_repair(id: str, loss: str) -> str:
     """Return the error message for a data loss that affects a finished workflow, whose steps are already deleted."""
     return (
-        f"process {id!r} has finished and its steps are deleted, but {loss}. Restore all topics to the same moment, or "
-        "correct its outcome and discard its parked events"
+        f"process {id!r} has finished and its steps are deleted, so it cannot be repaired: {loss}. Restore all topics "
+        "to the same moment, or correct the process's outcome and discard its parked events"
     )
 
 

@@ -174,8 +174,8 @@ class ProcessPartition(Handling):
         if self._holds_all:
             if not held_all:
                 logger.error(
-                    "process manager %s: all timeouts wait, because the process of a parked event is unknown. "
-                    "Replay or discard that event",
+                    "process manager %s: all timeouts wait, because it is unknown which process a parked event "
+                    "belongs to. Replay or discard that event",
                     self._steps.name,
                 )
             return

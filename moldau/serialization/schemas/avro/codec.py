@@ -129,7 +129,7 @@ class AvroCodec:
         def read(data: bytes, position: int) -> tuple[Any, int]:
             index, position = read_long(data, position)
             if not 0 <= index < len(readers):
-                raise SchemaError(f"the data names branch {index} of a union that has {len(readers)}")
+                raise SchemaError(f"the data selects branch {index}, but the union has {len(readers)} branches")
             value, position = readers[index](data, position)
             label = labels[index]
             return (value if label is None else {label: value}), position
@@ -351,7 +351,7 @@ def _read_enum(symbols: list[str]) -> ValueReader:
     def read(data: bytes, position: int) -> tuple[Any, int]:
         index, position = read_long(data, position)
         if not 0 <= index < len(symbols):
-            raise SchemaError(f"the data names symbol {index} of an enum that has {len(symbols)}")
+            raise SchemaError(f"the data selects symbol {index}, but the enum has {len(symbols)} symbols")
         return symbols[index], position
 
     return read

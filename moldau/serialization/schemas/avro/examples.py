@@ -35,7 +35,7 @@ def example(type_: AvroType, now_ms: int) -> Any:
     try:
         return _AvroExample(now_ms).value(type_, "")
     except _NoAvroValue:
-        raise SchemaError("no value fits the schema: a record must contain itself, or a type is empty") from None
+        raise SchemaError("no value fits the schema: a record is endlessly recursive, or a type is empty") from None
 
 
 class _AvroExample:

@@ -60,7 +60,7 @@ class AvroParser:
         if not isinstance(kind, str):
             if kind is None:
                 raise SchemaError(f'{where} has no "type"')
-            raise SchemaError(f'{where}: "type" is not a name; write that type itself, without the object around it')
+            raise SchemaError(f'{where}: "type" is not a name; replace this object with the value of its "type"')
         if kind in PRIMITIVES:
             return AvroType(kind=kind, properties=_extra_properties(node, _TYPE_KEYS))
         match kind:
@@ -95,7 +95,7 @@ class AvroParser:
         labels = set()
         for branch in branches:
             if isinstance(branch, AvroUnion):
-                raise SchemaError(f"{where}: a union directly inside a union; put all types in one list")
+                raise SchemaError(f"{where}: a union is directly inside a union; put all types in one list")
             if branch.label in labels:
                 raise SchemaError(f"{where}: the union has {excerpt(branch.label)} twice")
             labels.add(branch.label)
@@ -138,7 +138,7 @@ class AvroParser:
     def _field(self, node: Any, space: str, record: str) -> AvroField:
         """Parse and validate the definition of one field of a record."""
         if not isinstance(node, dict):
-            raise SchemaError(f'{record}: a field is an object with "name" and "type", not {excerpt(node)}')
+            raise SchemaError(f'{record}: a field must be an object with "name" and "type", not {excerpt(node)}')
         name = node.get("name")
         if not isinstance(name, str):
             raise SchemaError(f'{record}: a field has no "name"')
@@ -147,7 +147,7 @@ class AvroParser:
         type_ = self.parse(_required(node, "type", where), space, where)
         order = node.get("order", "ascending")
         if not isinstance(order, str) or order.lower() not in _ORDERS:
-            raise SchemaError(f'{where}: "order" is one of {", ".join(_ORDERS)}, not {excerpt(order)}')
+            raise SchemaError(f'{where}: "order" must be one of {", ".join(_ORDERS)}, not {excerpt(order)}')
         field = AvroField(
             name=name,
             type=type_,
@@ -199,7 +199,7 @@ class AvroParser:
         where = f"fixed {excerpt(name.full)}"
         size = _required(node, "size", where)
         if type(size) is not int or not 0 <= size <= _MAX_FIXED_SIZE:
-            raise SchemaError(f'{where}: "size" is a number of bytes, not {excerpt(size)}')
+            raise SchemaError(f'{where}: "size" must be a number of bytes, not {excerpt(size)}')
         return self._define(AvroFixed(size=size, **_common_attributes(node, name, where)), self.named.get(name.full))
 
     def _define(self, type_: NamedType, earlier: NamedType | None) -> NamedType:
@@ -230,7 +230,7 @@ def _common_attributes(node: dict[str, Any], name: AvroName, where: str, *own_ke
 def _check_name(name: str, where: str) -> None:
     if not _NAME.fullmatch(name):
         raise SchemaError(
-            f"{where}: {excerpt(name)!r} is not a valid name; use letters, digits and _, and no digit first"
+            f"{where}: {excerpt(name)!r} is not a valid name; use letters, digits and _, and do not start with a digit"
         )
 
 

@@ -97,7 +97,7 @@ class _AvroComparison:
             case NamedType() if reader.kind == writer.kind and isinstance(writer, NamedType):
                 yield from self._compare_named(reader, writer, place)
             case _ if reader.kind != writer.kind and writer.kind not in PROMOTIONS.get(reader.kind, ()):
-                why = f"the data has {written}, this schema reads {read}"
+                why = f"the data has {written}, but this schema reads {read}"
                 yield place.difference("TYPE_MISMATCH", why, written, read)
 
     def _compare_union(self, reader: AvroUnion, writer: AvroType, place: _AvroPlace) -> Iterable[SchemaDifference]:
@@ -110,7 +110,7 @@ class _AvroComparison:
             if branch.kind == writer.kind:
                 causes = reasons
         written, offered = excerpt(writer.label), excerpt(", ".join(branch.label for branch in reader.branches), 200)
-        why = f"the data may have {written}, which no branch of the union [{offered}] reads"
+        why = f"the data may have {written}, but no branch of the union [{offered}] can read that type"
         yield place.difference("MISSING_UNION_BRANCH", why, written, offered)._replace(causes=tuple(causes))
 
     def _candidates(self, reader: AvroUnion, writer: AvroType) -> list[AvroType]:
@@ -135,8 +135,8 @@ class _AvroComparison:
         if reader.name.short != writer.name.short and writer.name not in reader.aliases:
             other = excerpt(writer.name.full)
             why = (
-                f"the data has {other}, this schema has {name}; if they are the same type, add the old name to its "
-                "aliases"
+                f"the data has {other}, but this schema has {name}; if the type was renamed, add the old name to the "
+                "type's aliases"
             )
             yield place.inside("name").difference("NAME_MISMATCH", why, other, name)
         match reader, writer:
@@ -165,5 +165,5 @@ class _AvroComparison:
         elif sources:
             yield from self.differences(field.type, sources[0].type, place.inside("type"))
         elif not field.has_default:
-            why = f'the data has no field {excerpt(field.name)}, and this schema no default for it; give it a "default"'
+            why = f'the data has no field {excerpt(field.name)}, and this schema has no default for it; add a "default"'
             yield place.difference("READER_FIELD_MISSING_DEFAULT_VALUE", why)

@@ -5,8 +5,8 @@ Each alternative of `anyOf`, `oneOf` or `if` gives its own set of leaves. Every 
 from each set, and what cannot be proved counts as incompatible.
 
 As in Confluent's registry, there are two exceptions. First, a new required property is accepted if it has a default.
-Second, data that might match two branches of `oneOf` is assumed to match only one. Unlike Confluent, Moldau rejects
-branches that provably overlap.
+Second, the branches of a `oneOf` are assumed not to overlap. But if Moldau can prove that the data matches several
+branches, it reports a difference. Confluent does not.
 
 Differences have Confluent's names wherever Confluent has a name for them.
 """
@@ -100,7 +100,7 @@ class _JsonSchemaComparison:
             return
         parts = self.flat([reader])
         if parts is None:
-            why = "this schema allows no value here, the data may have one"
+            why = "this schema allows no value here, but the data may have a value"
             yield _difference("TYPE_NARROWED", path, why, "any value", "no value")
             return
         for part in parts:
@@ -217,7 +217,7 @@ class _ReaderConstraints:
             shown = allowed if isinstance(allowed, str) else ", ".join(allowed)
             yield self._difference(
                 "TYPE_NARROWED" if self._types - refused else "TYPE_CHANGED",
-                f"the data may have {_type_names(refused)}, this schema takes {shown} only",
+                f"the data may have {_type_names(refused)}, but this schema allows only {shown}",
                 _type_names(self._types),
                 shown.replace(", ", " or "),
             )
@@ -254,13 +254,13 @@ class _ReaderConstraints:
             possible = [value for value in (None, True, False) if constraints.type_of(value) in self._types]
         if possible is None:
             yield self._difference(
-                "ENUM_ARRAY_ADDED", "the data may have any value, this schema takes listed ones only"
+                "ENUM_ARRAY_ADDED", "the data may have any value, but this schema allows only the listed values"
             )
             return
         lost = [text for text in map(constraints.canonical, possible) if text not in texts]
         if lost:
             shown = excerpt(", ".join(lost), 200)
-            yield self._difference("ENUM_ARRAY_NARROWED", f"the data may have {shown}; keep them", shown)
+            yield self._difference("ENUM_ARRAY_NARROWED", f"the data may have {shown}; keep these values", shown)
 
     def _numbers(self) -> Iterator[SchemaDifference]:
         """Yield differences if the data may violate the reader's minimum, maximum or `multipleOf`."""
@@ -308,10 +308,10 @@ class _ReaderConstraints:
             if name == "object":
                 minimums += [len(set(names or ())) for names in self._written("required")]
             if (wanted := self._schema.get(least)) and max(minimums, default=0) < wanted:
-                why = f"the data may have less than {wanted}"
+                why = f"the data's length or size may be less than {wanted}"
                 yield self._difference(f"{_upper_snake(least)}_INCREASED", why, read=wanted)
             if (wanted := self._schema.get(most)) is not None and min(maximums, default=math.inf) > wanted:
-                why = f"the data may have more than {wanted}"
+                why = f"the data's length or size may be more than {wanted}"
                 yield self._difference(f"{_upper_snake(most)}_DECREASED", why, read=wanted)
 
     def _opaque(self) -> Iterator[SchemaDifference]:
@@ -361,7 +361,7 @@ class _ReaderConstraints:
             types = constraints.named_types(excluded) if _is_type(excluded) else None
             before = map(constraints.named_types, filter(_is_type, self._written("not")))
             if types is None or (self._types & types and not any(types <= banned for banned in before)):
-                yield self._difference("NOT_TYPE_NARROWED", 'the data may have what this schema excludes by "not"')
+                yield self._difference("NOT_TYPE_NARROWED", 'the data may have values that the "not" keyword excludes')
         if "if" in self._schema:
             for key in ("then", "else"):
                 inner = self.part.at(self._schema.get(key, True))
@@ -391,7 +391,7 @@ class _ReaderConstraints:
             candidates = list(compress(reasons, near))
             nearest = min(candidates or reasons, key=len)
             kinds = _type_names(types)
-            why = f"no branch of {key} takes all {kinds} of the data; nearest: {nearest[0]}"
+            why = f"no branch of {key} allows every {kinds} in the data; closest branch: {nearest[0]}"
             failure = self._difference("SUM_TYPE_NARROWED", why, kinds, key)
             # Take the causes only from branches of the right type. The other branches would just report a type
             # mismatch.
@@ -404,7 +404,7 @@ class _ReaderConstraints:
             yield failure._replace(causes=tuple(causes))
         elif key == "oneOf" and (fitting > 1 or self._is_covered(branches, reasons.index([]), types)):
             yield self._difference(
-                "SUM_TYPE_CHANGED", "the data fits more than one branch of oneOf, which allows exactly one; use anyOf"
+                "SUM_TYPE_CHANGED", "the data matches more than one branch of oneOf, but may match only one; use anyOf"
             )
 
     def _is_covered(self, branches: list[SchemaNode], fitting: int, types: frozenset[str]) -> bool:
@@ -438,7 +438,7 @@ class _ReaderConstraints:
     def _items(self) -> Iterator[SchemaDifference]:
         """Yield the differences in the items of arrays, position by position."""
         if self._schema.get("uniqueItems") and not any(self._written("uniqueItems")):
-            yield self._difference("UNIQUE_ITEMS_ADDED", "the data may have equal items")
+            yield self._difference("UNIQUE_ITEMS_ADDED", "the data may have duplicate items")
         first, _ = constraints.items(self._schema)
         described = max([len(first), *(len(constraints.items(leaf.schema)[0]) for leaf in self.leaves)])
         most = min(self._written("maxItems"), default=described + 1)
@@ -480,13 +480,13 @@ class _ReaderConstraints:
         if is_named and all(node.schema in (True, {}) for node in written):
             kind = "PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL"
             why = (
-                f"the other schema does not name {shown}, but allows any property, so the data may have {shown} with "
-                f"another type; properties can be added where the other schema has {_CLOSED} "
-                "(leaving it out means true)"
+                f"the other schema does not declare {shown}, but allows any property, so the data may have {shown} "
+                f"with another type; a property can only be added if the other schema has {_CLOSED} (the default is "
+                "true)"
             )
         elif is_named:
             kind = "PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL"
-            why = f"the data may have {shown} as additionalProperties or patternProperties allowed it; {reasons[0]}"
+            why = f"the data may already have {shown}, through additionalProperties or patternProperties; {reasons[0]}"
         elif constraints.additional(self._schema) is False:
             kind = "PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL"
             why = (
@@ -494,9 +494,7 @@ class _ReaderConstraints:
             )
         else:
             kind = "PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL"
-            why = (
-                f"the data may have {shown}, which additionalProperties or patternProperties do not take; {reasons[0]}"
-            )
+            why = f"the data may have {shown}, but additionalProperties or patternProperties rejects it; {reasons[0]}"
         yield _difference(kind, path, why)
 
     def _other_properties(self) -> Iterator[SchemaDifference]:
@@ -512,8 +510,8 @@ class _ReaderConstraints:
         if reasons and reader is False:
             yield self._difference(
                 "ADDITIONAL_PROPERTIES_REMOVED",
-                f"the data may have properties that no schema names, and this schema has {_CLOSED}; "
-                "leave it out here (an open schema cannot be closed later)",
+                f"the data may have undeclared properties, but this schema has {_CLOSED}; remove that keyword (an "
+                "open schema cannot be closed later)",
             )
         elif reasons:
             yield self._difference("ADDITIONAL_PROPERTIES_NARROWED", str(reasons[0]))

@@ -59,7 +59,7 @@ class SchemaDocument:
 
     def __init__(self, contents: Any, references: Sequence[tuple[str, str]] = ()) -> None:
         if not isinstance(contents, dict | bool):
-            raise SchemaError(f"a JSON Schema is an object, not {excerpt(contents)}")
+            raise SchemaError(f"a JSON Schema must be an object, not {excerpt(contents)}")
         syntax.check(contents)
         self.contents = contents
         self.validator_class = _validator_class(contents)
@@ -105,7 +105,7 @@ def _referred(name: str, text: str) -> Any:
 def _validator_class(contents: Any) -> Any:
     declared = contents.get("$schema") if isinstance(contents, dict) else None
     if isinstance(declared, str) and "draft-03" in declared:
-        raise SchemaError('"$schema" names draft 3; drafts 4, 6, 7, 2019-09 and 2020-12 are known')
+        raise SchemaError('"$schema" is draft 3; only drafts 4, 6, 7, 2019-09 and 2020-12 are supported')
     if not isinstance(declared, str):
         return jsonschema.Draft7Validator
     return validators.validator_for({"$schema": declared}, default=jsonschema.Draft7Validator)

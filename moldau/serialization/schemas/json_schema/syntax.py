@@ -78,7 +78,7 @@ def _names_types(value: Any) -> bool:
 
 # For each keyword that contains no subschema: a description of its valid values, and a function that checks a value.
 _VALUES: Final[dict[str, tuple[str, Callable[[Any], bool]]]] = {
-    **dict.fromkeys(_SIZES, ("a whole number from 0", lambda size: _is_number(size) and 0 <= size == int(size))),
+    **dict.fromkeys(_SIZES, ("an integer, 0 or more", lambda size: _is_number(size) and 0 <= size == int(size))),
     **dict.fromkeys(_STRINGS, ("a string", lambda value: isinstance(value, str))),
     **dict.fromkeys(("minimum", "maximum"), ("a number", _is_number)),
     # Booleans are accepted too, because draft 4 uses them for these keywords.
@@ -87,7 +87,7 @@ _VALUES: Final[dict[str, tuple[str, Callable[[Any], bool]]]] = {
     ),
     "multipleOf": ("a number above 0", lambda value: _is_number(value) and value > 0),
     "type": (f"one or more of {', '.join(TYPES)}", _names_types),
-    "required": ("a list of names, beside the properties", _is_strings),
+    "required": ("a list of names, at the same level as `properties`", _is_strings),
     "enum": ("a list of values", lambda value: isinstance(value, list)),
     "uniqueItems": ("true or false", lambda value: isinstance(value, bool)),
 }

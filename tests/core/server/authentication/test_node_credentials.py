@@ -69,4 +69,4 @@ def test_a_node_reports_that_its_own_password_was_changed(node: InProcessBroker,
     before = replace(with_user("node", "secret"), offset=10**6, brokers=brokers)
     for password in ("secret", "other"):
         node.broker.handling.logins._report_lockout(replace(with_user("node", password), brokers=brokers), before)
-        assert ("can no longer log in to others as node" in caplog.text) == (password == "other")
+        assert ("can no longer log in to other nodes as node" in caplog.text) == (password == "other")

@@ -126,4 +126,4 @@ def test_the_shutdown_of_a_single_broker_is_no_network_split():
 
 def test_a_broker_that_is_fenced_for_a_full_disk_is_explained():
     survey = surveyed(cluster(t=[[2]]), {2: DOWN}, {2: BrokerLoadReport(disk_bytes=9, used_bytes=9)})
-    assert "the disk of broker 2 is full, so it counts as down" in survey.problems()[0]
+    assert "the disk of broker 2 is full, so the broker counts as down" in survey.problems()[0]

@@ -116,7 +116,7 @@ def test_an_unclean_leader_ends_a_transaction_whose_marker_it_lacks_before_it_ta
         world.nodes[FOLLOWER].start()
         world.wait("the follower leads", lambda: world.partition().leader == FOLLOWER)
         world.run(10_000)
-        assert "takes no records until" in world.log_of(FOLLOWER).remote.problem
+        assert "rejects writes until" in world.log_of(FOLLOWER).remote.problem
         assert world.log_of(FOLLOWER).producers.first_open() is not None
         world.service.down_until_ms.clear()
         world.wait("it has ended", lambda: world.log_of(FOLLOWER).producers.first_open() is None)

@@ -121,7 +121,7 @@ def test_super_users_are_written_with_their_type() -> None:
     """As in Kafka, whose authorizer does not start; without one nobody reads them."""
     kafkas({"super.users": "admin"}).check()
     kafkas({"super.users": "User:admin; User:CN=a,O=b;", "authorizer.class.name": STANDARD_AUTHORIZER}).check()
-    with pytest.raises(ConfigError, match="users are written as Type:name: User:admin"):
+    with pytest.raises(ConfigError, match="write users as Type:name, as in User:admin"):
         kafkas({"super.users": "User:a;admin", "authorizer.class.name": STANDARD_AUTHORIZER}).check()
 
 

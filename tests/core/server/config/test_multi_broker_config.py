@@ -119,7 +119,7 @@ def test_fewer_brokers_only_once_the_others_are_empty(tmp_path: Path) -> None:
     partitions = [PartitionRecord(index, topic, [broker], [broker]) for index, broker in enumerate((1, 2, 3))]
     store_metadata(tmp_path / "data", [TopicRecord("orders", topic), *partitions])
     check_no_broker_omitted(config, 3)
-    with pytest.raises(ConfigError, match=r"leaves out broker 3, and .*data-3 holds orders-2.*start with --brokers 3"):
+    with pytest.raises(ConfigError, match=r"leaves out broker 3, but .*data-3 holds orders-2.*start with --brokers 3"):
         check_no_broker_omitted(config, 2)
     assert find_omitted_broker(config, 1) == (3, str(tmp_path / "data-3"), "orders-2")
     moved = PartitionChangeRecord(partition_id=2, topic_id=topic, replicas=[1], isr=[1], leader=1)

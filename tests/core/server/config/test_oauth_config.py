@@ -49,7 +49,7 @@ def test_listener_specific_oauth_settings_override_general_ones() -> None:
         ({JWKS_URL_KEY: "https://me:hidden@login.example.org/keys"}, "must be https"),
         ({JWKS_URL_KEY: "file://elsewhere/keys"}, "must be https"),
         ({CALLBACK_HANDLER_KEY: "com.example.Mine"}, "must be one of"),
-        ({JAAS: "PlainLoginModule required;"}, "names PlainLoginModule"),
+        ({JAAS: "PlainLoginModule required;"}, "uses PlainLoginModule"),
         ({JAAS: f'{MODULE} ssl.truststore.location="/ca.jks";'}, "must be a PEM file"),
     ],
 )

@@ -35,7 +35,7 @@ def test_listener_specific_sasl_settings_override_general_ones() -> None:
     [
         ({"listener.name.inside.sasl.enabled.mechanisms": "GSSAPI"}, "this release supports PLAIN"),
         ({"listener.name.inside.sasl.enabled.mechanisms": ""}, "this release supports PLAIN"),
-        ({"listener.name.inside.plain.sasl.jaas.config": "x hidden"}, "a JAAS configuration is one login module"),
+        ({"listener.name.inside.plain.sasl.jaas.config": "x hidden"}, "configuration must have one login module"),
         (
             {
                 "listener.name.inside.sasl.enabled.mechanisms": "PLAIN",

@@ -47,7 +47,7 @@ def test_keys_as_text_are_shown_nowhere() -> None:
         ({"ssl.keystore.type": None, "ssl.keystore.location": "/k"}, "keytool -importkeystore -srckeystore /k "),
         ({"ssl.keystore.type": "PKCS12"}, "openssl pkcs12 -in /k.pem"),
         ({"ssl.truststore.location": "/t.jks"}, "keytool -list -rfc -keystore /t.jks"),
-        ({"ssl.keystore.password": "x"}, "only ssl.key.password"),
+        ({"ssl.keystore.password": "x"}, "use ssl.key.password"),
         ({"ssl.keystore.key": SECRET}, "must be set together"),
         (
             {"ssl.truststore.type": "PEM", "ssl.truststore.location": "/t", "ssl.truststore.certificates": "x"},

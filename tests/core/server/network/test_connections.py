@@ -69,7 +69,7 @@ def test_connections_beyond_max_connections_are_closed(
         assert served(open_wires(broker))
         assert served(second)
         assert broker.errors == []
-    assert caplog.text.count("rejected a connection from 127.0.0.1: 2 are open") == 1, "it does not flood the log"
+    assert caplog.text.count("rejected a connection from 127.0.0.1 (2 are open)") == 1, "it does not flood the log"
 
 
 @pytest.mark.skipif(not hasattr(socket, "TCP_CONGESTION"), reason="a choice of Linux and FreeBSD")

@@ -49,7 +49,7 @@ def test_required_client_auth_needs_a_usable_truststore() -> None:
 def test_an_encrypted_key_needs_its_password() -> None:
     assert make_context(replace(SETTINGS, key_password="word"), locked(b"word"), b"")
     for wrong in ("", "other"):
-        with pytest.raises(ConfigError, match=r"ssl\.key\.password does not open it"):
+        with pytest.raises(ConfigError, match=r"ssl\.key\.password does not decrypt it"):
             make_context(replace(SETTINGS, key_password=wrong), locked(b"word"), b"")
 
 

@@ -24,5 +24,5 @@ def test_only_one_long_transaction_in_a_closed_segment_is_a_problem():
     assert problem(log_with(5), LATE_MS) == ""
     assert problem(log_with(5), 2 * LATE_MS - 1) == ""
     assert problem(log_with(5, active_base_offset=0), 2 * LATE_MS) == ""
-    assert "offset 5 does not end" in problem(log_with(5), 2 * LATE_MS)
+    assert "offset 5 is overdue" in problem(log_with(5), 2 * LATE_MS)
     assert problem(log_with(None), 2 * LATE_MS) == ""

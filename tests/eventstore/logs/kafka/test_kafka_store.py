@@ -176,7 +176,7 @@ def test_a_wrong_version_of_a_plain_producer_is_detected(
                 await store.append("a", [Deposited(1)], expected=1)
             await store.append("b", [Opened("Bob")], expected=0)
             assert len([recorded async for recorded in store.read_all()]) == 3
-            assert "1 records do not continue their streams, the first at offset 2" in caplog.text
+            assert "1 records have an unexpected stream version, the first at offset 2" in caplog.text
 
     asyncio.run(case())
 

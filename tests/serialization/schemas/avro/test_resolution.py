@@ -23,7 +23,7 @@ INT = {"name": "a", "type": "int"}
     ("reader", "writer", "reason"),
     [
         ("long", "int", None),
-        ("int", "long", "TYPE_MISMATCH at /: the data has long, this schema reads int"),
+        ("int", "long", "TYPE_MISMATCH at /: the data has long, but this schema reads int"),
         ("string", "bytes", None),
         (["null", "int"], "int", None),
         ("int", ["int"], None),

@@ -53,7 +53,7 @@ INT, TEXT = {"type": "integer"}, {"type": "string"}
             None,
         ),
         # Values.
-        (INT, {"type": "number"}, "TYPE_NARROWED at #: the data may have number, this schema takes integer only"),
+        (INT, {"type": "number"}, "TYPE_NARROWED at #: the data may have number, but this schema allows only integer"),
         ({"type": "number"}, INT, None),
         ({"type": "number"}, TEXT, "TYPE_CHANGED"),
         ({"maxLength": 5}, {"type": "string", "maxLength": 6}, "MAX_LENGTH_DECREASED"),
@@ -116,7 +116,7 @@ def test_optional_properties_may_come_and_go_where_that_is_wanted(model) -> None
 def test_the_rule_that_surprises_is_explained() -> None:
     (reason,) = differences(opened(a=INT, b=INT), opened(a=INT))
     assert "the data may have b with another type" in reason
-    assert '"additionalProperties": false (leaving it out means true)' in reason
+    assert '"additionalProperties": false (the default is true)' in reason
 
 
 def test_an_accepted_schema_validates_every_old_value() -> None:
@@ -152,9 +152,11 @@ def test_large_unions_are_compared_within_the_work_limit(monkeypatch: pytest.Mon
 
     assert differences(union(100, mail=TEXT), union(100)) == []
     (lost,) = differences(union(99), union(100))
-    assert lost.startswith("SUM_TYPE_NARROWED at #: no branch of oneOf takes all object of the data; nearest: ENUM")
+    assert lost.startswith(
+        "SUM_TYPE_NARROWED at #: no branch of oneOf allows every object in the data; closest branch: ENUM"
+    )
     (narrower, *_) = differences(union(100), union(100, mail=TEXT))
-    assert "nearest: PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL at #/oneOf/0/properties/who" in narrower
+    assert "closest branch: PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL at #/oneOf/0/properties/who" in narrower
 
 
 def test_the_work_is_bounded(monkeypatch) -> None:

@@ -48,8 +48,8 @@ def test_a_reference_that_leads_nowhere_is_refused(ref: str) -> None:
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("[]", "a JSON Schema is an object"),
-        ('{"$schema":"http://json-schema.org/draft-03/schema#"}', "drafts 4, 6, 7, 2019-09 and 2020-12 are known"),
+        ("[]", "a JSON Schema must be an object"),
+        ('{"$schema":"http://json-schema.org/draft-03/schema#"}', "drafts 4, 6, 7, 2019-09 and 2020-12 are supported"),
         ('{"type":"text"}', "#/type must be one or more of null, boolean"),
     ],
 )

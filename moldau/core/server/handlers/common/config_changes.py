@@ -142,4 +142,4 @@ def _warn_about_ignored(ctx: RequestContext, alteration: ConfigAlteration) -> No
             log.warning("topic %s: accepted but not acted on in this release: %s", alteration.name, ", ".join(idle))
     elif alteration.resource_type == ResourceType.BROKER:
         for sentence in dynamic_config.no_effect_warnings(alteration, ctx.config_view.options):
-            log.warning("dynamic setting kept, but it changes nothing: %s", sentence)
+            log.warning("a dynamic setting was stored, but changes nothing: %s", sentence)
