@@ -15,6 +15,7 @@ from moldau.client.config import Connection
 from moldau.client.groups.dead_letter_retry import DeadLetterRetry, RetryResult
 from moldau.client.groups.group_configs import DEAD_LETTER_TOPIC
 from moldau.core.base.errors import KafkaError
+from moldau.core.base.quantities import count_text
 from moldau.security.tenants.tenant import NAME_SEPARATOR
 
 
@@ -64,14 +65,14 @@ def retry(connection: Connection, output: str, name: str, topic: str | None, ove
         lost = sum(bool(result.problem) for result in results)
         if queued := len(results) - lost:
             verb = "would queue" if dry_run else "queued"
-            message(f"{verb} {queued} jobs again; other groups that read the same topics also receive these jobs")
+            message(f"{verb} {count_text(queued, 'job')} again; other groups that read a job's topic also receive it")
     if retrier.skipped:
-        message(f"skipped {retrier.skipped} records that are not dead letters of group {name}")
+        message(f"skipped {count_text(retrier.skipped, 'record')} that did not come from group {name}")
     rows = [{"dead_letter": row.letter, "source": row.source, "problem": row.problem or None} for row in results]
     emit_rows(output, ("dead_letter", "source", "problem"), rows)
     if lost:
         raise CliError(
-            f"{lost} jobs cannot be recovered",
+            f"{count_text(lost, 'job')} cannot be recovered",
             hint=f"`moldau consume {topic} --exit --output ndjson` shows their dead letters; if you still need a job, "
             "produce it again",
         )

@@ -25,6 +25,7 @@ from moldau.client.config import Connection
 from moldau.client.errors import error_text
 from moldau.client.producer.batch_limit import DEFAULT_BYTES
 from moldau.core.base.errors import MoldauError
+from moldau.core.base.quantities import count_text
 
 ANY_PARTITION = -1
 _NOW = 0  # librdkafka's timestamp for the current time
@@ -85,7 +86,7 @@ def create_as_backed_up(connection: Connection, topic: str, first: RecordOrigin)
         reason = error_text(error)
         message(f"warning: topic {topic} cannot be created with the partitions and settings of the backup: {reason}")
         return False
-    message(f"Created topic {topic} with the {first.partitions} partitions and the settings of the backup.")
+    message(f"Created topic {topic} with {count_text(first.partitions, 'partition')} and the backup's settings.")
     return True
 
 
@@ -135,7 +136,7 @@ class RestoreTarget:
                 else "records are partitioned by key, and may not keep their original partitions"
             )
             message(
-                f"warning: topic {topic} has {self.partitions} partitions, and the backed-up one had "
+                f"warning: topic {topic} has {count_text(self.partitions, 'partition')}, and the backed-up one had "
                 f"{first.partitions}: {effect}. To avoid that, create it with -p {first.partitions}"
             )
         configs = self._configs()
@@ -213,7 +214,7 @@ class RestoreTarget:
             return
         if not read_until(lambda: self._partition_count() >= first.partitions, bool, self._timeout_s):
             raise CliError(f"the new partitions of topic {self._topic} did not appear in time; nothing was written")
-        message(f"Gave topic {self._topic} the {first.partitions} partitions and the settings of the backup.")
+        message(f"Gave topic {self._topic} {count_text(first.partitions, 'partition')} and the backup's settings.")
 
     def _partition_count(self) -> int:
         return len(self._cluster.new_topics([self._topic])[0].partitions)

@@ -39,6 +39,7 @@ from moldau.core.log.segments.batch_scan import (
 from moldau.core.log.segments.damage import load_damage
 from moldau.core.log.segments.preallocation import is_preallocated
 from moldau.core.metadata.configs.remote_topics import is_tiered
+from moldau.core.offline.backup.series import reject_series
 from moldau.core.offline.topic_layout import TopicLayout, held_partitions, topic_layout
 from moldau.core.offline.verify_repair import segments_of
 from moldau.core.protocol.batch import CONTROL, HEADER_SIZE, TRANSACTIONAL, Headers, Record, RecordBatch
@@ -172,6 +173,8 @@ def _copies(files: Files, topic: str, directories: Sequence[str]) -> dict[int, l
             elif key is not None and key[0].partition(NAME_SEPARATOR)[2] == topic:
                 of_tenants.add(key[0])
     if not copies:
+        for path in directories:
+            reject_series(path)
         problem = f"{', '.join(directories)}: there are no records of the topic {topic}"
         if of_tenants:
             problem += f". A tenant's topic is stored as TENANT.TOPIC; try {some_of(sorted(of_tenants))}"

@@ -41,6 +41,7 @@ from moldau.core.log.segments.batch_scan import (
 from moldau.core.log.segments.damage import load_damage
 from moldau.core.log.segments.indexes import OffsetIndex, SparseIndex, TimeIndex
 from moldau.core.log.segments.preallocation import is_preallocated
+from moldau.core.offline.backup.series import reject_series
 from moldau.core.protocol import compression
 from moldau.core.protocol.batch import TRANSACTIONAL, RecordBatch, read_batches
 
@@ -145,6 +146,7 @@ def partitions_below(path: str) -> list[str]:
     candidates = (os.path.join(path, name) for name in os.listdir(path) if parse_partition_directory(name) is not None)
     partitions = sorted(filter(segments_of, candidates))
     if not partitions:
+        reject_series(path)
         raise StorageError(f"{path} is not a partition directory and contains none with segments")
     return partitions
 

@@ -1064,7 +1064,7 @@ class Grouped:
         Without windows, each commit emits the rows of the groups that received records.
 
         Args:
-            name: The name of the table. It identifies the stored state, so a table that is renamed loses its state.
+            name: The name of the table. A renamed table keeps its state if you deploy the rename without other edits.
                 It may be passed as `name=`, unless a column has that name.
             **given: The columns by name, each an aggregate such as `count()` or `sum("cents")`. Without windows,
                 `ttl=timedelta(...)` deletes a row that has had no record for that long by the wall clock, and
@@ -1115,7 +1115,7 @@ class Grouped:
         """Compute a table by combining the values of each group with a function.
 
         Args:
-            name: The name of the table. It identifies the stored state, so a table that is renamed loses its state.
+            name: The name of the table. A renamed table keeps its state if you deploy the rename without other edits.
             function: A synchronous function that combines two values into one of the same type. It must be associative,
                 because parts of a group are reduced separately first.
             ttl: Without windows, a row is deleted when it has had no record for this long by the wall clock.

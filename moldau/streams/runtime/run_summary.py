@@ -12,7 +12,8 @@ _NAMED_MAX = 10  # the most counters to list, because a route may write to thous
 def run_summary(report: ProgramReport) -> str:
     """Return one line with the numbers of records read, written and dropped.
 
-    Only committed records count. Internal topics are left out.
+    Only committed records count. Internal topics are left out. If a program with windows wrote nothing to an output,
+    the line ends with a hint.
     """
     letters = {topic: count for topic, count in report.records_out.items() if topic in report.dead_letters}
     parts = [
@@ -22,7 +23,10 @@ def run_summary(report: ProgramReport) -> str:
     ]
     if letters:
         parts.append(f"dead letters {_counts(letters)}")
-    return f"{report.name}: records {', '.join(parts)}"
+    has_windows = any(table.window_ms or "window_end" in table.times for table in report.tables)
+    has_empty_output = any(not report.records_out.get(topic) for topic in report.outputs)
+    hint = "; open windows wait for the next run" if has_windows and has_empty_output else ""
+    return f"{report.name}: records {', '.join(parts)}{hint}"
 
 
 def _counts(counts: Mapping[str, int], excluded: Collection[str] = ()) -> str:

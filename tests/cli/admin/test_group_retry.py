@@ -97,7 +97,7 @@ def test_jobs_return_once_to_their_topic_and_partition(moldau, queue, copy):
     write(moldau, queue.letters, b"foreign", letter_headers("another", first))
 
     assert "would queue 3 jobs" in moldau(f"group retry {queue.group} --dry-run")
-    assert "skipped 1 records" in moldau.err
+    assert "skipped 1 record that" in moldau.err
     assert len(records(moldau, first)) == 1
     assert "other groups" in moldau(f"group retry {queue.group}")
     assert "no new dead letters" in moldau(f"group retry {queue.group}")
@@ -115,7 +115,7 @@ def test_a_job_that_is_a_dead_letter_itself_keeps_its_headers(moldau, queue, cop
     }
     write(moldau, queue.topic.name, value, headers)
     reject(queue, 0)
-    moldau(f"group retry {queue.group}")
+    assert "queued 1 job again" in moldau(f"group retry {queue.group}")
     failed, retried = records(moldau, queue.topic.name)
     assert retried == failed
 
@@ -293,7 +293,7 @@ def test_a_group_with_a_dot_leaves_the_dead_letters_of_its_namesake_alone(moldau
     new_topic(queue.wire, name=f"dlq.{queue.topic.name}")
     send(queue, b"job")
     reject(queue, 0)
-    assert "skipped 1 records" in moldau(f"group retry dlq.{queue.group} --from {queue.letters}")
+    assert "skipped 1 record that" in moldau(f"group retry dlq.{queue.group} --from {queue.letters}")
 
 
 def test_the_next_run_continues_with_a_job_that_was_not_written(moldau, queue):

@@ -42,6 +42,9 @@ def test_a_timer_keeps_the_last_ones(
     assert sorted(map(str, (tmp_path / "backups").iterdir())) == made[1:]
     assert run(["restore", f"{tmp_path}/backups", "--data-dir", f"{tmp_path}/restored"]) == Exit.ERROR
     assert f"holds 2 backups: choose one. The last is {made[-1]}" in capsys.readouterr().err
+    for reader in (["log", "verify"], ["log", "records", "orders"]):
+        assert run([*reader, f"{tmp_path}/backups"]) == Exit.ERROR
+        assert f"holds 2 backups: choose one. The last is {made[-1]}" in capsys.readouterr().err
     assert run(["restore", made[-1], "--data-dir", f"{tmp_path}/restored"]) == Exit.OK
 
 

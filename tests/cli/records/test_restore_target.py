@@ -155,6 +155,15 @@ def test_records_without_a_key_from_before_compaction_name_the_cause_and_a_way_o
     assert "--key-separator" in restore("again", "--as-new", expected=Exit.ERROR)
 
 
+def test_one_partition_is_reported_in_the_singular(moldau: Commands, restore: Callable[..., str]) -> None:
+    moldau("topic delete prices --yes")
+    moldau("topic create prices -p 1")
+    producer = Producer({"bootstrap.servers": moldau.bootstrap})
+    producer.produce("prices", b"1")
+    assert producer.flush(60) == 0
+    assert "with 1 partition and" in restore("again")
+
+
 def test_the_replication_factor_is_asked_for_and_a_lower_one_is_reported(
     moldau: Commands, restore: Callable[..., str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

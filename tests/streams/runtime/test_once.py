@@ -9,11 +9,14 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka import Producer
+from msgspec.structs import replace
 
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition
 from moldau.streams import App, count, tumbling
 from moldau.streams.runtime import process, session
+from moldau.streams.runtime.run_summary import run_summary
+from moldau.streams.runtime.status import described
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
 from tests.streams.brokers import small_broker
@@ -78,6 +81,15 @@ def test_it_ends_with_a_summary_of_its_dropped_records(
         "test: records read 4 (views: 4), written 0, dropped 3 (broken: 1, late: 2)",
         "test: records read 0, written 0, dropped 0",
     ]
+
+
+@pytest.mark.parametrize(("has_window", "written", "has_hint"), [(True, 0, True), (True, 1, False), (False, 0, False)])
+def test_the_summary_mentions_windows_if_nothing_was_written(has_window: bool, written: int, has_hint: bool) -> None:
+    app = App("test")
+    pages = app.stream("views").group_by("page")
+    (pages.window(tumbling(timedelta(minutes=1))) if has_window else pages).aggregate("counts", n=count()).to("counts")
+    report = replace(described(app.plan()), records_in={"views": 2}, records_out={"counts": written})
+    assert ("open windows" in run_summary(report)) == has_hint
 
 
 @pytest.mark.parametrize(("once", "keeps_late", "warnings"), [(False, False, 1), (False, True, 0), (True, False, 0)])

@@ -21,6 +21,7 @@ from moldau.core.base.errors import StorageError
 from moldau.core.base.files import OsFiles
 from moldau.core.log.file_names import CLEAN_SHUTDOWN_FILE, LOCK_FILE, META_FILE, RESTORED_FILE
 from moldau.core.offline.backup.creation import BackupFolder, BackupManifest
+from moldau.core.offline.backup.series import reject_series
 from moldau.core.offline.backup.targets import CHUNK, MANIFEST, copy_file, tar_files
 
 _HARMLESS = frozenset(("lost+found", LOCK_FILE))
@@ -32,9 +33,7 @@ _PART = ".moldau-restore"
 
 def restore_folder(source: str, paths: Sequence[str], metadata_path: str) -> BackupManifest:
     """Restore a backup folder into empty log directories. Raise StorageError or OSError on failure."""
-    backups = [name for name in os.listdir(source) if os.path.exists(f"{source}/{name}/{MANIFEST}")]
-    if backups:
-        raise StorageError(f"{source} holds {len(backups)} backups: choose one. The last is {source}/{max(backups)}")
+    reject_series(source)
     manifest = _read(f"{source}/{MANIFEST}", source)
     places = _destinations(manifest, paths, metadata_path)
     with _all_or_nothing(paths):

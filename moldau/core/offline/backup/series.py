@@ -13,10 +13,18 @@ import time
 from typing import Self
 
 from moldau.core.base.errors import StorageError
+from moldau.core.base.quantities import count_text
 from moldau.core.offline.backup.targets import MANIFEST
 
 _FORMAT = "%Y-%m-%dT%H%M%SZ"
 _NAME = re.compile(r"\d{4}-\d\d-\d\dT\d{6}Z")
+
+
+def reject_series(path: str) -> None:
+    """Raise StorageError if `path` is a folder of backups instead of a single backup."""
+    if backups := [name for name in os.listdir(path) if os.path.exists(f"{path}/{name}/{MANIFEST}")]:
+        last = os.path.join(path, max(backups))
+        raise StorageError(f"{path} holds {count_text(len(backups), 'backup')}: choose one. The last is {last}")
 
 
 class BackupSeries:

@@ -206,6 +206,9 @@ def _decimal(exact: Context, unit: Decimal, value: Any) -> Decimal:
         raise ValueError("it is not finite")
     try:
         return (number or Decimal(0)).quantize(unit, context=exact)
+    except Inexact:
+        advice = "round it in the producer, or declare the column as DOUBLE and cast it in the query"
+        raise ValueError(f"it has too many decimal places; {advice}") from None
     except DecimalException:
         raise ValueError("it has too many digits; declare the column as a larger DECIMAL, or as DOUBLE") from None
 

@@ -93,6 +93,12 @@ def test_a_value_that_does_not_fit_fails_and_names_its_column(kind, given):
         read(kind, given)
 
 
+@pytest.mark.parametrize(("given", "advice"), [("59.699999999999996", "decimal places; round"), ("100", "larger")])
+def test_the_advice_for_a_decimal_depends_on_which_digits_do_not_fit(given, advice):
+    with pytest.raises(ValueError, match=advice):
+        read("DECIMAL(4, 2)", given)
+
+
 def test_an_interval_may_be_written_in_iso_8601():
     interval = value_reader(DuckDBPyType("INTERVAL"), UTC)
     assert interval("P1Y2DT3M0.5S", UNKNOWN_TYPE) == interval("1 year 2 days 00:03:00.5", UNKNOWN_TYPE)
