@@ -25,7 +25,8 @@ PARSED_HEADER = ("moldau.parsed", b"1")
 UNPARSED = "unparsed_line"  # the field that holds a data file's line if it cannot be parsed
 
 _WARNED_MAX = 1000
-_TARGET_WARNED_MAX = 20  # field names that contain ids would cause endless warnings
+# Limits the warnings for one target. Without a limit, field names that contain ids would cause endless warnings.
+_TARGET_WARNED_MAX = 20
 
 
 def has_log_fields(value: Any) -> bool:

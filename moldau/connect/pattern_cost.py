@@ -140,7 +140,7 @@ class _Estimate:
         return mask | following
 
 
-_EMPTY = _END << 1  # in a result of `_first`: the items can match without a character
+_EMPTY = _END << 1  # `_first` sets this bit if a part of the pattern can match the empty string.
 
 
 @cache

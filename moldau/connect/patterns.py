@@ -26,7 +26,8 @@ from moldau.core.base.extras import install_command
 logger = logging.getLogger(__name__)
 
 DEFAULT_TIMEOUT_MS = 1000
-_SAFE_STEPS = 10_000_000  # some tens of milliseconds in the worst case
+# A match needs no timeout if it takes at most this many steps. They last some tens of milliseconds at worst.
+_SAFE_STEPS = 10_000_000
 # A match first runs for this long without releasing the GIL, because getting the GIL back from a busy thread takes 5
 # ms. Most matches end within this time.
 _WITH_GIL_S = 0.002

@@ -19,7 +19,7 @@ class RetryPolicy:
         self._first_s = first_ms / 1000
         self._backoff = Backoff(self._first_s, max(first_ms, longest_ms) / 1000)
         self._max_retries = max_retries
-        self.error: TargetUnavailable | None  # the last failure of the series
+        self.error: TargetUnavailable | None  # the most recent of the consecutive failures
         self.reset()
 
     @property
@@ -48,4 +48,5 @@ class RetryPolicy:
         """Forget earlier failures, so that the backoff starts again at its shortest wait."""
         self._backoff.succeeded()
         self.error = None
-        self.due_s = self.allowed_s = 0.0  # when the retry is due, and the earliest time that the target allows
+        # `due_s` is the planned time of the retry. `allowed_s` is the earliest time that the target allows for it.
+        self.due_s = self.allowed_s = 0.0

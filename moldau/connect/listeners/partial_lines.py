@@ -93,7 +93,7 @@ class PartialLines:
         self._capacity = capacity
         self._now_ms = 0
         self._lines: dict[tuple[str, ...], WaitingLine] = {}  # ordered by the arrival of their latest part
-        self._taken: dict[int, None] = {}  # the hashes of recent parts
+        self._taken: dict[int, None] = {}  # Detects resent parts. The keys are the hashes of recent parts.
 
     def add(self, sender: str, marks: PartMarks, text: bytes, envelope: bytes) -> list[JoinedLine]:
         """Add a part of a line. Return the line if it is now complete, and any lines evicted to make room."""
@@ -134,7 +134,8 @@ class PartialLines:
     def advance(self, elapsed_ms: int) -> list[JoinedLine]:
         """Advance the clock, and stop waiting for the split lines that have timed out. Return their pieces so far."""
         overdue = [key for key, line in self._lines.items() if self._now_ms - line.active_ms >= self.wait_ms]
-        # Advance the clock only after the check, because a part may have arrived at the very end of the interval.
+        # Advance the clock only after the timeout check. A part may have arrived just now, so the elapsed time must not
+        # count as waiting time for its line yet.
         self._now_ms += elapsed_ms
         return [joined for key in overdue for joined in self._release(key)]
 

@@ -25,8 +25,11 @@ from moldau.connect.records import Position
 
 ITEM_BYTES = 48  # Python's memory overhead for an item
 _ENTRY_BYTES = 512
-_TAKE_ITEMS, _TAKE_BYTES = 2000, 256 << 10  # the limits of one `take`, which becomes one record batch
-_ACK_DELAY_S = 0.05  # A commit that a sender awaits is postponed at most this long while more items are taken.
+# These limit the size of a record batch. Each call of `take` returns the items of one batch.
+_TAKE_ITEMS, _TAKE_BYTES = 2000, 256 << 10
+# Limits the delay of acknowledgements. While a sender waits for a commit, the task takes more items for at most this
+# long.
+_ACK_DELAY_S = 0.05
 
 
 @dataclass(slots=True, eq=False)
@@ -66,14 +69,17 @@ class ReceiveQueue:
         self.size = 0
         self.on_room: Callable[[], None] = lambda: None  # called when a full queue has room again
         self._epoch = uuid.uuid4().hex
-        # Keyed by the number of each entry's first item. The oldest entry may be partly taken.
+        # The entries that the task has yet to take. Each key is the number of the entry's first item. The oldest entry
+        # may be partly taken.
         self._waiting: OrderedDict[int, Entry] = OrderedDict()
         self._taken: OrderedDict[int, Entry] = OrderedDict()
         self._next = 0  # the number of the next item that is put
         self._cursor = 0  # the number of the next item to take
         self._committed = 0
         self._taken_bytes = 0
-        self._awaited_s: float | None = None  # when the task took the oldest entry that awaits an acknowledgement
+        # Used to commit in time for a waiting sender. This is when the task first took an entry that needs an
+        # acknowledgement. A commit resets it.
+        self._awaited_s: float | None = None
         self._has_ended = False
         self._changed = threading.Condition()
 

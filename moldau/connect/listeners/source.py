@@ -31,7 +31,9 @@ logger = logging.getLogger("moldau.connect")
 
 _PARTITION = {"listener": "queue"}
 _SCHEMA_FIELD_BYTES = 64  # the size of a field's entry in an embedded schema, without the field's name
-_WORST_GROWTH = 1024  # the factor by which an item can grow when it is parsed, flattened and given a schema
+# Used to tell which items are too short to exceed the record size limit. Parsing, flattening and adding a schema
+# enlarge an item by at most this factor.
+_WORST_GROWTH = 1024
 
 
 def listeners_setting(default: str) -> Setting[list[str]]:

@@ -25,7 +25,8 @@ from moldau.connect.parsing.timestamps import TimestampParser, has_zone
 _TIMES = ("timestamp", "@timestamp", "time", "ts", "t", "datetime", "date", "asctime")
 _LEVELS = ("severity", "level", "lvl", "levelname", "loglevel", "log.level", "log_level", "priority")
 _MESSAGES = ("message", "msg", "event", "text")
-# Names that are specific to one program or library, or to CSV exports. These fields always stay in the record.
+# Further names for the time, severity and message. They are specific to one program or library, or to CSV exports.
+# These fields always stay in the record.
 _OTHER_TIMES = (
     *("_SOURCE_REALTIME_TIMESTAMP", "__REALTIME_TIMESTAMP", "t.$date", "@t"),
     *("timeMillis", "instant.epochSecond", "time_iso8601", "time_local"),
@@ -59,7 +60,9 @@ SOURCE_OF = {name: names[0] for names in (_TIMES, _LEVELS, _MESSAGES) for name i
 _ALL_MESSAGES = (*_MESSAGES, *_OTHER_MESSAGES)
 _DOUBTFUL_TIMES = ("t", "date")  # these fields often hold application data, not the time of the line
 _YEAR_2001_MS = 10**12  # a smaller timestamp is more likely to be a duration or an id
-_NEAR_MS = 14 * 60_000  # less than the smallest difference between two time zones
+# A time without a zone is trusted if it is this close to the sender's time. A wrong zone would cause a difference of at
+# least 15 minutes.
+_NEAR_MS = 14 * 60_000
 _FINER_THAN_MS = re.compile(r"[0-9]{12}(?:[0-9]{3}|[0-9]?[.,])|[^.]*+\.[0-9]{4}|[^,]*+,[0-9]{4}")
 
 _INTEGER = re.compile(r"[+-]?[0-9]{1,19}")

@@ -44,7 +44,7 @@ class CsvHeader(NamedTuple):
 class _Row(NamedTuple):
     text: str
     cells: list[str]
-    end: int  # the index of the line after it
+    end: int  # the index of the first line after this row
     is_before_blank: bool
 
 
@@ -177,7 +177,7 @@ def _is_title(row: _Row, *, is_fitted: bool) -> bool:
         return True
     if is_fitted and row.cells[-1]:
         return False
-    if is_fitted:  # a spreadsheet fills each row up to the table's width
+    if is_fitted:  # A title can be as wide as the table, because spreadsheets pad each row with empty cells.
         return row.is_before_blank or not _has_names(row) or row.cells[0].endswith(":")
     is_text = row.text.startswith("#") or " " in row.text or not _has_names(row)
     return row.is_before_blank or (is_text and (len(row.cells) <= 2 or row.text.startswith("#")))

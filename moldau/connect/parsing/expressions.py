@@ -28,7 +28,8 @@ from moldau.connect.settings import BadSettings
 SYNTAXES = ("auto", "python", "onigmo")
 
 _ASKS_FOR_LINES = re.compile(r"\(\?[ix]*m")
-# A pattern without these constructs matches a line of printable ASCII identically in both syntaxes.
+# Finds the constructs that Python and Onigmo read differently. Without them, a pattern gives the same result in both
+# syntaxes, as long as the line is printable ASCII.
 _READ_DIFFERENTLY = re.compile(r"\{[0-9,]+\}[+?]|\{,\}|\(\?[imx-]")
 _GROK_NAME = re.compile(r"%\{[A-Za-z_]")
 # Matches a pattern such as /^abc/ or /abc$/. Its outer slashes must be delimiters, because it could never match with

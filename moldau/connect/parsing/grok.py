@@ -19,7 +19,8 @@ from moldau.connect.patterns import Match, Pattern
 from moldau.connect.settings import BadSettings
 
 _DEFINITIONS = "parser.grok.definitions"
-# A limit in characters is needed, because nested definitions can grow exponentially and fill the memory.
+# Limits the characters of an expanded pattern. Nested definitions could otherwise grow exponentially and fill the
+# memory.
 _LONGEST_EXPANSION = 200_000
 _DEEPEST_EXPANSION = 50
 _GROK_TOKEN = re.compile(

@@ -6,8 +6,8 @@ import re
 
 import msgspec
 
-# The closing quote is optional. Otherwise each escaped quote in an unterminated string would start another scan to the
-# end.
+# Matches a JSON string. The closing quote is optional, for speed. If an unterminated string did not match, the search
+# would start again at each escaped quote in it.
 JSON_STRING = rb'"(?>(?:[^"\\]++|\\.)*)"?'
 _TOKEN = re.compile(JSON_STRING + rb'|[\[\]{}]|[^\s"\[\]{},:]++', re.DOTALL)
 _ESCAPE = re.compile(

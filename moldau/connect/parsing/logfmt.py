@@ -65,7 +65,8 @@ def read_pairs(line: str, *, is_python: bool) -> tuple[dict[str, str], list[str]
     """
     fields: dict[str, str] = {}
     other_words = []
-    open_message = None  # the previous pair's name, if it is an unquoted message that may continue
+    # An unquoted message can have several words. While such a message is read, this is the name of its field.
+    open_message = None
     for name, text, words in (_PYTHON_PAIR_OR_WORDS if is_python else _PAIR_OR_WORDS).findall(line):
         if name:
             if name in fields:

@@ -31,7 +31,7 @@ _INTEGERS = (
     *("status", "body_bytes_sent", "bytes_sent", "request_length", "connection", "connection_requests"),
     *("remote_port", "server_port", "pid"),
 )
-# These have a value for each upstream server that was tried.
+# These nginx variables hold a list, with one value for each upstream server that nginx tried.
 _OF_UPSTREAMS = {
     **{f"upstream_{name}": "int" for name in ("status", "response_length", "bytes_received", "bytes_sent")},
     **{f"upstream_{name}_time": "float" for name in ("connect", "header", "response", "queue")},

@@ -41,7 +41,8 @@ def renamed(fields: dict[str, Any], taken: Container[str]) -> dict[str, Any]:
 def set_aside(fields: dict[str, Any], name: str) -> None:
     """Save a field's value under an unused name, such as `NAME_`, so that the field can be overwritten."""
     free = f"{name}_"
-    while free in fields:  # append a number, because adding underscores would take cubic time for many fields
+    # Append a number to make the name unique. Appending underscores would take cubic time if many names collide.
+    while free in fields:
         free += str(len(fields))
     fields[free] = fields[name]
 

@@ -80,7 +80,7 @@ def _is_surely_syslog(parsed: ParsedLine, line: str) -> bool:
 
     Other programs also write a time followed by a word and a colon.
     """
-    if "facility" in parsed.fields:  # it has a priority
+    if "facility" in parsed.fields:  # The line begins with a syslog priority, such as <13>.
         return True
     host, app = parsed.fields["host"], parsed.fields["app"]
     if app is None or severity_of_level(host) is not None or (host is None and severity_of_level(app) is not None):

@@ -53,12 +53,15 @@ class RepeatedHours:
 
     def __init__(self) -> None:
         self.counts: Counter[str] = Counter()  # the caller may replace it with the task's counters
-        # The fields that name the line's file or sender, the time of reading, and any time that a wrapper such as a
-        # container runtime has added.
+        # Describes the current line, to help resolve an ambiguous time. The first item has the fields that name the
+        # file or sender. The second is the time of reading. The third is the time that a wrapper, such as a container
+        # runtime, has added.
         self.line: tuple[Mapping[str, Any], int, int | None] | None = None
         self.count = 0  # the number of ambiguous times seen
         self.previous: dict[str, _Previous] = {}  # the last ambiguous time of each file or sender
-        self._guessed_line: object = None  # avoids counting a line twice if several formats try it
+        # The last line whose time was guessed. Several formats may parse one line, but the guess must be counted only
+        # once.
+        self._guessed_line: object = None
         self._warned_ms = 0  # the log time of the last warning
 
     def last_of(self, own: Mapping[str, Any]) -> int | None:

@@ -13,8 +13,8 @@ _ELEMENT = r'\[(?:[^"\]]++|"(?:[^"\\]++|\\.)*")*\]'
 _RFC_5424 = re.compile(
     rf"<(\d{{1,3}})>1 (\S+) (\S+) (\S+) (\S+) (\S+) (-|(?:{_ELEMENT})+)(?: (?:\ufeff)?(.*))?", re.DOTALL
 )
-# An element's id is limited in length, because it is repeated in each field name. The last alternative consumes a stray
-# word whole, so that it is not scanned again.
+# Matches an element id or a parameter in syslog's structured data. The id's length is limited, because the id is
+# repeated in each field name. The last alternative consumes a stray word whole, so that the word is not scanned again.
 _PARAMETER = re.compile(r'\[(\S[^\s\]]{0,127}+)[^\s\]]*+|([^\s="\]]++)="((?:[^"\\]++|\\.)*)"|[^\s="\]]++')
 # The tag is optional, so text before a colon counts as a tag only if it looks like a program's name. This excludes the
 # start of JSON, XML, a pair, a URL, an address or a time.

@@ -55,7 +55,8 @@ _YEAR = r"(?: (?P<year>(?:19|20)\d\d)(?!\w))?"
 CTIME = rf"(?:[A-Z][a-z]{{2}} )?(?P<day>[A-Z][a-z]{{2}} [ \d]?\d) {_CLOCK}{_ZONE}{_YEAR}"
 _FORMATS = tuple(map(re.compile, (ISO, ACCESS, CTIME)))
 _NUMBER = re.compile(r"([0-9]{1,21})(?:[.,]([0-9]*+))?(?:[eE]\+?([0-9]{1,2}))?")
-# The unit of an epoch time in nanoseconds, by its number of digits. This covers the years from 1973 to 2286.
+# Used to guess the unit of an epoch time. Maps the number of digits to the nanoseconds per unit. The guess is right for
+# the years 1973 to 2286.
 _UNITS_NS = {
     digits: unit for most, unit in ((10, 10**9), (13, 10**6), (16, 10**3), (19, 1)) for digits in (most - 1, most)
 }
@@ -160,7 +161,8 @@ class TimestampParser:
         year = self._year((now_ms + _DAY_MS) // _DAY_MS)
         try:
             time_ms = self._minute(day, clock, zone, str(year))
-        except ValueError:  # this year has no 29 February, so force the previous year
+        # This year has no 29 February. Use a future time, so that the check below chooses the previous year.
+        except ValueError:
             time_ms = now_ms + 2 * _DAY_MS
         return time_ms if time_ms <= now_ms + _DAY_MS else self._minute(day, clock, zone, str(year - 1))
 

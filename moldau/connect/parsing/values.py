@@ -25,7 +25,9 @@ from moldau.core.base.log_limiter import LogLimiter
 logger = logging.getLogger("moldau.connect")
 
 _SMALLEST_BATCH = 8  # for fewer lines, the fast path costs more than it saves
-_SKIPPED_BATCHES = 20  # if the fast path matches no line of a batch, this many batches bypass it
+# Saves time on input that the fast path cannot parse. After a batch without any match, the fast path is skipped for
+# this many batches.
+_SKIPPED_BATCHES = 20
 _ENCODER = msgspec.json.Encoder()
 
 

@@ -112,14 +112,16 @@ class WorkerTask:
         self.records = 0  # the number of records stored in topics or in the target
         self.skipped = 0  # the number of records skipped because of errors.tolerance
         self.recent_errors: deque[PipelineError] = deque(maxlen=RECENT_MAX)  # the errors of skipped records
-        self.fatal_error: PipelineError | None = None  # kept across restarts if a record caused it
+        # The error that stopped the task. If a record caused the error, it is kept across restarts.
+        self.fatal_error: PipelineError | None = None
         self.counts: Counter[str] = Counter()  # the connector's own counters
         self.gauges: dict[str, float] = {}  # the connector's own gauges
         self.topics: set[str] = set()  # the topics that the task has written or read
         self.connector: Connector | None = None  # the current instance, for `interrupt`
         self.resource: TaskResource | None = None  # stays open across restarts, such as a source's listening socket
         self.redactor = Redactor(())  # removes the connector's secrets from its errors
-        self.is_still_assigned: Callable[[], bool] | None = None  # set in a cluster; checks the config topic
+        # Checks in the config topic whether this worker still owns the task. It is set only in a cluster.
+        self.is_still_assigned: Callable[[], bool] | None = None
         self._run = run
         self._backoff = backoff
         self._streak = FailureStreak(backoff, stable_s)

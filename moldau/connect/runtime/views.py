@@ -19,7 +19,9 @@ from moldau.connect.transforms.registry import chain_passwords
 from moldau.core.base.errors import ConfigError, MoldauError
 from moldau.worker.failures import RECENT_MAX, printable
 
-_STALLED_S = 5.0  # shorter stalls are not reported, or each poll would cause a write to the status topic
+# A task is reported as stalled after this long without progress. Without this delay, each poll would cause a write to
+# the status topic.
+_STALLED_S = 5.0
 
 
 class UnknownConnector(MoldauError):

@@ -90,7 +90,8 @@ class ConnectWorker:
         self._storing_topics = threading.Lock()
         self._invalid: dict[str, ConnectorView] = {}  # stored connectors that cannot run, with their target states
         self._changing = threading.RLock()
-        # Held while a task starts its connector's other tasks. Using `_changing` for that could deadlock.
+        # Protects the lists of tasks while a connector's first task starts the other tasks. Using `_changing` for that
+        # could deadlock.
         self._growing = threading.Lock()
         self._closed = False
 

@@ -114,7 +114,8 @@ class Bucket:
                 following = digest.after_rejection(asks_for_digest=isinstance(error, DigestRequired))
                 if following is None:
                     raise
-                if self._digest is digest:  # Switch only if another thread has not already done so.
+                # Switch to the next kind of checksum, unless another thread has already switched.
+                if self._digest is digest:
                     self._digest = following
                     logger.info("%s; uploads now have a checksum of the kind %s", error, self._digest.name)
 

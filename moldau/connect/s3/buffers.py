@@ -21,7 +21,8 @@ from moldau.connect.s3.formats import Chunk, FileFormat, Mixed
 UNWRITABLE = (ValueError, TypeError, ArithmeticError, RecursionError)
 
 _CHUNK_BYTES = 64  # the memory overhead of one chunk of encoded records
-_CANDIDATES = 16  # how many of a directory's newest files are tried before another file is opened
+# Limits the search for an open file that can take new records. Only this many of a directory's newest files are tried.
+_CANDIDATES = 16
 _INFIXES = {"values": "", "keys": ".keys", "headers": ".headers"}
 _TEXT = Schema("string", optional=True)
 _HEADERS = Schema("array", items=Schema("struct", fields={"key": Schema("string"), "value": _TEXT, "base64": _TEXT}))
@@ -158,7 +159,7 @@ class PartitionBuffer:
         """Return an open file for the records in `piece`. Open a new file if none is suitable."""
         files = self._files.setdefault(piece.directory, [])
         shapes = self._shapes.setdefault(piece.directory, [])
-        # Use only a file whose last offset is not after the first new record, so that the file stays in offset order.
+        # Keep each file in offset order: skip any file that already has a later offset than the first new record.
         index = _place(piece.chunks, shapes, self._formats, lambda index: files[index].last <= piece.first)
         if index == len(files):
             files.append(_OpenFile(piece.stem, {part: [] for part in piece.chunks}, piece.first))

@@ -20,7 +20,7 @@ import pyarrow as pa
 from moldau.connect.converters.inference import TYPE_OF_CLASS
 from moldau.connect.s3.formats import Mixed, plain_json
 
-_COLUMNS_MAX = 1000  # the limit for one file; only a single record with more fields can exceed it
+_COLUMNS_MAX = 1000  # The maximum number of columns in a file. It is exceeded only if a single record has more fields.
 _DEPTH_MAX = 20
 _EXACT_IN_DOUBLE = 1 << 53
 

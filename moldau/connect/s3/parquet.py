@@ -62,7 +62,9 @@ class Parquet(FileFormat):
         self._warns_of_valueless = settings.parquet_empty_fields is None
         self._mappers = SchemaCache(_Values(scrubs=None, replaces_nulls=False).mapper)
         self._arrow_types = SchemaCache(_arrow_type)
-        self._known: dict[str, ColumnType] = {}  # by topic: the latest type of each field in earlier files
+        # Supplies the type of a field that has only nulls in the current file. Holds each topic's field types from
+        # earlier files.
+        self._known: dict[str, ColumnType] = {}
 
     def chunk(self, values: Sequence[Any], schema: Schema | None) -> Chunk:
         """Determine the Parquet type of the values, and pickle them until their file is written."""

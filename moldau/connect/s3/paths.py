@@ -27,7 +27,8 @@ NULL = "__HIVE_DEFAULT_PARTITION__"  # query engines read it as NULL
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MS = timedelta(milliseconds=1)
 _HOUR_MS = 3_600_000
-_VALUE_MAX = 160  # stores on a file system limit a directory's name to 255 bytes
+# The maximum length of a value in a directory name. Some stores use a file system, which limits a name to 255 bytes.
+_VALUE_MAX = 160
 _STEM_MAX = 980  # S3 limits a key to 1,024 bytes
 _FIRST_MS, _LAST_MS = -62_135_424_000_000, 253_402_128_000_000  # the years 1 to 9999, in any zone
 # Timestamps in this range are probably in seconds (the years 2001 to 2096). Read as milliseconds, they would fall in

@@ -18,7 +18,7 @@ from moldau.connect.s3.settings import S3Settings
 from moldau.core.base.errors import MoldauError
 
 _FLUSH_MS = 60_000
-_COMMIT_FILES = 200  # queued commits are merged as long as they have at most this many files
+_COMMIT_FILES = 200  # Queued commits are merged if the merged commit has at most this many files.
 
 Reject = Callable[[SinkRecord, str], None]
 

@@ -73,7 +73,8 @@ class TableTraits(NamedTuple):
     # The columns for which the database and Python agree on whether two values are equal.
     comparable: frozenset[str] = frozenset()
     deferrable: frozenset[frozenset[str]] = frozenset()  # the columns of deferrable unique constraints and keys
-    # Whether the table has an incoming or outgoing foreign key, or a deferrable unique constraint.
+    # Whether a write can fail if changes arrive out of order. This is true if the table has an incoming or outgoing
+    # foreign key, or a deferrable unique constraint.
     depends_on_order: bool = False
     # The operations that cascade to other tables: "delete", and "update" for updates of non-key columns.
     cascades: frozenset[str] = frozenset()

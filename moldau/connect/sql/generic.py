@@ -27,8 +27,10 @@ from moldau.core.base.log_limiter import LogLimiter
 
 logger = logging.getLogger("moldau.connect")
 
-_KEY_CHARACTERS = 255  # most databases cannot index text of unlimited length
-_CLOCK_UNIT = timedelta(seconds=1)  # the coarsest precision that a timestamp column is assumed to have
+_KEY_CHARACTERS = 255  # The length of a text column in a key. Most databases cannot index text of unlimited length.
+# Rows are read only once their timestamp is this old. A column may store whole seconds, so more rows can still get the
+# current second.
+_CLOCK_UNIT = timedelta(seconds=1)
 
 
 class GenericDatabase(Database):

@@ -121,28 +121,32 @@ class Transform(_Configured, ABC):
         {'id': 7, 'region': 'eu'}
     """
 
-    takes_json = False  # whether `apply_same_key` is faster for `JsonValues` than for dicts, with the same result
+    # Whether to pass undecoded `JsonValues` to `apply_same_key`. Set it if that is faster than passing dicts and gives
+    # the same result.
+    takes_json = False
     # A function that applies the transform to whole columns. It is set only if the transform changes the fields of
     # every value in the same way, and changes nothing else. See `json_columns`.
     reshape: Callable[[dict[str, Any], str], dict[str, Any]] | None = None
     removes_data = False  # whether it drops, masks or redacts fields
     # Whether it drops or routes records. If a long line was split into several records, all of them are treated alike.
     filters = False
-    # False if a row that is sent again by a snapshot would look like a second event after this transform.
+    # Whether the transform can handle rows that a snapshot sends again. Set it to False if the transform would make
+    # such a row look like a new event.
     takes_repeated_rows = True
     named_columns: Sequence[str] = ()  # the database columns that are mentioned in its settings
     keeps_values = False  # whether each column of a captured row keeps its name and value
     # Whether it produces parsed log lines. If a sink cannot store a field of such a line, it omits the field and goes
     # on.
     parses = False
-    # Whether it also searches the other fields for a removed value, and masks it there. `gets_log_records` must be set
-    # for such a transform.
+    # Whether the transform also masks a removed value where it occurs in other fields. If so, the caller must set
+    # `gets_log_records`.
     masks_copies = False
     removed_by_name: Collection[str] = ()  # the fields that it drops or masks
     old_and_new_names: Sequence[tuple[str, str]] = ()  # a pair for each field that it renames
     added_fields: Collection[str] = ()  # the fields that it sets by name
     constant_fields: Collection[str] = ()  # the fields that it sets independently of the record's value
-    event_fields: Collection[str] = ()  # added fields, such as offsets, that differ if a row is captured twice
+    # The added fields that describe the event, such as its offset. They differ if a row is captured twice.
+    event_fields: Collection[str] = ()
     changed_fields: Collection[str] = ()  # the fields that it may give another value
     parsed_fields: Collection[str] = ()  # the fields whose text it parses into other fields
     inputs: Mapping[str, Collection[str]] = {}  # the fields that each added field is computed from
@@ -154,15 +158,18 @@ class Transform(_Configured, ABC):
     earlier_parsed: Collection[str] = ()  # the fields that earlier steps parse
     earlier_inputs: Mapping[str, Collection[str]] = {}  # the `inputs` of earlier steps
     changes_removed: Collection[str] = ()  # the `changed_fields` that a later step removes
-    earlier_values: Mapping[int, Sequence[tuple[str, Any]]] = {}  # fields' values before they changed, by record id()
+    # Used to mask the original value of a field that an earlier step has changed. Maps a record's id() to field names
+    # and their original values.
+    earlier_values: Mapping[int, Sequence[tuple[str, Any]]] = {}
     former_names: Mapping[str, str] = {}  # the original name of each parsed field that an earlier step renames
-    gets_log_records = False  # whether the current records were parsed log lines before any step changed them
+    gets_log_records = False  # whether the current records entered the first step as parsed log lines
 
     def __init__(self, settings: Mapping[str, str], *, on_key: bool = False) -> None:
         super().__init__(settings)
         self.on_key = on_key  # whether its type ends with $Key
         self.counts: Counter[str] = Counter()  # exported as the task's counters `transforms.NAME.COUNTER`
-        self.masked_keys: set[str] = set()  # the results of masking a log source's record keys in this batch
+        # A log source's keys name a file or sender. These are the masked forms of such keys in this batch.
+        self.masked_keys: set[str] = set()
         self.redacted_keys: dict[str, str] = {}  # other keys that were redacted in this batch: old -> new
         self._log_limiter = LogLimiter(logger)
         self.prepare()

@@ -78,10 +78,11 @@ class MarkedStep:
         self._step = step
         self._keeps_values = not step.is_user_code and (step.transform.keeps_values or step.transform.on_key)
         self._renamed = RenamedFields(step)
-        self._lost_texts: set[tuple[str, str]] = set()  # by topic and field
+        self._lost_texts: set[tuple[str, str]] = set()  # the (topic, field) pairs that have already caused a warning
         self._repeated_topics: set[str] = set()
         self._deletes_after = cache(partial(deletes_after, step))
-        self._warned: dict[str, int] = {}  # by topic, the id of the last snapshot that caused a warning
+        # Ensures one warning per snapshot. Maps each topic to the id of the last reported snapshot.
+        self._warned: dict[str, int] = {}
 
     def apply(self, apply: Apply, record: Record) -> Outcome:
         """Transform a change data capture record with `apply`, and keep its `moldau.` headers correct.

@@ -31,7 +31,9 @@ from moldau.worker.user_code import describe_user_error
 
 logger = logging.getLogger(__name__)
 
-_QUIET_S = 10.0  # how long after the first record to warn about configured fields that no record has had
+# A warning is logged if a configured field has not occurred in any record. The check waits this long after the first
+# record.
+_QUIET_S = 10.0
 
 
 class Rejection(NamedTuple):
@@ -70,9 +72,12 @@ class Chain:
         self.counts: Counter[str] = Counter() if counts is None else counts
         self.masked_keys: set[str] = set()  # the masked forms of a log source's keys in the last batch
         self.redacted_keys: dict[str, str] = {}  # maps keys that a step has redacted to their redacted form
-        self.call_user_code: Callable[[Apply, Record], Outcome] | None = None  # set while a batch has long values
+        # Wraps each call of a user's transform, so that oversized results can be split. It is set only while a batch
+        # has long values.
+        self.call_user_code: Callable[[Apply, Record], Outcome] | None = None
         self._first_batch_s: float | None = None
-        self._stepwise = EarlierValues()  # the earlier field values of the record that is being previewed
+        # A preview runs one step at a time. This keeps the record's earlier field values between the steps.
+        self._stepwise = EarlierValues()
         self._line_decisions = LineDecisions()
         self._marked = {step.name: MarkedStep(step) for step in steps}
         self._warns_of_unparsed = bool(self.removed_by_name)

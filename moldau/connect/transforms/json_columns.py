@@ -32,7 +32,8 @@ class Column:
 
     index: int
     must_be_text: bool = False
-    is_removed: bool = False  # whether it is removed from a log record, whose other fields may repeat the value
+    # Whether a transform removes this field from log records. The other fields are then searched for its value.
+    is_removed: bool = False
     constants: list[str] = field(default_factory=list)  # inserted constants, which may also contain the removed value
     signs: set[str] = field(default_factory=set)  # names of removed fields, to search for in each row's text
 

@@ -33,8 +33,11 @@ class LineDecisions:
     """Remembers what each transform did with the first record of a split line, to repeat it for the later records."""
 
     def __init__(self) -> None:
-        self._topics: dict[Hashable, list[str]] = {}  # the output topics, by (line, step name, input topic)
-        self._matches: dict[Hashable, bool] = {}  # whether the predicate has matched, by the same key
+        # Sends all pieces of a split line to the same topics. Maps (line, step name, input topic) to the first piece's
+        # output topics.
+        self._topics: dict[Hashable, list[str]] = {}
+        # Whether a step's predicate has matched a piece of the line. The keys are the same as in `_topics`.
+        self._matches: dict[Hashable, bool] = {}
         self._warnings = LogLimiter(logger)
 
     def once(self, line: Hashable, step_name: str, apply: Apply) -> Apply:
@@ -91,7 +94,8 @@ class LineDecisions:
         return decide
 
     def _apply_to_first(self, key: Hashable, apply: Apply, record: Record) -> Outcome:
-        _remember(self._topics, key, [])  # if the step raises, the rest of the line is dropped
+        # Store an empty result first. If the step raises, the line's other pieces are then dropped.
+        _remember(self._topics, key, [])
         outcome = apply(record)
         self._topics[key] = [result.topic for result in records_of(outcome)]
         return outcome

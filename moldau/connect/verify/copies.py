@@ -46,8 +46,8 @@ class Feed:
         self.table = table
         self.shape = shape
         self.fields: list[str | None] = []
-        # For each target column that identifies a row, the source column that is copied into it unchanged. An entry
-        # becomes None as soon as a row shows that the two columns differ.
+        # Links the target's key to the source's columns. For each column that identifies a target row, this names the
+        # source column with the same value. An entry becomes None as soon as a row shows that the two columns differ.
         self.origins: list[str | None] = []
 
 

@@ -34,7 +34,7 @@ class TableReport:
     target: str | None = None
     rows: int = 0  # the number of rows in the source
     findings: list[Finding] = field(default_factory=list)
-    unchecked: int = 0  # the number of keys that did not match in the first pass and were not checked again
+    unchecked: int = 0  # Counts the keys that differed in the first pass, but were never checked again.
     is_absent: bool = False  # whether the source has rows, and the sink's table does not exist
     problems: list[str] = field(default_factory=list)  # the reasons why the table was not compared completely
     absent_columns: Sequence[str] = ()

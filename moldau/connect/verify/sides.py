@@ -30,7 +30,8 @@ class SourceTable(Protocol):
     source_block: Source
     unsupported: Sequence[str]  # the selected columns that are left out of records because of their type
     generated: Sequence[str]  # the columns that are in snapshot records, but not in change records
-    # The columns in which the connector has had to replace a value so far, each with a description.
+    # Used to explain differences. Maps each column in which the connector has replaced a value to a description of the
+    # replacement.
     adjusted: dict[str, str]
     heirs: Sequence[str]  # the names of the child tables that inherit from this table
 

@@ -22,8 +22,8 @@ Texts = tuple[str | None, ...]  # None is NULL
 Normalizer = Callable[[str], str]
 # How many hexadecimal digits of SHA-256 form a row's hash. MySQL can convert at most 64 bits to a number.
 HASH_DIGITS = 15
-# Longer binary values are represented by their hash, because MySQL's HEX returns NULL for huge values. No key is this
-# long.
+# A binary value longer than this is compared by its hash, because MySQL's HEX returns NULL for huge values. Keys are
+# always shorter.
 LONGEST_BYTES = 4096
 
 _FRACTION_ZEROS = re.compile(r"\.?0*Z$")

@@ -281,7 +281,8 @@ class Verification:
         Report a row that still differs if this is the last lookup, or if the row changes too often.
         """
         copy, report, watched, check.watched = check.copy, check.report, check.watched, {}
-        # Empty the queue for now, so that nothing more is looked up if an error occurs. It is restored below.
+        # Take away the queue of unchecked keys, so that an error ends the lookups for this table. The queue is put back
+        # below.
         waiting, check.waiting = check.waiting, iter(())
         with self._reporting(report):
             copy.look_for_absent_columns()

@@ -290,13 +290,16 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
         self._queue: deque[Item] = deque()
         self._queued_bytes = 0
         self._linger_until_s = 0.0
-        self._sizes: list[int] = []  # a stack with the sizes of the next requests, after a split or for a retry
+        # Fixes the number of items in the next requests, when a request is split or retried. The last entry is used
+        # first.
+        self._sizes: list[int] = []
         self._sent: list[Item] = []
         self._response: Future[HttpResponse] | None = None
         self._retries = RetryPolicy(max(self.backoff_ms, 1), self.backoff_max_ms, self.max_retries)
         self._rejections = 0  # the number of records that were rejected since the last successful request
         self._fatal = None
-        self._is_committed = False  # whether everything before a failure has been committed
+        # Whether the records before a failure have been committed. The task fails only after that commit.
+        self._is_committed = False
 
     def _items(self, records: Sequence[SinkRecord]) -> Iterator[Item]:
         """Encode the records and yield their queue items. A bad record is skipped or yielded with its error."""

@@ -35,7 +35,7 @@ class _Entry:
         self.loaded_at: float | None = None
         self.problem = ""
         self.error: Exception | None = None
-        self.rest_until = 0.0  # no blocking retry before this time
+        self.rest_until = 0.0  # After a failed load, callers do not wait for a retry until this time.
 
 
 class RefreshingCache:

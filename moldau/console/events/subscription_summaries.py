@@ -13,7 +13,7 @@ from moldau.core.base.errors import MoldauError
 from moldau.eventstore.subscriptions.overview import SubscriptionSummary, subscriptions_of
 from moldau.eventstore.subscriptions.parking import PARKED_SUFFIX
 
-STORES_MAX = 10  # the most stores whose parked events are counted for the pipeline map
+STORES_MAX = 10  # The pipeline map counts parked events in at most this many event stores.
 
 
 def summaries(login: ClusterLogin, topic: str) -> CachedValue[list[SubscriptionSummary]]:

@@ -35,7 +35,8 @@ Clock = Callable[[], float]
 
 # Disks and the quorum change slowly, so they are polled less often.
 SLOW_S = 30.0
-# While no page is open, polling takes at most 1/SHARE of the time.
+# Limits the cost of polling while no page is open. The interval is then at least SHARE times the duration of the last
+# poll.
 SHARE = 25
 
 KEY = "watch"

@@ -109,7 +109,8 @@ def read_table(context: PageContext, url: str, program: ProgramReport, table: Ta
     try:
         response: _TableResponse = client.get(f"{path}?{urlencode(params)}", _TableResponse)
         result, rows = replace(result, windows=response.windows, window=response.window_start), response.rows
-        if result.key and "window_start" in table.times:  # sessions and sliding windows: a key has many rows
+        # Fetch a list, because a key has many rows with session or sliding windows.
+        if result.key and "window_start" in table.times:
             of_key = params | {"key": _key_text(result.key, table), "first": result.limit}
             rows = client.get(f"{path}?{urlencode(of_key)}", _TableResponse).rows
         elif result.key:

@@ -16,7 +16,7 @@ from moldau.console.auth.sessions import ClusterLogin
 from moldau.core.base.errors import MoldauError
 
 KEY = "counts"
-_VIEWS_MAX = 16  # the number of pages per login whose counts are cached
+_VIEWS_MAX = 16  # Each login caches the record counts of at most this many pages.
 
 
 class _Counters:

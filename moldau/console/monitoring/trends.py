@@ -19,8 +19,8 @@ COARSE_S, COARSE_POINTS = 300.0, 288
 # The most series that are kept. Those with the smallest values are dropped first.
 NAMES_MAX = 2000
 
-# A lag counts as growing or falling only if, within WINDOW_S, it changes by at least the fraction MOVED and by at least
-# MOVED_RECORDS records.
+# These thresholds keep small changes of a lag from counting as a trend. The change within WINDOW_S must reach both
+# MOVED_RECORDS records and the fraction MOVED of the lag.
 MOVED = 0.1
 MOVED_RECORDS = 10
 WINDOW_S = 60.0

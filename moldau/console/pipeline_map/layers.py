@@ -22,7 +22,9 @@ Arc = tuple[int, int]
 # even if some then point left.
 WAYPOINTS_MAX = 5000
 SWEEPS = 8
-SWEEP_BUDGET = 60_000  # the most edge segments that all sweeps may visit, so a dense graph gets fewer sweeps
+# Limits the time spent on reducing edge crossings. All sweeps together visit at most this many edge segments, so a
+# dense graph gets fewer sweeps.
+SWEEP_BUDGET = 60_000
 
 
 @dataclass(frozen=True, slots=True)

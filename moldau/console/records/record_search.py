@@ -26,7 +26,8 @@ NEWEST, OLDEST, OFFSET, TIME, LIVE = "newest", "oldest", "offset", "time", "live
 MORE = "there may be more"
 
 ROWS_PER_S = 50
-ROWS_PER_TURN = 12  # the most rows per update of an overloaded live tail, so that they arrive steadily
+# Keeps rows arriving steadily when a live tail is overloaded. Each update then shows at most this many rows.
+ROWS_PER_TURN = 12
 TAIL_READ_MAX = 2000  # the most records that a live tail examines per update
 TAIL_TURN_S = 0.25
 TAIL_BYTES = 256 << 10
@@ -103,7 +104,9 @@ class RecordSearch:
     _matched: int = 0
     _skipped: int = 0
     _reached: dict[Key, int] = field(default_factory=dict)  # the next offset to read
-    _oldest: dict[Key, int] = field(default_factory=dict)  # the timestamp of the first record of the last scan
+    # Shows how far back in time the search has come. Holds the first timestamp that the last scan read in each
+    # partition.
+    _oldest: dict[Key, int] = field(default_factory=dict)
     _began_s: float = field(init=False)
 
     def __post_init__(self) -> None:
@@ -179,11 +182,13 @@ class RecordSearch:
         if self.wanted.after is not None:
             ends = {key: min(end, self.wanted.after.get(key[1], 0)) for key, end in ends.items()}
         total = sum(max(0, ends[key] - first[key]) for key in keys)
-        tops = {key: end for key, end in ends.items() if end > first[key]}  # offsets below these are still unread
+        # The search runs backwards. In each partition, the records below this offset are still unread.
+        tops = {key: end for key, end in ends.items() if end > first[key]}
         parts = dict.fromkeys(tops, max(2 * self.wanted.limit // max(len(tops), 2), 1))  # records to read at once
         times: dict[Key, float] = dict.fromkeys(tops, math.inf)  # the oldest timestamp read, by partition
         matches: list[DisplayRecord] = []
-        left: dict[int, int] = {}  # per partition, the offset after the newest match that is not shown
+        # Tells the next page where to resume. Holds each partition's offset after the newest match that was not shown.
+        left: dict[int, int] = {}
         room = self.wanted.limit
         while True:
             unread_s = max((times[key] for key in tops), default=-math.inf)
@@ -209,7 +214,8 @@ class RecordSearch:
                     reason = "these records are large: request fewer"
                     break
                 yield self._progress(total)
-            if reason != _ALL:  # the next search reads these ranges again; the page drops duplicates
+            # The scan ended early, so the next search reads these ranges again. The page drops the duplicates.
+            if reason != _ALL:
                 if matches:
                     yield SearchRows(matches)
                 yield SearchEnd(reason, False, self._below(tops, left))

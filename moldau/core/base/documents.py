@@ -13,8 +13,8 @@ from typing import Any, TypeVar
 T = TypeVar("T")
 
 DEPTH_MAX = 50
-# The maximum number of values in a document. A longer text may have one value per character. Only YAML aliases, which
-# repeat values, can exceed that limit.
+# Limits the number of values in a document, because YAML aliases can expand a short text enormously. If the text has
+# more characters than this, its length is the limit instead.
 VALUES_MAX = 1_000_000
 DIGITS_MAX = 1000
 

@@ -16,8 +16,8 @@ from moldau.core.base import macos
 OPEN_FILES_WANTED = 1 << 20
 OPEN_FILES_USUAL = 1024  # Linux's default
 ACCEPTED_AT_ONCE_MAX = 512
-FOR_SEGMENTS_MAX = 512  # descriptors that connections leave for new segments
-FOR_CONNECTIONS_MAX = 4096  # descriptors that segments leave for connections
+FOR_SEGMENTS_MAX = 512  # At most this many file descriptors are reserved for new log segments.
+FOR_CONNECTIONS_MAX = 4096  # By default, at most this many file descriptors are reserved for connections.
 ALWAYS_FREE_MAX = 32
 AUTOMATIC = -1  # a value of `reserve` that derives the reserve from the limit
 

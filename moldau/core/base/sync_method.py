@@ -24,7 +24,7 @@ class SyncMethod(NamedTuple):
 
     files_max: int
     reason: str
-    overruled: bool = False  # True if the setting asks for syncfs, but is ignored because syncfs could lose records
+    overruled: bool = False  # Whether a configured syncfs is not used, because it could lose records here.
 
     def __str__(self) -> str:
         if self.files_max == NEVER:

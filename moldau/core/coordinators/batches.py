@@ -32,7 +32,9 @@ from moldau.core.protocol.compression import MAX_DECOMPRESSED, decompress
 
 NOT_PLAIN = CODEC_MASK | TRANSACTIONAL | CONTROL
 
-PIECE_BYTES = 8 * KIB  # a few hundred records, about a millisecond of replay
+# Large batches are replayed in pieces of about this size. A piece has a few hundred records, and takes about a
+# millisecond.
+PIECE_BYTES = 8 * KIB
 
 _CONTROL_KEY = struct.Struct(">hh")  # version, type
 

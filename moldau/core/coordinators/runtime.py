@@ -37,7 +37,8 @@ CoordinatorReply: TypeAlias = T | ErrorCode | Pending[T | ErrorCode]
 LOAD_SLICE_BYTES = 64 * 1024
 LOAD_SLICE_MS = 4
 LOAD_RETRY_MS = 1000
-READ_WAIT_MS = 500  # how long a read waits for a commit on a stalled log
+# On a stalled log, a read waits this long for a commit. It is then served from the committed records only.
+READ_WAIT_MS = 500
 
 # Maps errors of the log to the errors that clients get. Other codes are passed on unchanged.
 APPEND_ERRORS = {
@@ -62,7 +63,7 @@ class _CommittedShard(Generic[S]):
     shard: S
     offset: int
     batches: Iterator[bytes]
-    asked: list[Decide[S]] = field(default_factory=list)  # operations to run once it is loaded
+    asked: list[Decide[S]] = field(default_factory=list)  # reads that wait until this copy is loaded
 
 
 @dataclass(slots=True)
@@ -79,7 +80,8 @@ class _ShardSlot(Generic[S]):
     failed_ms: int | None = None  # the time of the log's most recent failure
     records: int = 0
     began_ms: int = 0
-    committed: _CommittedShard[S] | None = None  # the copy that serves reads while the log is stalled
+    # Serves reads while the log is stalled. This copy of the shard has replayed only committed records.
+    committed: _CommittedShard[S] | None = None
 
 
 @dataclass(slots=True)
@@ -111,7 +113,8 @@ class CoordinatorRuntime(Generic[S]):
         self._call_soon = call_soon
         self._commit_timeout_ms = commit_timeout_ms
         self._turn_is_due = False
-        self._left = self._until_ms = 0  # the loading budget of this loop iteration: bytes and deadline
+        # These limit loading in one iteration of the event loop. They are the remaining bytes and the deadline.
+        self._left = self._until_ms = 0
         self._slots: dict[int, _ShardSlot[S]] = {}
         self._waits: deque[_CommitWait] = deque()  # in the order of their deadlines
         self._reads: deque[tuple[int, _CommitWait, Decide[S]]] = deque()  # (deadline, wait, operation)

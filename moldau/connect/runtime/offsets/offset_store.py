@@ -53,7 +53,8 @@ class SourceOffsetStore:
     def load(self, connection: Connection, topic: str) -> None:
         """Load the connector's committed offsets from the topic. May raise Unreachable or KafkaError."""
         with BulkReader(connection) as reader:
-            # After partitions are added, a key may have records in two partitions. The later timestamp wins.
+            # The partition and timestamp of each key's latest record. After partitions are added, a key may have
+            # records in two partitions. The record with the later timestamp wins.
             last: dict[bytes | None, tuple[int, int]] = {}
             # Wait for open transactions to end. A read_committed reader stops at another connector's open transaction,
             # and would miss this connector's later records.

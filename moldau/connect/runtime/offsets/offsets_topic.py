@@ -39,7 +39,7 @@ def offsets_topic(connection: Connection, worker: WorkerSettings, connector: str
     if may("read", SHARED_TOPIC) and stored_positions(connection, SHARED_TOPIC, connector):
         return SHARED_TOPIC
     if stored_positions(connection, group_topic, connector):
-        return group_topic  # keep using it, even if the worker has since gained access to the shared topic
+        return group_topic  # Stay with the stored offsets, even if the worker may now use the shared topic.
     if may("read,write", SHARED_TOPIC):
         return SHARED_TOPIC
     logger.warning(

@@ -28,7 +28,8 @@ class CallWatch:
     def __init__(self, task: WorkerTask) -> None:
         self.error: object = None  # the last exception of a call
         self._task = task
-        self._checks: int | None = None  # how many checks have seen the current call
+        # Detects a call that hangs, by counting the periodic checks during the call. It is None between calls.
+        self._checks: int | None = None
         self._lock = threading.Lock()
 
     def __enter__(self) -> None:

@@ -16,7 +16,8 @@ from moldau.connect.records import Offsets, TopicPartition
 logger = logging.getLogger("moldau.connect")
 
 _TIMEOUT_S = 10.0
-_MARKER = 1  # a gap of one offset may be just a transaction marker, which is not a lost record
+# Gaps of up to this many offsets are not reported as lost records. A single offset may be just a transaction marker.
+_MARKER = 1
 
 
 class DeletedRecords:

@@ -20,7 +20,8 @@ from moldau.connect.transforms.kafka.predicates import HasHeaderKey, RecordIsTom
 from moldau.connect.transforms.logs.base import LogTransform
 from moldau.connect.transforms.schemas import SchemaCache
 
-_SHARED_INTEGERS = range(-5, 257)  # CPython caches these integers, so `is` cannot show which field one came from
+# These integers cannot be traced back to their field with `is`, because CPython shares one object for each of them.
+_SHARED_INTEGERS = range(-5, 257)
 
 
 def reads_values(chain: Chain) -> bool:

@@ -70,7 +70,8 @@ class SinkHistoryCheck:
         self._next_offsets: dict[TopicPartition, int] = {}
         self._last_read: dict[TopicPartition, LastRecord] = {}
         self._is_supported = True
-        self.unchecked: set[TopicPartition] = set()  # not checked since the consumer lost a connection
+        # The partitions that must be checked for lost records, because the consumer has lost a connection.
+        self.unchecked: set[TopicPartition] = set()
 
     def assign(self, sink: FingerprintingSink, offsets: Offsets) -> None:
         """Raise SinkHistoryLost if the sink's stored offsets refer to records that the log has lost.
@@ -83,7 +84,8 @@ class SinkHistoryCheck:
         sink.last_read = self._last_read
         with self._if_supported(sink.name):
             if lost := self._lost(sink):
-                # Store the finding, because new records, retention or compaction may hide the loss later.
+                # Store which records are lost. New records, retention or compaction could hide the loss from a later
+                # check.
                 sink.mark_lost(lost)
                 raise SinkHistoryLost(self._explanation(sink.name, lost))
 
@@ -106,8 +108,8 @@ class SinkHistoryCheck:
         last = last_records(last_messages)
         if self._is_supported and (places := self.unchecked & last.keys() & self._last_read.keys()):
             before = {place: self._last_read[place] for place in places}
-            # Check a record only if this poll has returned a later offset. Otherwise the record may be beyond the log's
-            # end, and `advance` raises an error for that case.
+            # Compare the previously read record with the log only if this poll has returned a later offset. Otherwise
+            # the log may now end before that record. `advance` raises an error for that case.
             wanted: dict[PartitionKey, int] = {
                 place: record.offset for place, record in before.items() if record.offset < last[place].offset
             }

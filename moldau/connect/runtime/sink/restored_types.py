@@ -60,7 +60,8 @@ class RestoredTypes:
         is_whole_key = len(key_fields) == 1 and not any(step.transform.on_key for step in chain.steps)
         self._key_column = key_fields[0] if is_whole_key else None
         self._restorers = lru_cache(_HEADERS_CACHED)(self._new_restorers)
-        # The topics that have had change events. A tombstone alone does not show whether it is from such a topic.
+        # Used to recognize the tombstones of captured tables, which look like any other tombstone. Holds the topics
+        # that have had change events.
         self._captured_topics: set[str] = set()
 
     def restore_all(self, records: list[SinkRecord]) -> list[SinkRecord]:

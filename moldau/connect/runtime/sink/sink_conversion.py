@@ -77,7 +77,9 @@ class SinkConversion:
         self._types: RestoredTypes | None = None
         self._repeated = repeated
         self._late_types: LateTypes | None = None
-        self._plain: dict[int, SinkRecord] = {}  # the untyped records of a batch, by the id() of their typed records
+        # The batch's records as they were before their types were restored. Each key is the id() of the restored
+        # record.
+        self._plain: dict[int, SinkRecord] = {}
         if hasattr(config.kind, "reads_types_header"):
             self._repeated = None  # a SQL sink itself handles the rows that a capture connector sends again
             sink: Any = config.make()
@@ -144,7 +146,7 @@ class SinkConversion:
                     record.headers = (*record.headers, PARSED_HEADER)
                 if has_origin_key(record.key, record.value):
                     record.headers = (*record.headers, log_header(record.key))
-        marked = {  # copies, because a transform may change a value in place
+        marked = {  # Save a copy of each value, because a transform may change the value in place.
             index: (dict(record.value), values)
             for index, record in enumerate(inputs if self._types is not None else ())
             if record.headers and (values := marked_values(record.value, record.headers))

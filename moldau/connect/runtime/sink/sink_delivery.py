@@ -48,7 +48,9 @@ class SinkDelivery:
         self.calls = CallWatch(task)
         self.written: dict[TopicPartition, int] = {}  # offsets after the records that the sink has accepted
         self.unsent: deque[_Batch] = deque()  # batches that wait while the target is unavailable
-        self._uncounted: list[tuple[Offsets, _Count]] = []  # batches that are accepted but not yet committed
+        # Records are counted only once they are committed. Until then, each accepted batch's offsets and count wait
+        # here.
+        self._uncounted: list[tuple[Offsets, _Count]] = []
         self._count = _Count()  # the record count of the batch in flight
         self._sink = sink
         self._task = task

@@ -57,9 +57,12 @@ from moldau.worker.tracing import Tracer
 logger = logging.getLogger("moldau.connect")
 
 _POLL_S = 0.25  # the poll timeout, which limits how long an idle task takes to notice a stop
-# How long --once waits without progress. This is longer than a rebalance that waits for a killed member.
+# With --once, the task fails after this long without progress. The time must outlast a rebalance, which may wait for a
+# killed member.
 _ONCE_SILENCE_S = 60.0
-_ALONE_S = 60.0  # how long other topics may wait while a topic is written alone to test it
+# To test whether the target accepts a topic, the task writes only that topic for a while. The other topics wait at most
+# this long.
+_ALONE_S = 60.0
 _LOGIN = ("bootstrap.servers", "security.", "sasl.", "ssl.", "enable.ssl.", "enable.sasl.")
 _NEW_TOPICS_MS = 10_000  # how often a sink looks for new and deleted topics
 _REFRESH_MAX_MS = 3_600_000  # librdkafka's limit
@@ -131,15 +134,18 @@ class SinkTask:
         self._origins = OriginMarker(self._connection)
         self._dead = DeadLetterQueue(config, self._settings, connection, task, self._origins)
         self._deleted = DeletedRecords(config.name, task.counts)
-        self._unopened: list[TopicPartition] = []  # assigned, but `open` found the target unavailable
+        # The assigned partitions for which the sink's `open` must be retried, because the target was unavailable.
+        self._unopened: list[TopicPartition] = []
         self._target = Outage(task, _ONCE_SILENCE_S)
         self._commit_due_s = 0.0
         self._committed: dict[TopicPartition, int] = {}
         self._at_end: set[TopicPartition] = set()
         self._assigned: set[TopicPartition] = set()
-        # Includes revoked partitions, because a poll may return messages from before a rebalance.
+        # All partitions that a poll can return messages for. Revoked partitions are included, because a poll may return
+        # messages from before a rebalance.
         self._ever_assigned: set[TopicPartition] = set()
-        self._ends: dict[TopicPartition, int] = {}  # with --once: the end offsets at the assignment
+        # With --once, the task stops at these offsets. They were the end offsets when the partitions were assigned.
+        self._ends: dict[TopicPartition, int] = {}
         # Pass only the consumer's login settings, because an admin client warns about the rest.
         login = {name: value for name, value in client.items() if name.startswith(_LOGIN)}
         logged_in = replace(connection, settings={**connection.settings, **login})
@@ -148,14 +154,18 @@ class SinkTask:
         self._history = SinkHistoryCheck(logged_in, group_of(config.name), task.counts, read_committed=read_committed)
         self._topic_ids = SinkTopicIds(self._cluster)
         self._remote_wait = RemoteWait(logged_in, task)
-        self._found_topics: set[str] = set()  # assigned topics, until they are reported missing
+        # Used to tell a deleted topic from a topic that never existed. Holds each assigned topic until it is reported
+        # missing.
+        self._found_topics: set[str] = set()
         self._outage = RegistryOutage(task, worker)
         # Messages that were read but must wait, because the schema registry is down or another topic is being written
         # alone.
         self._held: list[Message] = []
-        # For each partition, the offset after the last message that was passed to `_delivery`.
+        # Used to find the topics with uncommitted records. Holds each partition's offset after the last message that
+        # was passed to `_delivery`.
         self._put_offsets: dict[TopicPartition, int] = {}
-        self._alone: str | None = None  # the topic that is being written alone to test it; see `held_topics`
+        # If set, only this topic is written, to test whether the target accepts it. See `held_topics`.
+        self._alone: str | None = None
         self._alone_until_s = 0.0
         self._paused: set[TopicPartition] = set()
         self._assignments = 0  # the number of assignments so far

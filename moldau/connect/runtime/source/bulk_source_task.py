@@ -30,8 +30,8 @@ from moldau.worker.tracing import Tracer
 
 logger = logging.getLogger("moldau.connect")
 
-# The shortest and longest time for which librdkafka is used after an error. The time doubles if the bulk producer fails
-# again shortly afterwards.
+# After an error of the bulk producer, the task falls back to librdkafka for a while. These are the shortest and longest
+# durations. The duration doubles if the bulk producer soon fails again.
 _FIRST_S, _LONGEST_S = 1.0, 600.0
 _FENCED = frozenset({ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.PRODUCER_FENCED})
 

@@ -29,7 +29,9 @@ from moldau.connect.transforms.line_decisions import Apply, records_of
 
 logger = logging.getLogger("moldau.connect")
 
-_SMALL_FIELD_BYTES = 512  # fields up to this size are kept even if the text also contains them
+# When a long record is split, a field up to this size may be repeated in each piece, even if the split text contains it
+# too.
+_SMALL_FIELD_BYTES = 512
 _NOT_JSON = (TypeError, ValueError, RecursionError)
 _NOT_SPLIT = (
     "A Python transform returned a value above record.max.bytes. The value is not split, because splitting would "
@@ -51,7 +53,8 @@ class LongValues:
         self._split = split
         self._chain = chain
         self._measure = split.measure
-        # For each oversized result of a user's transform, by `id()`: a function that splits the result.
+        # Used to split the oversized results of a user's transform. Maps each result's `id()` to a function that splits
+        # it.
         self._serialized: dict[int, Callable[[int], list[Any]]] = {}
         self._has_changed_struct = False  # whether a user's transform has changed an oversized struct
         self._is_result_split = False  # whether the text being split was produced by a transform

@@ -91,7 +91,9 @@ class SourceConversion:
         self.chain = config.make_chain(task.counts)
         self._warnings = LogLimiter(logger)
         self._fitter = SchemaFitter()
-        self._pending: tuple[Sequence[SourceRecord], _Transformed] | None = None  # transformed, but not yet converted
+        # The current batch and its transformed records. They are kept so that a retried conversion does not run the
+        # transforms again.
+        self._pending: tuple[Sequence[SourceRecord], _Transformed] | None = None
         self._types: TypeHeaders | None = None
         if hasattr(config.kind, "sends_types_header"):  # the source is a change data capture connector
             source: Any = config.make()
@@ -138,7 +140,8 @@ class SourceConversion:
         if self._pending is None or self._pending[0] is not records:
             self._pending = records, self._transformed(records)
         if log_headers.origin_keys and (self.chain.masked_keys or self.chain.redacted_keys):
-            # A key that names a file or sender is still not a unique id after it has been masked or hashed.
+            # `origin_keys` are record keys that name a file or sender, and so are not unique ids. Add their masked and
+            # hashed forms, which are not unique ids either.
             keys = {*log_headers.origin_keys, *self.chain.masked_keys}
             for before, after in self.chain.redacted_keys.items():
                 if before in keys:

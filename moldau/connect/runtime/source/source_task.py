@@ -97,7 +97,8 @@ class SourceTask:
         self._longest_s = longest_s
         # Leave a margin of 1 %, because compression slightly enlarges incompressible data.
         self._batch_bytes = None if batch_bytes is None else max(1, batch_bytes - batch_bytes // 100 - _HEADER_BYTES)
-        self.began_s = math.inf  # when work began, after the possibly slow start
+        # Used to limit the duration of a run. It is set after startup, because startup may be slow.
+        self.began_s = math.inf
         self._transactional = worker.exactly_once == "enabled"
         self._transactional_id = transactional_id(worker, config.instance, task.index)
         self._stored = SourceOffsetStore(config.instance)
@@ -206,7 +207,8 @@ class SourceTask:
         ensure_offsets_topic(Admin(self._connection), topic, self._worker.offsets_partitions, replicas)
         # The connector's producer overrides win over the connection's settings.
         settings = {**self._connection.settings, **self._config.client}
-        if self._batch_bytes is not None:  # librdkafka does not split a batch that the broker rejects
+        # Keep batches within the size limit, because librdkafka does not split a rejected batch.
+        if self._batch_bytes is not None:
             settings["batch.size"] = str(min(int(settings.get("batch.size", self._batch_bytes)), self._batch_bytes))
         self._connect(self._connection.with_settings(settings))
         self._stored.load(self._connection, topic)
@@ -298,7 +300,7 @@ class SourceTask:
         self._place = batch.partition, batch.position
         records = self._converted(source, batch.records)
         if records is None:
-            return False  # its offset is not stored, so the next start reads it again
+            return False  # The batch's offset is not stored, so the next start reads the batch again.
         self._new_topics.ensure(_topics(records))
         self._begin()
         if self._tracer is None:
@@ -462,7 +464,8 @@ class SourceTask:
         size = len(value or b"")
         limits = "raise producer.override.max.request.size and the topic's max.message.bytes"
         what = f"a record of {size} bytes for topic {topic} is too large: {error.str()}; {limits}"
-        if self._splits_grown_records:  # fail as if the broker had rejected it, so that the next run splits it
+        # Fail as if the broker had rejected the record. The next run then splits the record.
+        if self._splits_grown_records:
             raise KafkaException(KafkaError(error.code(), what))
         self._skip(what, value)
 

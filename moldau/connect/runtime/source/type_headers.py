@@ -47,7 +47,8 @@ class _Part(NamedTuple):
 
 class _Plan(NamedTuple):
     headers: _Headers
-    parts: Sequence[_Part]  # entries for the key and the value, where fields must be checked in each record
+    # Describes the key and the value. Each is listed only if its fields must be checked in every record.
+    parts: Sequence[_Part]
 
 
 class TypeHeaders:

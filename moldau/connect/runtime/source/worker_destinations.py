@@ -26,7 +26,8 @@ class WorkerDestinations(TopicRoutes, Destinations):
         super().__init__(chain)
         self._connection = connection
         self._counts: dict[str, int] = {}
-        self._absent: set[str] = set()  # missing topics, which are looked up again only after the task writes to them
+        # Avoids repeated lookups of missing topics. Such a topic is looked up again only after the task writes to it.
+        self._absent: set[str] = set()
         self._has_written = False  # whether records were committed since the last check
         self._check_due_s = 0.0
 

@@ -38,7 +38,7 @@ _TEXTS = {
     "localSocket": "unix_socket",
     "localSocketAddress": "bind_address",
 }
-_TIMEOUTS = {  # PyMySQL's name, and the number of units per second
+_TIMEOUTS = {  # Maps each timeout parameter of the URL to PyMySQL's argument, and to the parameter's units per second.
     "connectTimeout": ("connect_timeout", 1000),
     "socketTimeout": ("read_timeout", 1000),
     "connect_timeout": ("connect_timeout", 1),

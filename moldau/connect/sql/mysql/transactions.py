@@ -50,9 +50,11 @@ class ServerWriters:
     def __init__(self, query: Callable[[str], Sequence[Sequence[Any]]], *, mariadb: bool) -> None:
         self._query = query
         self._statements = _STATEMENTS.format(identity="query_id" if mariadb else "CRC32(info)")
-        # The statements that have no transaction yet. Maps a connection id to the statement's id and its assigned name.
+        # Tracks running statements that have no transaction id yet. Each gets a generated name, such as "statement 1",
+        # so that the source can wait for it. Maps a connection id to the statement's id and that name.
         self._before_transaction: dict[int, tuple[object, str]] = {}
-        # Maps a transaction id to the name of the statement that began the transaction.
+        # When such a statement begins a transaction, the source must keep waiting. This maps the transaction's id to
+        # the statement's generated name.
         self._inherited: dict[int, str] = {}
         self._numbers = count()
 

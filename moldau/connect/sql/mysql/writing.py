@@ -27,7 +27,8 @@ from moldau.connect.sql.mysql.literals import fitted, literal
 _STATEMENT_BYTES = 1 << 20  # larger statements are no faster
 _PACKET_MARGIN = 16
 _KEYS_PER_QUERY = 250  # chosen so that a query fits the smallest default max_allowed_packet, even with the longest keys
-# InnoDB's maximum key length, and the space that is reserved in a key for each numeric or time column.
+# Used to size the text columns of a key. InnoDB limits a key to `_KEY_BYTES`. Of these, `_FIXED_KEY_BYTES` are reserved
+# for each numeric or time column.
 _KEY_BYTES, _FIXED_KEY_BYTES = 3072, 32
 # The server ends a transaction that is idle for this long. A frozen task thus loses its locks before its successor
 # gives up waiting for them.
@@ -70,7 +71,8 @@ WHERE unique_constraint_schema = COALESCE(%s, DATABASE()) AND referenced_table_n
 class _Description(NamedTuple):
     declared: Mapping[str, str]  # each column's type
     definition: str | None  # from SHOW CREATE TABLE; None for a view
-    # The character set of each text column with a non-binary collation, which may treat different spellings as equal.
+    # The text columns that may treat different spellings as equal, because their collation is not binary. Maps each
+    # column to its character set.
     charsets: Mapping[str, str]
 
 
@@ -385,7 +387,7 @@ class MySQLWrites(Database):
         Raise ValueError if the server rejected a record or altered one of its values. Raise TableChanged if `table` was
         altered.
         """
-        # Reject the statement here, because the server would close the connection.
+        # Reject an oversized statement before sending it, because the server would close the connection.
         if (size := len(statement.encode())) > self._packet_bytes:
             raise ValueError(f"the SQL statement has {size} bytes: raise the server's max_allowed_packet")
         if table is not None and table.name not in self._written:

@@ -13,7 +13,7 @@ from sqlalchemy.types import TypeEngine
 from moldau.connect.sql.database import TableTraits
 from moldau.connect.sql.postgresql.precision import BaseType
 
-# The table, its partitions and children, and the tables behind it if it is a view.
+# Selects a table together with its partitions and child tables. For a view, it also selects the underlying tables.
 _FAMILY = """
 WITH RECURSIVE family(oid) AS (
     SELECT to_regclass(%(table)s)::oid

@@ -236,7 +236,7 @@ class PostgreSQL(Database):
         return {"protocol": "1", "table": f"{self.driver.info.dbname}.{name.schema or self._schema}.{name.table}"}
 
     def former_partitions(self, name: TableName) -> list[Partition]:
-        # Older JDBC drivers report no catalog.
+        # Older JDBC drivers do not report the database's name, so offsets may be stored without it.
         without_database: Partition = {"protocol": "1", "table": f"{name.schema or self._schema}.{name.table}"}
         return [without_database, *super().former_partitions(name)]
 
@@ -570,7 +570,8 @@ class PostgreSQL(Database):
         statement = f"COPY {target} ({', '.join(self._names(columns))}) FROM STDIN"
         types = [_binary(table.columns[column], table.kinds[column]) for column in columns]
         times = [index for index, column in enumerate(columns) if table.kinds[column] in _TEMPORAL]
-        # The fallback is the text format, which works for every type and for times such as infinity.
+        # Use COPY's binary format if it supports all the values. Otherwise use the text format, which works for every
+        # type and for times such as infinity.
         is_binary = None not in types and not any(str in map(type, map(itemgetter(index), rows)) for index in times)
         if is_binary:
             for index, column in enumerate(columns):

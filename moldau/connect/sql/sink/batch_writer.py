@@ -234,7 +234,7 @@ class BatchWriter:
                     self.rows.truncate(name, record.origin.topic)
                 continue
             if by_key and record.key is None:
-                # Check only the first of consecutive records without a key, because the check may query the catalog.
+                # In a run of records without a key, check only the first record. The check may need a catalog query.
                 if kind is not None and (not pending or pending[-1].key is not None):
                     self._require_keyless(name, record)
                 pending += self._keyless_rows(record, operation) if kind is not None else ()

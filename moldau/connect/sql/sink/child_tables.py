@@ -32,7 +32,9 @@ class Children(NamedTuple):
     """Describes the child tables of a table: the tables that refer to it with a cascading foreign key."""
 
     has_copies: bool
-    has_own: bool  # whether a child that is not a copy has rows, or cannot be read
+    # Whether a cascade could change rows that no sink has copied. This is true if a child table that is not a copy has
+    # rows or is unreadable.
+    has_own: bool
     lose_gone_rows: bool  # whether a new snapshot would delete stale rows from every captured child table
 
 

@@ -33,7 +33,7 @@ _TEMPORAL_KINDS = (ColumnKind.DATE, ColumnKind.TIME, ColumnKind.TIMESTAMP, Colum
 class ExactRow(NamedTuple):
     fields: Mapping[str, Any]
     schemas: Mapping[str, Schema]  # The schemas of exact values that may need a wider column.
-    unfit: Mapping[str, str]  # the source's dates and times that their columns cannot hold, by field
+    unfit: Mapping[str, str]  # The source's dates and times that do not fit their target columns, by field.
 
 
 def exact_row(family: str, table: SqlTable, record: SinkRecord, change: RowChange) -> ExactRow:

@@ -44,8 +44,10 @@ class LogColumns:
     """Decides which fields of log records get which columns. Methods run in the sink's transaction."""
 
     def __init__(self, database: Database, options: SinkOptions, tables: TargetTables, *, may_round: bool) -> None:
-        self.misfits: Counter[tuple[TableName, str]] = Counter()  # the values that the table cannot store
-        self.kept_out: Counter[tuple[TableName, str]] = Counter()  # the values whose column has another purpose
+        # Counts the values that a table cannot store, by table and field.
+        self.misfits: Counter[tuple[TableName, str]] = Counter()
+        # Counts the log values that were left out because the column of the same name has another purpose.
+        self.kept_out: Counter[tuple[TableName, str]] = Counter()
         self.own = OwnColumns(database, is_new_sink=options.is_new)
         self.unfit = UnfitValues(database, options, tables, may_round=may_round)
         self._may_round = may_round

@@ -38,8 +38,11 @@ logger = logging.getLogger("moldau.connect")
 _NAME = TableName(None, OFFSETS_TABLE)
 _ROUNDS = "moldau:rounds"
 TOPIC_WRITER = "moldau:topic "
-WRITERS = (TOPIC_WRITER, "moldau:server ", "moldau:table ")  # the prefixes of the rows of `table_writers`
-OLDER_ROWS = "moldau:rows "  # the prefix of the rows that say whether a table had rows before the sink
+# `table_writers` records in the offsets table which sources write to each target table. In those rows, the column
+# `topic` begins with one of these prefixes.
+WRITERS = (TOPIC_WRITER, "moldau:server ", "moldau:table ")
+# A row with this prefix records whether a target table already had data when the sink first wrote to it.
+OLDER_ROWS = "moldau:rows "
 _IS_NEW = TopicPartition("moldau:new", 0)
 # Use a binary collation, because MySQL's default collations would treat the topics Orders and orders as equal.
 _TEXT = sa.String(250).with_variant(mysql.VARCHAR(250, charset="utf8mb4", collation="utf8mb4_bin"), "mysql", "mariadb")
@@ -85,7 +88,9 @@ class SinkOffsetsTable:
         self._is_own = OFFSETS.c.connector == connector
         self._ids: Mapping[str, str] = {}
         self._opened: set[TopicPartition] = set()
-        self._reopened: set[TopicPartition] = set()  # The partitions that were lost and regained since the last batch.
+        # The partitions that were revoked and assigned again since the last batch. Their next records are checked
+        # against the stored offsets, so that none is written twice.
+        self._reopened: set[TopicPartition] = set()
         self._is_age_noted = False
         self._create_table()
         self._has_ids = self._has_column("topic_id") or self._add_column("topic_id")

@@ -32,13 +32,14 @@ class OwnColumns:
     """
 
     def __init__(self, database: Database, *, is_new_sink: bool) -> None:
-        # Whether any column that is named like a log field has a default or a constraint. If none has, it does not
-        # matter whether the sink is new or was upgraded from release 0.2 or 0.3.
+        # Whether a column with a log field's name was found to have a default or a constraint. Only such columns are
+        # treated differently by new sinks and by sinks upgraded from release 0.2 or 0.3.
         self.has_met_constraint = False
         self._db = database
         self._is_new_sink = is_new_sink
         self._times = TimestampParser(UTC, lambda: time.time_ns() // 1_000_000)
-        # By table: the table's fingerprint, and the fields to keep out.
+        # Caches the log fields that must not be written to each table. Each entry also has a fingerprint of the table's
+        # definition, to detect changes.
         self._known: dict[TableName, tuple[object, frozenset[str]]] = {}
 
     def fields(self, table: SqlTable | None, fields: Collection[str]) -> frozenset[str]:
@@ -60,7 +61,8 @@ class OwnColumns:
         if common == "message":
             return value is not None and value == row.get("message")
         own_ms, common_ms = self._millis(value), self._millis(row.get("timestamp"))
-        # There is nothing to compare, perhaps because a transform renamed `timestamp`. Judge by the value's format.
+        # One of the two times is missing, perhaps because a transform renamed `timestamp`. Judge by the value's format
+        # instead.
         if own_ms is None or common_ms is None:
             return own_ms is not None and type(value) is str and ":" in value and "." in value
         return zone_offset_ms(own_ms, common_ms) is not None

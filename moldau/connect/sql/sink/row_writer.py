@@ -83,14 +83,14 @@ class RowWriter:
         self.omitted: Counter[tuple[TableName, str]] = Counter()
         # Counts log values that were omitted because the table has the maximum number of columns.
         self.crowded_out: Counter[tuple[TableName, str]] = Counter()
-        self.rounded: Counter[tuple[TableName, str]] = Counter()  # by table and column
+        self.rounded: Counter[tuple[TableName, str]] = Counter()  # counts rounded values, by table and column
         self.wrong = wrong
         self.has_met_captured_rows = False
         self._may_round = may_round
         self._warnings = LogLimiter(logger)
         self._is_flattened = False  # whether the current records are captured rows whose types come from a header
         self._is_from_mysql = False
-        # By table: the omitted key fields for which a warning was logged.
+        # Avoids repeating the warning about omitted key fields. Holds the fields of each table's last warning.
         self._partial_keys: dict[TableName, list[str]] = {}
         self.logs = LogColumns(database, options, tables, may_round=may_round)
         self._db = database
@@ -261,7 +261,8 @@ class RowWriter:
         if table is None or not fields or None in key.values() or not all(map(table.column, key)):
             return False
         fields = _read(self._readers(table, fields, field_schemas(self._options, record, key), True), fields)
-        # These are not compared, because the column is missing or may not support `=`.
+        # Values of these column kinds are not compared. None means that the column is missing. The other kinds may not
+        # support `=`.
         inexact = (None, ColumnKind.JSON, ColumnKind.OTHER)
         names = [field for field in fields if field in key or table.kinds.get(table.column(field) or "") not in inexact]
         has_key = self._has_row(table, {field: fields[field] for field in key})
@@ -326,7 +327,8 @@ class RowWriter:
         if table is None or not primary_keys.differs(table, keys, records[-1]):
             self._write_changes(name, records, changes, captured)
             return
-        # The table can take these rows as long as they do not violate its current key.
+        # The records have a different key than the table. The write can still succeed if the rows do not violate the
+        # table's key.
         may_work = not primary_keys.needs_index and all(map(table.column, keys))
         is_stale = not may_work or primary_keys.is_stale(table, changes[-1])
         if is_stale:

@@ -32,8 +32,8 @@ from moldau.connect.sql.values import ColumnKind, ValueChanged, convert, in_zone
 
 UNFIT = "moldau_unfit"
 
-# A table with more columns than this gets `moldau_unfit` in advance. At about 200 columns, MySQL's row size limit may
-# prevent adding it.
+# A table with more columns than this gets the column `moldau_unfit` before any value needs it. Adding it later could
+# fail, because MySQL's row size limit is reached at about 200 columns.
 _WIDE_COLUMNS = 100
 _MARIADB_DEPTH = 31
 _NOT_ASCII = re.compile(r"[^\x00-\x7f]+")
@@ -46,8 +46,10 @@ class UnfitValues:
     def __init__(self, database: Database, options: SinkOptions, tables: TargetTables, *, may_round: bool) -> None:
         self.may_alter = (options.evolves or options.adds_log_columns) and not options.requires_log_columns
         self.is_checking = False
-        self.moved: Counter[tuple[TableName, str]] = Counter()  # by table and field
-        self.packed: set[tuple[TopicPartition, int]] = set()  # the records whose rows the server cannot store
+        # Counts values moved to `moldau_unfit`, by table and field.
+        self.moved: Counter[tuple[TableName, str]] = Counter()
+        # The partition and offset of each log record whose row has exceeded a limit of the server.
+        self.packed: set[tuple[TopicPartition, int]] = set()
         self._db = database
         self._options = options
         self._tables = tables

@@ -58,7 +58,8 @@ class SqlSource(SqlSourceSettings, SourceConnector):
         for name in self.unused_settings():
             logger.warning("%s: %s has no effect with mode=%s", self.name, name, self.mode)
         self._positions = positions
-        self._reached: dict[TableName, Position] = {}  # the positions of the batches that were returned
+        # Lets a new poller resume its table. Holds the position of each table's last returned batch.
+        self._reached: dict[TableName, Position] = {}
         self._warnings = LogLimiter(logger)
         # The tables that cannot be polled, each with a fingerprint of its definition and the error. A table is tried
         # again when its definition changes.

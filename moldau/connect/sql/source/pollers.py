@@ -229,8 +229,10 @@ class IncrementingPoller(TablePoller):
         self._ahead = ReadAheadBuffer(asked.rows, together=not self._is_unique)
         count = (stored or {}).get("count")
         self._count = None if count is None else int(count)
-        self._seen: Counter[int] = Counter()  # hashes of the rows already read that have the number `_last`
-        self._end: int | None = None  # with `once`: the highest number at the start
+        # Several rows may share the number `_last`. These hashes identify the rows that were already read.
+        self._seen: Counter[int] = Counter()
+        # With `once`, reading stops at this number. It was the column's highest value at the start.
+        self._end: int | None = None
 
     def read(self) -> SourceBatch | None:
         if self._asked.once and self._end is None:
@@ -396,7 +398,8 @@ class TimestampPoller(TablePoller):
             at = datetime.now(UTC) if self._begins_now else EPOCH + timedelta(milliseconds=asked.initial_ms)
             self._last = self._as_stored(at)
         self._skipped = _parse_skipped(str((stored or {}).get(_SKIPPED) or ""))
-        # The start times of the transactions that were open when `_until` was set.
+        # The start times of the transactions that were open when `_until` was set. Their rows are fetched after they
+        # end.
         self._open: frozenset[datetime] = frozenset()
         self._until: Any = None
         self._settling: WriterBarrier[Any] | None = None

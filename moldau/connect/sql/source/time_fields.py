@@ -18,7 +18,7 @@ from moldau.connect.records import Schema
 
 MILLISECONDS, MICROSECONDS, MICROSECONDS_TEXT = "connect_logical", "micros_logical", "micros_iso_datetime_string"
 _NANOSECONDS_TEXT = "nanos_iso_datetime_string"
-# The number of units per microsecond, for each granularity that counts from 1970.
+# The granularities that represent a time as a number since 1970. Each maps to its units per microsecond.
 _SINCE_EPOCH = {"micros_long": 1, "micros_string": 1, "nanos_long": 1000, "nanos_string": 1000}
 GRANULARITIES = (MILLISECONDS, MICROSECONDS, MICROSECONDS_TEXT, _NANOSECONDS_TEXT, *_SINCE_EPOCH)
 

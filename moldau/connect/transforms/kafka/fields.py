@@ -384,7 +384,8 @@ class ReplaceField(_RemovesFields):
         # In a log record the renamed field wins, because a later parser version may add a field with the new name.
         if len(result) < len(fields) and may_hold_line(fields):
             result |= {renames[name]: field for name, field in fields.items() if name in renames}
-        # Only warn: a count would be wrong, because fast paths call this once per batch.
+        # Log a warning, but do not count the loss. Fast paths call this method once per batch, so a count would be
+        # wrong.
         elif len(result) < len(fields):
             self._warn_of_loss("keeps only one of two fields that get the same name")
         return result

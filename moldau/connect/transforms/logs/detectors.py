@@ -117,8 +117,8 @@ _CARD = (
     # A less common separator must be the same between all groups, so that two decimal numbers do not match.
     r"|([._\xa0\u2009-\u2014\u202f\u3000]|\\xa0|  | - )[0-9]{4,6}(?:\1[0-9]{1,6}){1,3})(?![0-9])"
 )
-# Maps digits to "0" and separators to spaces. % counts as a digit, so that groups separated by %20 form one long
-# number.
+# Simplifies a text for a quick search for card numbers. Digits become "0", and separators become spaces. % counts as a
+# digit, so that groups separated by %20 form one long number.
 _OUTLINE = bytes.maketrans(b"%123456789+-._" + bytes(range(128, 256)), b"0" * 10 + b" " * 132)
 _LARGE_INTEGER = re.compile(rb"\xcf(?!\x00\x00[\x00-\x02])")
 _LARGE_FLOAT = _hints_by(rb"\xcb[\x42\x43]")

@@ -265,8 +265,8 @@ class Redactor:
     def _json(self, text: str, is_secret: bool) -> str:
         """Redact JSON text. Only tokens with a match change, so the rest keeps its layout and its digits."""
         used: Counter[Any] = Counter()
-        in_secret = [is_secret]  # for each open object and array
-        previous: str | None = None  # the string before this one in its array
+        in_secret = [is_secret]  # for each open object or array, whether its content is secret
+        previous: str | None = None  # the previous string in the current array
         opened: list[list[Any]] = []  # each open bracket, and the number of tokens in it
         # The last three strings, to recognize {"name": "DB_PASSWORD", "value": ...}.
         recent = deque(("", ""), maxlen=3)

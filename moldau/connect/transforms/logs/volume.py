@@ -95,7 +95,9 @@ class Sample(LogTransform):
         self._most_keys = self.most_keys
         self._repetitions: dict[bytes, int] = {}
         self._warnings = LogLimiter(logger)
-        self._generation = 0  # how often `_repetitions` was full
+        # Counts how often `_repetitions` was full. The count goes into the hash, so that repeated lines still get new
+        # hashes afterwards.
+        self._generation = 0
         self._fitter = SchemaFitter()
 
     def apply(self, record: Record) -> Record | None:
@@ -264,7 +266,9 @@ class Deduplicate(_Windowed):
 
     def _identity(self, data: Any, value: Any, record: Record) -> bytes | None:
         if self.by is None:
-            if type(value) is dict and value.get("timestamp_missing"):  # ignore the time of reading, which varies
+            # The line has no time of its own, so `timestamp` is the time of reading. Ignore it, or equal lines would
+            # differ.
+            if type(value) is dict and value.get("timestamp_missing"):
                 data = value = value | {"timestamp": None}
             return _digest([record.topic, record.key, data if type(data) is bytes else value])
         identity = self._by(value, record)
@@ -318,7 +322,8 @@ class Throttle(_Windowed):
 
         A record without a time always passes.
         """
-        if time_ms is None:  # let it pass, because using the current time would throttle a backlog
+        # Do not fall back to the current time. A backlog is read quickly, so it would exceed the limit.
+        if time_ms is None:
             self.counts["without_time"] += 1
             if not self._warnings.logged:
                 self._warnings.warn("Throttle passes records that have no time; set a parser, or clock=worker")

@@ -38,7 +38,9 @@ _MESSAGES = ("message", "rest")  # `rest` has the parts of a line that a parser 
 _NO_VALUES = frozenset(("", "-", "null"))
 _SHORTEST_WORD, _SHORTEST_CODE, _SHORTEST_DISTINCTIVE = 3, 6, 12
 _FIELD_NAME = re.compile(r"[A-Za-z_][A-Za-z_.-]*+[0-9]{0,2}")
-_MOST_SIGNS = 64  # with more names than this, the quick substring check is slower than a full search
+# Texts are first checked for the removed names with a quick substring test. With more names than this, the test is
+# skipped, because a full search is faster.
+_MOST_SIGNS = 64
 _NOTHING_NAMED = NamedValues(())
 
 

@@ -56,8 +56,8 @@ _LINES = frozenset(("message", UNPARSED))
 _IS_EQUAL = "has the same value"
 _MOST_COLUMNS = 64  # with more removed fields than this, searching record by record is faster
 _LEVEL_FIELD = re.compile("level|lvl|severity|priority", re.IGNORECASE)
-# The values of Kubernetes labels are not searched for, because the names of pods, images and files are meant to contain
-# them.
+# Matches the fields that hold Kubernetes labels. If a label is removed, its value is not masked in other fields. The
+# names of pods, images and files normally contain such values.
 _KUBERNETES_LABEL = re.compile(r"(?:kubernetes|k8s)\.(?:\w+\.)?\w*labels(?:\.|$)")
 # The source sets these fields itself. If a line has its own `host`, the parser stores it as `host_`. Normally a name
 # such as `user_` is a second occurrence of `user`, but `host_` is unrelated to the source's `host`.
@@ -234,7 +234,7 @@ class FieldRemoval:
         kept, built = after, self._built_fields.intersection(after) if self._built_fields else ()
         copies = copies_without(())
         after = copies.in_fields(kept, built.__contains__ if built else None)
-        for name in built:  # in a computed field, mask all removed values except those it was computed from
+        for name in built:  # Mask removed values in computed fields too. A field's own inputs are not masked in it.
             others = copies_without(self._transform.earlier_inputs[name])
             if (clean := others.in_value(name, kept[name])) is not kept[name]:
                 after = after | {name: clean}

@@ -17,7 +17,8 @@ from moldau.connect.transforms.removal.assignments import QUOTE, Span, value_spa
 
 _PAIR = re.compile(rf"(?<![\w.@-])(?P<name>[\w.@-]{{1,256}}+)(?:=|(?P<quoted>{QUOTE})\s{{0,64}}+:\s{{0,64}}+)")
 _JSON_TOKEN = re.compile(r'("(?>(?:[^"\\]++|\\.)*)")(\s*+:\s*+)?|[{}\[\]]|[^\s,{}\[\]"]++', re.DOTALL)
-_LONGEST_NAME = 1024  # names are truncated, because listing a name's parents takes quadratic time
+# Names are truncated to this length, because listing the prefixes of a dotted name takes quadratic time.
+_LONGEST_NAME = 1024
 # The fields that list all values of an nginx upstream variable, or of a repeated syslog parameter.
 _ALL_VALUES = re.compile(r"(upstream_.+|.+\..+)_all")
 _WILDCARD = re.compile(r"[*?]|\[[^\]]*\]")
@@ -50,7 +51,8 @@ class NamedValues:
         leaves = {glob: glob.removesuffix(".*").rpartition(".")[2] for glob in globs}
         literals = {glob: max(_WILDCARD.split(leaf), key=len) for glob, leaf in leaves.items()}
         usable = [glob for glob, literal in literals.items() if literal]
-        self.literals = frozenset(literals[glob] for glob in usable)  # every matching text contains one of these
+        # These allow a quick test: a text can match only if it contains one of these strings.
+        self.literals = frozenset(literals[glob] for glob in usable)
         self._matches = glob_matcher(usable)
         self._matches_leaf = glob_matcher([leaves[glob] for glob in usable])
         self._is_exception = is_exception

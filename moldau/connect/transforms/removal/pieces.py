@@ -16,12 +16,14 @@ from collections.abc import Callable, Hashable, Iterable
 from moldau.connect.transforms.base import Record
 from moldau.connect.transforms.removal.assignments import Span, abridged
 
-# When a line is split into records, each record but the last has at least this many characters. This holds because
-# record.max.bytes is at least 8192 and lines are split in halves.
+# Used to recognize a record whose line may continue in the next record. Every piece of a split line, except the last,
+# has at least this many characters. This holds because record.max.bytes is at least 8192 and lines are split in halves.
 SHORTEST_PIECE = 1024
 _SHORTEST_WITHOUT_BOUNDARY = 3500
 _BOUNDARIES = " \n\t,<>/"
-_CONTEXT = 160  # the characters kept before an unfinished value, enough to include its name
+# A value may continue in the next record. This many characters before the value are remembered too, so that its name
+# can still be found.
+_CONTEXT = 160
 _MOST_STREAMS = 4096
 _KEY_BEGINS = re.compile(r"-----BEGIN [A-Z ]{0,20}PRIVATE KEY")
 _KEY_CONTINUES = re.compile(r"\s*+(?:[A-Za-z0-9+/=]*+\s*+\Z|-----END |Proc-Type: |DEK-Info: )")

@@ -68,7 +68,9 @@ class Documents:
         self._precise_times = PreciseTimes()
         # Bounded, because a transform may give each record a different topic.
         self._cached_name = lru_cache(10_000)(self._name)
-        self.id_ends: Mapping[str, str] = {}  # by topic: the suffix for document ids that are made from offsets
+        # Keeps document ids unique if a topic is recreated. Maps each topic to a suffix from its topic id. The suffix
+        # is added to ids that are made from offsets.
+        self.id_ends: Mapping[str, str] = {}
 
     def use_topic_ids(self, topic_ids: Mapping[str, str]) -> None:
         """Make offset-based document ids include the topic's id, if the settings ask for that.

@@ -85,7 +85,8 @@ def increase_partitions(context: PageContext) -> Response:
     name, total = context.params["topic"], int_field(context.form, "total", 0, 100_000)
     with context.login.brokers() as brokers:
         topic = all_topics(brokers).get(name)
-    if topic is not None and is_event_topic(context.login, topic):  # checked here, as Apache Kafka does not reject it
+    # The console checks this itself, because Apache Kafka would add partitions to an event topic.
+    if topic is not None and is_event_topic(context.login, topic):
         raise PageError(
             f"Nothing was changed: {name} is an event topic, and its streams must stay in their partitions."
         )

@@ -55,7 +55,7 @@ class OffsetStore:
         # Offsets of open transactions, by group, key and producer id. Invariant: no inner dictionary is empty.
         self._pending: dict[str, dict[OffsetKey, dict[int, _PendingOffset]]] = {}
         self._keys: dict[int, dict[OffsetKey, None]] = {}  # producer id -> its keys in `_pending`
-        self._count = 0  # the last sequence number of a pending offset
+        self._count = 0  # Numbers the pending offsets, to tell which of two commits is newer.
 
     def __len__(self) -> int:
         return sum(len(offsets) for offsets in self._groups.values())

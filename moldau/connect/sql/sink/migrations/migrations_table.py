@@ -75,7 +75,7 @@ class KeySnapshot(msgspec.Struct, frozen=True):
 
     topic: str
     id: int
-    written_ms: int  # the timestamp of one of its records
+    written_ms: int  # the timestamp of a record from this snapshot
 
 
 class Migrations(msgspec.Struct, omit_defaults=True):

@@ -46,7 +46,7 @@ Fields = Mapping[str, Schema | None]
 class _Batch(NamedTuple):
     """What a migration needs to know about the batch that caused it."""
 
-    fields: Fields  # with their present names
+    fields: Fields  # the batch's fields, with their current names
     former_names: Collection[str]  # the names that the fields may have had earlier
     topic: str
     is_read_again: bool  # whether a snapshot will send all rows of the source table again
@@ -102,8 +102,8 @@ class RenamedColumns:
         topics = {step.topic for step in steps}
         of_topics = [record for record in renamed if (record.original_topic or record.topic) in topics]
         fields = _fields(of_topics, are_envelopes)
-        # A dropped column causes no migration until its name is used again. The sink thus needs no extra privileges for
-        # a plain drop.
+        # When the source drops a column, the target table is left unchanged until that name is used again. A plain drop
+        # therefore needs no extra privileges.
         dropped = {*migrations.dropped, *(step.old for step in pending)}
         if migrations.planned or any(step.new for step in pending) or not dropped.isdisjoint(fields):
             names = set(_fields(records, are_envelopes))

@@ -70,7 +70,9 @@ class _Followed:
     progress: SnapshotProgress | None
     stored: tuple[Tracking, bytes]  # the state as it is in the database, used to skip unnecessary writes
     pending: list[SinkRecord] = field(default_factory=list)
-    notes_pending: bool = False  # whether to store the pending records' keys, so that their rows are kept
+    # Whether to store the keys of the pending records. A stored key protects its row from deletion at the end of the
+    # snapshot.
+    notes_pending: bool = False
 
     @property
     def noting(self) -> SnapshotProgress | None:
@@ -107,15 +109,18 @@ class GoneRows:
         # the batch is retried after the table is created again.
         self._dropped: set[Copy] = set()
         self._warnings = LogLimiter(logger)
-        self._partitions: dict[str, int] = defaultdict(int)  # the lowest possible partition count of each topic
+        # Used to tell whether a snapshot has ended in all partitions. Each topic is known to have at least this many
+        # partitions.
+        self._partitions: dict[str, int] = defaultdict(int)
         self._followed: dict[Copy, _Followed] = {}
         # The last committed progress that this task saw. Another task may have changed it since.
         self._committed: dict[Copy, SnapshotProgress | None] = {}
-        # For each (table, topic) pair whose snapshots are not tracked: the id of the last snapshot that caused a
-        # warning.
+        # Ensures that an untracked snapshot causes only one warning. Maps each (table, topic) pair to the id of the
+        # last snapshot that was reported.
         self._ignored: dict[Copy, int] = {}
-        self._ignoring: dict[Copy, int] = {}  # the additions to `_ignored` from this batch
-        self._incomplete: set[tuple[int, str]] = set()  # the snapshots with a rejected record, by id and topic
+        self._ignoring: dict[Copy, int] = {}  # the untracked snapshots in this batch, which are not yet in `_ignored`
+        # Avoids repeated warnings. Holds the id and topic of each snapshot that had a rejected record.
+        self._incomplete: set[tuple[int, str]] = set()
         self._messages: list[tuple[int, str]] = []  # to log after the commit
 
     def open(self, partitions: Iterable[TopicPartition], origins: Origins) -> None:
@@ -176,7 +181,8 @@ class GoneRows:
         """
         known = self._writers.source_tables(copy.table)
         has_other_rows = bool(known) and not self._writers.older_rows(copy, is_routed=False)
-        written: dict[str, tuple[str, object]] = {}  # the source and the row of each key in this batch
+        # Detects collisions within this batch. Maps each key to its source table and row.
+        written: dict[str, tuple[str, object]] = {}
         for event in records:
             if event_kind(event) is not EventKind.CHANGE or self._tables.name(event) != copy.table:
                 continue
@@ -282,8 +288,8 @@ class GoneRows:
             else:
                 self._follow(self._followed[copy], of_copy, write)
             if copy in self._copies and not (copy in self._followed and self._followed[copy].noting):
-                # After a complete snapshot, the table no longer counts as different from its source. `_remove` records
-                # that too, but it runs only for tables whose stale rows are deleted.
+                # A complete snapshot repairs the table, so stop reporting that the table differs from its source.
+                # `_remove` does the same, but only for tables whose stale rows are deleted.
                 for mark in (find_mark(headers) for headers, _ in groupby(of_copy, _HEADERS)):
                     if mark is not None and mark.state is SnapshotState.LAST:
                         self._rows.wrong.repaired(name, mark.id)
@@ -377,7 +383,7 @@ class GoneRows:
         if progress.phase is Phase.NOTING and progress.is_complete:
             self._flush(followed, write)
             if self._rows.primary_keys.is_replaced(followed.copy.table, progress.id):
-                progress.phase = Phase.KEPT  # the later snapshot deletes the rows
+                progress.phase = Phase.KEPT  # Delete nothing now. A later snapshot deletes the stale rows.
             elif mark is not None and mark.is_counted and followed.noting and not progress.keys:
                 self._keep(followed, "its records were written without keys")
             self._remove(followed)

@@ -29,16 +29,19 @@ class SnapshotProgress(msgspec.Struct, omit_defaults=True):
 
     id: int
     phase: Phase
-    since_ms: int  # the timestamp of the first record that was seen from this snapshot
+    # Used to recognize records from before the snapshot. This is the timestamp of the first snapshot record that the
+    # sink saw.
+    since_ms: int
     expected: int | None = None  # the number of records in the complete snapshot, once it is known
     counted: int = 0
-    later: int = 0  # how many records from after the snapshot arrived while it was still incomplete
+    # Limits the wait for an incomplete snapshot. Counts the newer records that have arrived in the meantime.
+    later: int = 0
     begun: set[int] = set()  # the partitions that have delivered a record with this snapshot's id
     ended: set[int] = set()  # the partitions that are past the end of the snapshot
     keys: dict[str, str] = {}  # the type of each key column, set when the recording of keys begins
     is_overtaken: bool = False  # whether the next snapshot was announced early, and replaces this one
     key_form: int | None = None  # a checksum of the field names and types of the snapshot's keys
-    is_moved: bool = False  # whether the topic has gained partitions, so that rows may have moved
+    is_moved: bool = False  # Whether the topic has gained partitions. A row's records may then be in two partitions.
 
     def precedes(self, record: SinkRecord, mark: SnapshotMark | None) -> bool:
         """Return whether a record was produced before the snapshot began, and has only arrived late.
@@ -68,7 +71,8 @@ class SnapshotProgress(msgspec.Struct, omit_defaults=True):
         if self.phase is not Phase.NOTING:
             return
         self.counted += mark.is_counted
-        # A record that announces the next snapshot may already have that snapshot's key format.
+        # Do not take the key format from a record that announces the next snapshot. That record may already have the
+        # next snapshot's format.
         has_own_key = mark.is_counted or AWAITS_SNAPSHOT not in record.headers
         if self.key_form is None and record.value is not None and has_own_key:
             self.key_form = _key_form(record)

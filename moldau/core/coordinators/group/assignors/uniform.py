@@ -146,8 +146,9 @@ class _HeterogeneousBalancer:
         smallest = self._by_size(readers, 1)
         largest = self._by_size([member_id for member_id in readers if builder.held[member_id].get(topic_id)], -1)
         moved = False
-        # No member both gives and takes here: larger shares only shrink and smaller shares only grow until they meet.
-        # So the outdated entries (givers in `smallest`, takers in `largest`) never reach the top of a heap.
+        # Each move leaves outdated heap entries: the giver's in `smallest`, and the taker's in `largest`. They do no
+        # harm, because no member both gives and takes. Large shares only shrink and small shares only grow, until they
+        # meet.
         while largest:
             (minus_most, giver), (least, taker) = largest[0], smallest[0]
             if -minus_most - least <= 1:

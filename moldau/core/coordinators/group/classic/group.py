@@ -143,7 +143,8 @@ class ClassicGroup:
             if request.instance_id is None:
                 self._add(request.member_id, request, waiter, now, out)
             else:
-                # Only dynamic members get pending ids: this client mixes static and dynamic membership.
+                # Reject a client that mixes static and dynamic membership. It sent an instance id, but only dynamic
+                # members get a pending member id.
                 out.reply(waiter, ErrorCode.UNKNOWN_SERVER_ERROR)
             return
         error = self.members.check(request.member_id, request.instance_id)

@@ -75,7 +75,8 @@ def upgraded(classic: ClassicGroup, config: GroupConfig, image: MetadataImage) -
             "an unsupported custom assignor is in use. Please refer to the documentation or switch to a default "
             "assignor before re-attempting the upgrade",
         )
-    # During a rebalance members may have no assignment yet: a hash of 0 forces a new target assignment.
+    # During a rebalance, members may have no assignment yet. In that case, store 0 as the hash of the group's topics,
+    # which forces a new target assignment.
     is_stable = classic.state is ClassicGroupState.STABLE
     group.put(
         ConsumerGroupRecordType.GROUP, GroupEpoch(generation, topics_hash(group.topics(), image) if is_stable else 0)
@@ -203,7 +204,8 @@ def downgraded(group: ConsumerGroup, image: MetadataImage, wall_ms: int) -> list
                 ),
             )
         )
-    # Use the highest member epoch, so that members get REBALANCE_IN_PROGRESS rather than ILLEGAL_GENERATION.
+    # Use the highest member epoch as the generation. Members with that epoch then get REBALANCE_IN_PROGRESS rather than
+    # ILLEGAL_GENERATION.
     generation = max(group.current_assignment(member_id).epoch for member_id in group.subscriptions)
     value = GroupMetadataValue(CONSUMER, max(generation, 1), protocol, None, wall_ms, members)
     return [*tombstones(group), records.group_metadata(group.group_id, value)]

@@ -19,7 +19,8 @@ from moldau.core.coordinators.group.regex.syntax import (
     Repetition,
 )
 
-# Limits per pattern: NFA states with repetitions expanded, and steps of compilation.
+# These limit the cost of one pattern. The first limit is on NFA states, after repetitions are expanded. The second is
+# on the steps of compilation.
 PLACES_MAX = 2_000
 EFFORT_MAX = 100_000
 
