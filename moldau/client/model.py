@@ -13,7 +13,9 @@ from moldau.security.acl import AclOperation
 PartitionKey = tuple[str, int]  # topic, partition
 Address = tuple[str, int]
 
-ANCHOR_MARK = "+anchor="  # our stream programs put "+anchor=TOPIC@" into their client id
+# A Moldau stream program announces its anchor, the input topic by which it divides its work. It puts "+anchor=TOPIC@"
+# into its client id.
+ANCHOR_MARK = "+anchor="
 _ANCHOR = re.compile(rf"{re.escape(ANCHOR_MARK)}([^@+]+)@[^@]*$")
 # The client id prefix of Connect workers. They never read their assigned partitions, so they have no lag.
 CONNECT_WORKER = "moldau-connect-worker-"

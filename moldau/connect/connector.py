@@ -178,14 +178,17 @@ class SourceConnector(Connector, ABC):
 
     gives_same_keys = False  # all batches are `SameKeyRecords`; this implies `prefers_bulk`
     prefers_bulk = False
-    # Maps the name of each counter of lost input to the cause of that loss.
+    # Describes the counters that report lost input. It maps each counter's name to the cause of the loss.
     loss_events: ClassVar[Mapping[str, str]] = {}
     # Internal: what the source is waiting for. The task reports this text if it stays the same for a while, or if
     # `poll` hangs.
     wait_reason = ""
     began_without_input = False  # internal: no input matched the settings, which may be mistyped
-    gives_log_keys = False  # a key names only a file or sender, so sinks must not use it as the record's id
-    fixed_schemas = False  # set by the worker: a registry checks schemas, so they must not depend on the values
+    # True if a record's key names only a file or a sender. Sinks must not use such a key as the record's id.
+    gives_log_keys = False
+    # The worker sets this if a schema registry checks the schemas. A record's schema must then not depend on its
+    # values.
+    fixed_schemas = False
     # The most bytes for a record's key and value. The worker sets it if `split_topic` has a low size limit.
     record_bytes: int | None = None
     later_removed: Collection[str] = ()  # set by the worker: the fields that transforms drop or mask by name
@@ -339,18 +342,20 @@ class SinkConnector(Connector, ABC):
     reads_log_keys = False  # whether the sink must recognize log records, even after transforms
     stores_offsets = False
 
-    # Set by the worker.
-    skips_bad_records = True  # False: the first bad record fails the task, so BadRecords need not name the others
+    # The worker sets the following attributes.
+    # If this is False, the first bad record fails the task. A BadRecords error then needs to name only that record.
+    skips_bad_records = True
     has_dead_letter_topic = False  # whether the records that it skips are kept
     reads_one_topic = False  # whether a partition and an offset identify a record
     topic_ids: Mapping[str, str] = {}
-    has_several_topics = False  # whether several topics are assigned, so that waiting for one would delay the others
+    # Whether the task reads several topics. If so, waiting for one topic would delay the other topics.
+    has_several_topics = False
     report_retry: Callable[[str], None] = staticmethod(lambda _why: None)  # reports an error that the sink retries
     # The topics that are being retried after a failure; waiting for them would delay other topics.
     suspect_topics: Collection[str] = ()
-    # The sink calls this if a topic's id differs from the id stored with an offset. That usually means a recreated
-    # topic. The call raises an error if the topic was instead restored from remote storage, because the sink would then
-    # write its records twice.
+    # Guards against writing the records of a restored topic twice. The sink calls this if a topic's id differs from the
+    # id stored with an offset. Usually the topic was recreated, and the call returns. If the topic was restored from
+    # remote storage, the call raises an error.
     require_new_topic: Callable[[TopicPartition, int], None] = staticmethod(lambda _place, _offset: None)
 
     @property

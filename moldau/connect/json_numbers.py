@@ -12,7 +12,9 @@ import msgspec
 NON_FINITE = {"NaN": math.nan, "Infinity": math.inf, "-Infinity": -math.inf}  # as Kafka Connect writes them
 
 _DIGITS_AS_ZERO = bytes.maketrans(b"123456789.E+", b"0000000000e-")
-_SCANNED_BYTES_PER_CALL = 80  # `may_need_decimals` scans this many bytes in the time of one `exact_number` call
+# Used to choose the cheaper check: one `exact_number` call takes as long as scanning this many bytes with
+# `may_need_decimals`.
+_SCANNED_BYTES_PER_CALL = 80
 _TRAILING_ZERO = re.compile(rb"\.[0-9]+0(?![^,}\]\s])")
 
 

@@ -169,8 +169,8 @@ def export(connection: Connection, sections: tuple[str, ...], form: str, connect
     kinds = [kind for section in sections or SECTIONS for kind in SECTIONS[section]]
     cluster = Admin(connection)
     visible = visible_tenants(connection, required="tenants" in sections)
-    # If the user is a tenant's administrator, leave out the tenant itself and the topics that other tenants share with
-    # it. That user would not be allowed to apply these items.
+    # Leave out the items that a tenant's administrator is not allowed to apply. These are the tenant itself and the
+    # topics that other tenants share with it.
     own_tenant = visible[0] if len(visible) == 1 and visible[0].id == cluster.id() else None
     if not visible or (own_tenant is not None and "tenants" not in sections):
         kinds = [kind for kind in kinds if kind not in TENANT_KINDS]

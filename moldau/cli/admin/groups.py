@@ -526,8 +526,8 @@ def _warn_of_unknown_lag(item: dict[str, Any]) -> None:
         )
     parts = (PartitionLag(row["topic"], row["partition"], row["committed"], row["end"]) for row in item["offsets"])
     if places := [f"{part.topic}-{part.partition}" for part in parts if part.is_after_end]:
-        # Do not advise resetting a share group on Moldau. The partition leader moves the offset back by itself, and a
-        # manual reset would keep the leader from noticing that records were lost.
+        # Do not advise resetting a share group on Moldau, because the partition leader moves the offset back by itself.
+        # After a manual reset, the leader would not notice that records were lost.
         step = "choose an offset with `moldau group reset`"
         if item.get("type") == SHARE:
             step = "Moldau moves the offset back automatically; on Apache Kafka, run `moldau group reset`"

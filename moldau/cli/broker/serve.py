@@ -18,7 +18,7 @@ from moldau.cli.common.output import message
 from moldau.core.server.config.sources import LoadedSettings, RawSetting, load
 from moldau.core.server.monitoring.log_format import json_line
 
-# The defaults of --dev, which every other source overrides.
+# The default settings for --dev. Settings from any other source override them.
 DEVELOPMENT = {"group.initial.rebalance.delay.ms": "0"}
 
 

@@ -109,7 +109,9 @@ class JoiningNode:
         self._directory = os.path.abspath(own.get("metadata.log.dir") or self._log_dirs[0])
         self._taken: set[int] = set()
         self._proposal: JoinState | None = None
-        self._cluster_listeners: list[str] = []  # the other brokers' listener names; empty at a restart
+        # The listener names that the cluster's brokers use. A joining broker must have them too. The list stays empty
+        # at a restart.
+        self._cluster_listeners: list[str] = []
 
     def settings(self) -> dict[str, str]:
         """Return the settings derived from the cluster, including the login.

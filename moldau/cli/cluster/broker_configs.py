@@ -27,8 +27,8 @@ HIDDEN = "[hidden]"
 OWN, CLUSTER_WIDE = "DYNAMIC_BROKER_CONFIG", "DYNAMIC_DEFAULT_BROKER_CONFIG"
 # Do not warn that these settings are unknown. They are valid, but brokers list them only once they are set.
 _UNLISTED = ("listener.name.", *RATES, "replica.alter.log.dirs.io.max.bytes.per.second")
-# How long to wait for a broker to report a new value. A broker may report it in a normalized form that never matches.
-# The wait then runs to its end, so it is short.
+# How long to wait for a broker to report a new value. The time is short because the wait may never succeed: a broker
+# may report the value in a normalized form that does not match.
 _PROPAGATION_S = 2.0
 
 

@@ -174,8 +174,8 @@ def shared_settings_of_cluster(connection: Connection, members: ClusterNodes) ->
     for static, default, per_broker, _ in sources.values():
         inherited = agreed(compare({0: {**static, **default}}))
         for name, value in agreed(effective).items():
-            # A per-broker value may be temporary, so the new node must not store it. Listener settings are exempt,
-            # because they cannot become cluster-wide defaults.
+            # Reject a value that was set separately on each broker. It may be temporary, so the new node must not store
+            # it. Listener settings are allowed, because they cannot become cluster-wide defaults.
             if name in per_broker and inherited.get(name) != value and not name.startswith(LISTENER_PREFIX):
                 raise ConfigError(
                     f"all brokers use {name}={value}, but a new broker would not inherit it, because it was set per "

@@ -40,7 +40,7 @@ def _shown(path: str) -> str:
     return "~" + path[len(home) :] if path.startswith(home + os.sep) else path
 
 
-# The command gets None if neither the option nor the variable is set.
+# The --data-dir option. Its value is None if neither the option nor its environment variable is set.
 data_dir_option = click.option(
     "--data-dir",
     envvar=VARIABLE,

@@ -70,7 +70,8 @@ def usage_errors(
 _HINT_START_BROKER = (
     "`moldau up` or `moldau serve` starts a broker; -b HOST:PORT or MOLDAU_BOOTSTRAP selects another address"
 )
-# The port is known to be open, because a client is created only after a TCP connection has succeeded.
+# The hint for a server that does not respond. A closed port cannot be the cause, because a client is created only after
+# a TCP connection has succeeded.
 _HINT_TLS_OR_LOGIN = (
     "the port is open; if the listener requires TLS or SASL, pass client settings with --command-config FILE"
 )

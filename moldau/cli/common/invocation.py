@@ -21,7 +21,7 @@ def command_prefix(*, anywhere: bool = False) -> str:
     """
     typed = Path(sys.argv[0])
     if typed.name not in (NAME, "__main__.py"):
-        return NAME  # another program has imported Moldau, so argv is of no use
+        return NAME  # another program has imported Moldau, so sys.argv describes that program
     if _is_ours(shutil.which(NAME)):
         return NAME
     if typed.name == NAME:

@@ -11,8 +11,8 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.errors import OffsetsUnknown, require_offsets
 from moldau.client.model import PartitionKey
 
-# 2011-01-01, the year of Kafka's first release. A smaller timestamp is probably a mistake, such as epoch seconds or a
-# date without dashes.
+# The earliest plausible timestamp: 2011-01-01, in the year of Kafka's first release. A smaller timestamp is probably a
+# mistake, such as epoch seconds or a date without dashes.
 _FIRST_MS = 1_293_840_000_000
 
 

@@ -143,7 +143,8 @@ def connection_options_without_x(command: Callable[..., Any], *, finds_platform:
         command_config = command_config or chosen.command_config
         with usage_errors(command_config):
             file = properties_text(command_config)
-            # A profile's login must not replace the login in a file that the user names, such as a tenant's file.
+            # Read the config file that the user has named, such as a tenant's file. Its login takes precedence over a
+            # profile's login.
             from_file = from_java(parse_properties(file)) if is_given else {}
             pairs = {**{key: value for key, value in chosen.settings.items() if key not in from_file}, **pairs}
             servers = bootstrap or chosen.bootstrap

@@ -34,7 +34,8 @@ class RunningPlatform:
 
     socket_path: str
     file: str = ""  # empty for the default platform
-    addresses: Mapping[str, str] = field(default_factory=dict)  # by section name; the key "bootstrap" has the brokers
+    # The address of each server, by section name. The key "bootstrap" holds the brokers' addresses.
+    addresses: Mapping[str, str] = field(default_factory=dict)
     client: Mapping[str, str] = field(default_factory=dict, repr=False)
     pem_files: Mapping[str, str] = field(default_factory=dict)  # the source files of the certificates in `client`
     # The settings of each stream program, by MODULE:NAME.

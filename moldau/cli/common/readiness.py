@@ -12,16 +12,18 @@ from typing import Any, NamedTuple
 from moldau.core.server.process.systemd_notify import READY, SystemdNotifier, notifier
 
 SOURCES_STOPPED = "STATUS=sources stopped"
-# Sent because the exit code, 0, does not tell an interrupted run from a finished one.
+# This notification tells the service manager that the run was interrupted. The exit code cannot show that, because it
+# is 0 for a finished run too.
 INTERRUPTED = "STATUS=stopped by a signal"
 # The notification field that says why a started service does not respond yet. It is empty once the service responds.
 WAITING = "X_MOLDAU_WAITING"
-PROBLEM = "X_MOLDAU_PROBLEM"  # The notification field that says why a service that responds cannot do its work yet.
+# The notification field for a service that already responds but cannot do its work yet. It holds the reason.
+PROBLEM = "X_MOLDAU_PROBLEM"
 STARTING = "it is starting"
 
 _POLL_S = 0.02
 _WAITING_POLL_S = 0.1
-_REASON_MAX = 500  # characters, so that a notification fits into a datagram
+_REASON_MAX = 500  # A reason is truncated to this many characters, so that its notification fits into a datagram.
 
 
 class StartProgress(NamedTuple):

@@ -21,7 +21,7 @@ from moldau.worker.shutdown import signal_handler
 T = TypeVar("T")
 
 _INTERRUPTED = 130
-# The time for cleanup, so that Ctrl-C ends a command within one second.
+# How long cleanup may take after a signal. The limit lets Ctrl-C end a command within one second.
 _GRACE_S = 0.7
 _STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 _BEGIN = b"\0"  # written to the wakeup pipe by `begin`; 0 is not a signal number

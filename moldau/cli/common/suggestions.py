@@ -23,7 +23,8 @@ _SYNONYMS = {
     "consumer-groups": ("group",),
     "share-groups": ("group",),
 }
-# Commands that users look for in the wrong group, keyed by the words after `moldau`.
+# Suggestions for commands that users look for in the wrong command group. Each key is what the user typed after
+# `moldau`.
 _ELSEWHERE = {
     **{f"topic {verb}": verb for verb in ("consume", "produce")},
     **{f"connect {verb}": f"connector {verb}" for verb in ("list", "status", "create", "delete", "pause", "restart")},

@@ -34,7 +34,8 @@ SYNCS, SYNC_LIMIT_S = 30, 2.0
 SYNC_BYTES = 4096
 NOT_SYNCHRONISED = 5  # adjtimex(2): TIME_ERROR
 
-# File systems that lose data at a restart, and those with weak lock and fsync guarantees.
+# IN_MEMORY lists the file systems that lose data at a restart. REMOTE lists the file systems with weak lock and
+# fsync guarantees.
 IN_MEMORY = frozenset({"tmpfs", "ramfs", "devtmpfs"})
 REMOTE = frozenset({"nfs", "nfs4", "cifs", "smb3", "fuse.sshfs", "9p", "ceph", "glusterfs"})
 LIBRARIES = ("click", "confluent-kafka", "cramjam", "google-crc32c", "msgspec", "rich", "uvloop")

@@ -22,7 +22,7 @@ PROBLEM = gauge(
 DEAD_LETTERS = gauge("moldau_part_dead_letters", "The part's dead letters that no group read.", ("kind", "part"))
 
 _INTERVAL_S = 5.0
-_IDLE_FACTOR = 5  # after a slow sample, pause this many times as long as it took, to limit the load
+_IDLE_FACTOR = 5  # Limits the load of sampling: a slow sample is followed by a pause of its duration times this factor.
 
 
 def pause_s(timeout_ms: int, sample_s: float) -> float:

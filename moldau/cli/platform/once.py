@@ -16,7 +16,8 @@ from moldau.cli.platform.parts.supervised_part import SupervisedPart
 from moldau.cli.platform.supervisor import PlatformSupervisor
 from moldau.core.base.errors import MoldauError
 
-_ATTEMPTS = 5  # how often a stage is tried if signals or broker failures interrupt it
+# The maximum number of attempts to run a stage. A stage is retried if a signal or a broker failure interrupts it.
+_ATTEMPTS = 5
 
 
 async def run_once(supervisor: PlatformSupervisor) -> None:

@@ -105,7 +105,8 @@ class PortReservations:
             _check_no_listener(address, bound_port)
             self._claims.append(_claim_with_file(address, bound_port))
             return bound_port
-        # Another `up` could still choose the port. An abstract socket that is named after the address prevents that.
+        # Keep another `moldau up` from choosing the same port. To claim the port, bind an abstract Unix socket that is
+        # named after the address.
         claim = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         try:
             claim.bind(f"\0moldau-up-{join_address(probe.getsockname()[0], bound_port)}")

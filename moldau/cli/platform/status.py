@@ -19,7 +19,9 @@ from moldau.cli.common.platform_socket import STATUS, RunningPlatform, ask, find
 _COLUMNS = ("part", "state", "address", "records", "lag", "errors", "restarts")
 _PROBLEMS = ("blocked", "degraded")
 _QUIET_GROUPS_SHOWN = 10
-_REPLACED_STATES = {  # maps a health to the states in whose place the table shows it
+# The table sometimes shows a part's health instead of its state. This maps each health value to the states that it
+# replaces.
+_REPLACED_STATES = {
     "blocked": ("running", "empty", "starting", "rebalancing"),
     "degraded": ("running",),
     "idle": ("running", "empty"),

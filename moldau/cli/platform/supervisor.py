@@ -48,8 +48,8 @@ STAGES = ((PartKind.BROKER,), (PartKind.REGISTRY,), PROCESSORS, (PartKind.SERVIC
 SERVERS = (PartKind.BROKER, PartKind.REGISTRY, PartKind.CONNECT, PartKind.CONSOLE, PartKind.SERVICES)
 NODE_KINDS = {PartKind.STREAMS: NodeKind.PROGRAM, PartKind.PROJECTIONS: NodeKind.PROJECTION}
 
-# If one of these parts fails at its first start, the platform keeps running, so that the console can show why. These
-# parts run the user's code on the user's data.
+# These parts may fail at their first start, because they run the user's code on the user's data. The platform then
+# keeps running, so that the console can show the error.
 _MAY_FAIL = (PartKind.STREAMS, PartKind.PROJECTIONS, PartKind.SUBSCRIPTIONS, PartKind.SERVICES)
 _POLL_S = 0.05
 _DRAIN_POLL_S = 0.15

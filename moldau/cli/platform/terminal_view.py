@@ -146,7 +146,7 @@ def render(headline: str, rows: Sequence[StatusRow], width: int, height: int) ->
     if width >= _ADDRESS_WIDTH:
         table.add_column("", no_wrap=True, style="dim", max_width=width // 3)
     room = max(3, height - _OTHER_LINES - len(headline) // width)
-    # If not all rows fit, those with a problem are shown.
+    # If the screen cannot fit all rows, prefer the rows that have an error.
     kept = set(sorted(range(len(rows)), key=lambda index: not rows[index].error)[:room])
     for row in (row for index, row in enumerate(rows) if index in kept):
         node = row.node

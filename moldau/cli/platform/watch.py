@@ -41,7 +41,8 @@ class PlatformWatcher:
         self._load = load
         self._versions: dict[str, _Version] = {}
         self._unapplied: set[str] = set()  # changed files whose change was rejected
-        self._of_failed_check: set[str] = set()  # the files that the last failed check has read
+        # The files that the last failed check has read. They are watched too, because an edit may fix the failure.
+        self._of_failed_check: set[str] = set()
         self._changed()
 
     async def run(self) -> None:

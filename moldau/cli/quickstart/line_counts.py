@@ -35,7 +35,8 @@ class SavedCounts(msgspec.Struct, omit_defaults=True):
     nexts: dict[int, int]
     totals: dict[str, Severities]
     minutes: dict[str, dict[int, Severities]]
-    positions: dict[str, FilePosition] = {}  # only in files from old releases, which kept file positions here
+    # This field is kept for reading the state files of old releases, which stored file positions here.
+    positions: dict[str, FilePosition] = {}
 
 
 @dataclass(slots=True)
@@ -121,7 +122,7 @@ class LineCounts:
         return cls(saved.nexts, saved.totals, saved.minutes, saved.positions)
 
 
-# key, value, position header (None where a record has none), timestamp in ms
+# A record that holds one log line: (key, value, position header or None, timestamp in ms).
 LineRecord = tuple[str, bytes, bytes | None, int]
 
 

@@ -175,8 +175,8 @@ class LogPipeline:
         if task.state is TaskState.FAILED and task.failure is not None and is_final:
             raise task.failure
         pending = source.uncommitted_lines if isinstance(source, QuickstartSource) else 0
-        # Treat a task that is not running as if its commit were pending. The same timeout then catches a task that
-        # hangs while it starts.
+        # Detect a task that hangs while it starts. Count it as having an uncommitted line, so that the commit timeout
+        # applies.
         if task.state is not TaskState.RUNNING:
             pending += 1
         try:

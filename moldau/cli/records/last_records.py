@@ -18,7 +18,7 @@ from moldau.client.diagnostics.read_errors import consumer_error
 
 Key = tuple[str, int]
 
-# The most offsets that are read and remembered at once. This bounds memory for a large N.
+# The maximum number of offsets that are read in one step. It bounds memory if the user asks for many records.
 _LONGEST_STRETCH = 100_000
 _BATCH = 10_000
 _POLL_S = 0.2

@@ -73,8 +73,8 @@ class CliConsumer:
         self.keep: RecordFilter | None = None  # the record filter; offsets of dropped records are committed too
         self.on_replaced: Callable[[str], None] = lambda _: None  # called with a topic that was recreated
         self._topic_ids: TopicIdWatch | None = None
-        # If the consumer is replaced, the new consumer starts at these offsets. In a group, they apply only to its
-        # first assignment.
+        # The offsets at which reading resumes if the consumer has to be replaced. In a group, they apply only to the
+        # new consumer's first assignment.
         self._nexts: dict[Key, int] = {}
         self._warnings = ClientErrorPrinter()
         self._trouble = FailureWatch(connection)
@@ -82,7 +82,8 @@ class CliConsumer:
         self._ends: dict[Key, int] = {}
         # The partitions that have not been read to their end. None while waiting for the group's assignment.
         self._open: set[Key] | None = None
-        # From the last batch: its records before filtering, and the partition ends that it reached.
+        # These fields determine the offsets to store after a batch. `_read` has the batch's records before filtering,
+        # and `_ended` has the partition ends that the batch reached.
         self._read: Sequence[Message] = ()
         self._ended: dict[Key, int] = {}
         self._revoked: set[Key] = set()  # partitions revoked while the last batch was collected
@@ -170,7 +171,8 @@ class CliConsumer:
         Watching needs a second client. A read with --exit is short, so it is watched only if it decodes records.
         """
         if not self._stop or self.prepare is not None:
-            # Read without the watch if the second client fails, for example at a connection limit.
+            # If the second client fails, for example at a connection limit, keep reading without detecting recreated
+            # topics.
             with suppress(MoldauError, KafkaException):
                 topic_ids = TopicIdWatch(Admin(self._connection), interval_s=_TOPIC_IDS_S)
                 topic_ids.assign(self._topics)
@@ -238,7 +240,8 @@ class CliConsumer:
             "group.id": self._group or "moldau-consume",
             "auto.offset.reset": "latest" if self._start.kind is StartKind.END else "earliest",
             "error_cb": self._on_error,
-            # For throughput: a deep queue (still bounded by librdkafka's 64 MB), and a short backoff when it is full.
+            # These settings increase throughput. The queue is deep (but still bounded by librdkafka's 64 MB), and the
+            # backoff for a full queue is short.
             "queued.min.messages": 1_000_000,
             "fetch.queue.backoff.ms": 10,
         }
@@ -371,7 +374,7 @@ class CliConsumer:
         Mark the partition as done once that offset is reached.
         """
         key, offset = _key(record), record.offset() or 0
-        end = self._ends.get(key, 0)  # a partition that was added later had no records
+        end = self._ends.get(key, 0)  # a partition that was created after the start counts as empty
         if offset >= end - 1:
             self._close(key)
         return offset < end

@@ -45,7 +45,7 @@ _RESTORE_KEYLESS = (
 )
 
 _Headers = list[tuple[str, bytes | None]]
-# key, value, headers, and the origin of a record that is restored
+# A parsed input line: (key, value, headers, origin). The origin is set only for a record that is being restored.
 ParsedRecord = tuple[bytes | None, bytes | None, Any, RecordOrigin | None]
 
 
@@ -55,7 +55,8 @@ class InputEncoder(NamedTuple):
     encode: Callable[[bytes], bytes]  # raises ValueError for invalid input
     takes_json: bool  # whether `encode` expects JSON, so that an ndjson string is passed with its quotes
     has_schema: bool
-    transcodes: bool = False  # whether the data is encoded anew, which invalidates a copied schema id header
+    # True if the data is encoded again. A schema id header from the original record is then no longer valid.
+    transcodes: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -40,8 +40,8 @@ if TYPE_CHECKING:
 
 _POLL_S = 0.2  # how long a poll blocks, which also delays the response to Ctrl-C
 _FETCH_WAIT_MS = 100  # short, because closing the consumer waits for the fetch in flight
-# The fetch wait when taking one batch at a time. Brokers are asked in turn, so an idle broker delays each batch this
-# long.
+# The fetch wait that applies when batches are fetched one at a time. It is short because brokers are asked in turn, so
+# each idle broker adds this delay to every batch.
 _SINGLE_FETCH_WAIT_MS = 10
 _PIPE_WAIT_S = 0.002
 # Settings of ordinary consumers, which librdkafka rejects for a share consumer. A client's config file may have them.

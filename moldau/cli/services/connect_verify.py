@@ -108,8 +108,8 @@ def verify(
     if report.result is Result.DIFFERENT:
         steps = verification.repair(settings.client.get("bootstrap.servers"))
         for platform in platforms_in(Path.cwd()):
-            # Remove -b from the suggested commands. They then find the running platform themselves, and use its login
-            # as well as its address.
+            # Remove -b from the suggested commands. Without -b, a command finds the running platform by itself, and
+            # then also uses the platform's login.
             if Path(platform.file).name == DEFAULT_FILE:
                 steps = steps.replace(f" -b {platform.addresses['bootstrap']} ", " ")
         message(f"hint: {steps}")

@@ -35,7 +35,8 @@ def program_connection(chosen: Connection, servers: str | None, settings: Mappin
         return None
     section = dict(platform.programs.get(program, {}))
     directory = section.pop("state.dir", "")
-    # Only `reset` gets the platform's state.dir. A second running instance must not share that directory.
+    # Pass the platform's state.dir only to the `reset` command. A second running instance of the program must not share
+    # that directory.
     if directory and context.command.name == "reset":
         settings = {"state.dir": directory, **settings}
     if section:

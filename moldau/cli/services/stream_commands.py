@@ -22,7 +22,7 @@ def edit_commands(section: str = "") -> dict[str, str]:
     context = click.get_current_context()
     program = context.params["program"]
     reset = ["moldau", "streams", "reset", program]
-    # Under `moldau up`, the reset command gets no -b option, because with -b it would not use the platform's login.
+    # Under `moldau up`, suggest the reset command without -b. With -b, that command would not use the platform's login.
     if section:
         run = ["moldau", "up", "--set"]
         rebuild, keep_state = f"{section}.rebuild=true", f"{section}.keep-state=true"

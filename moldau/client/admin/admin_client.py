@@ -133,7 +133,9 @@ class Admin:
                 topics.append(_topic(self._topic_result(name, future)))
             except NotFound:
                 if names is not None:
-                    raise  # without `names`, a topic that was deleted since the listing is skipped
+                    # The caller asked for this topic by name. When all topics are listed, a topic that was just deleted
+                    # is skipped instead.
+                    raise
         return topics
 
     def partition_counts(self, names: Collection[str]) -> dict[str, int]:

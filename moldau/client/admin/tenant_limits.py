@@ -76,7 +76,8 @@ def size_text(size: int) -> str:
     if not power:
         return f"{size}B"
     if size % 1024**power and not size % 1000**power:
-        if power + 1 < len(_PREFIXES) and not size % 1000 ** (power + 1):  # 1MB is less than 1MiB
+        # Try the next unit too. `power` was computed in steps of 1024, so 1MB would otherwise be shown in kilobytes.
+        if power + 1 < len(_PREFIXES) and not size % 1000 ** (power + 1):
             power += 1
         return f"{size // 1000**power}{_PREFIXES[power]}B"
     return f"{size / 1024**power:.1f}".removesuffix(".0") + f"{_PREFIXES[power]}iB"

@@ -91,7 +91,8 @@ class FetchedPartition(NamedTuple):
     batches: list[RecordBatch]  # data batches only, with verified checksums
     end: int  # the last stable offset with read_committed, or else the high watermark
     first_batch: RecordBatch | None = None  # the response's first batch, even if it is a marker or aborted
-    first_gap: int | None = None  # with `finds_gaps`: the first offset that compaction may have removed
+    # The first offset that compaction may have removed. It is set only if the reader's `finds_gaps` option is on.
+    first_gap: int | None = None
 
     def records(self) -> Iterator[Record]:
         """Yield the records from `position` on. Raise CorruptData if a batch is damaged."""
@@ -136,7 +137,9 @@ class BulkReader:
         self._max_wait_ms = max_wait_ms
         self._positions: dict[PartitionKey, int] = {}
         self._ends: dict[PartitionKey, int] = {}  # the end offsets in the latest responses
-        self._stalls: dict[PartitionKey, tuple[int, float]] = {}  # the offset that is overdue, and when to warn
+        # Tracks the partitions that make no progress. Each entry has the offset at which reading is stuck, and the time
+        # at which to warn.
+        self._stalls: dict[PartitionKey, tuple[int, float]] = {}
         self._topic_ids: dict[str, bytes] = {}
         self._in_flight: dict[Address, _InFlightFetch] = {}
         self._stale = True  # the leaders must be refreshed
@@ -144,10 +147,11 @@ class BulkReader:
         self._failure: MoldauError | None = None  # an error to raise after the received data has been returned
         self.finds_gaps = False
         self.problem = ""
-        # How often a connection or a leader was lost. After each such event, the broker's log may differ from what was
-        # read.
+        # Counts lost connections and lost leaders. After such a loss, the broker's log may no longer match the records
+        # that were already read.
         self.interruptions = 0
-        # The send time of each partition's latest fetch, if that fetch was at the high watermark and found no records.
+        # Tells callers when each partition was known to be fully read. The value is the send time of the latest fetch.
+        # A partition has an entry only if that fetch found no records at the high watermark.
         self.empty_at_ms: dict[PartitionKey, int] = {}
 
     def __enter__(self) -> BulkReader:

@@ -28,10 +28,14 @@ MeterKey = tuple[Hashable, PartitionKey]  # an owner, such as a group, and a par
 BYTES_VARIABLE = "MOLDAU_COUNT_BYTES_MAX"
 BYTES_DEFAULT = 2 << 20  # the default number of bytes that one call may fetch from each broker
 
-_PARTITION_SHARE, _SAMPLE_SHARE = 8, 64  # one count may use 1/8 of those bytes, and one rate sample 1/64
+# These divisors keep one partition from using the whole byte limit. Counting its records may use 1/8 of the limit, and
+# sampling its rate may use 1/64.
+_PARTITION_SHARE, _SAMPLE_SHARE = 8, 64
 _FETCHES_MAX = 16  # the most fetches that one call sends to a broker; the next call continues
 _DOWNLOAD_WAIT_S = 1.0  # how long one call waits for a broker that reads from remote storage
-_FEW_OFFSETS = 1000  # a larger lag is counted only after the consumer's offset has stopped moving
+# A lag of up to this many offsets is counted at once. Counting a larger lag can wait until the consumer's offset stops
+# moving.
+_FEW_OFFSETS = 1000
 _RECOUNT_S = 60.0  # count again after this long, because compaction may have removed records
 _BY_NAME = 12  # the last version of Fetch that identifies topics by name
 _READ_COMMITTED = 1
@@ -141,7 +145,8 @@ class RecordCounter:
         self._waits = waits
         self._now = now
         self._bytes_max = count_bytes_max()
-        # Each scan and its start time, by topic id and offset.
+        # Scans are kept so that the next call can continue them. This maps (topic id, read offset) to (start time,
+        # scan).
         self._scans: dict[tuple[str, ReadOffset], tuple[float, RangeScan]] = {}
 
     def scan(
@@ -190,7 +195,9 @@ class RecordMeter:
         self._bytes_max = count_bytes_max()
         self._offsets: dict[MeterKey, int] = {}
         self._totals: dict[MeterKey, int] = {}
-        self._held: set[MeterKey] = set()  # the keys whose count stopped at an open transaction in the last call
+        # The keys for which the last call stopped counting at an open transaction. They show whether a transaction
+        # stays open across calls.
+        self._held: set[MeterKey] = set()
 
     def advance(
         self, brokers: BrokerPool, topics: Iterable[TopicDescription], offsets: Mapping[MeterKey, int]

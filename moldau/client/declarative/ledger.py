@@ -83,7 +83,8 @@ class Ledger:
             return dedicated
         writable = [topic for topic in (dedicated, NAME) if self._is_allowed(topic, "write,create")]
         if len(writable) == 1:
-            return writable[0]  # this is the shared topic if the user's ACLs date from an earlier release
+            # Use the only topic that the user may write. ACLs from an earlier release allow only the shared topic.
+            return writable[0]
         if not self._is_allowed(dedicated, "describe") and self._is_allowed(NAME, "describe"):
             return NAME  # a read-only user who can see only the shared topic
         if not self._is_visible(NAME) or not self._is_allowed(NAME, "read"):

@@ -39,7 +39,7 @@ _SUSPECTS = {
     "does not auto-create": (_PARTITIONS,),
     "message timed out": (_PARTITIONS, _PRODUCE_RATE),
     "broker: message size too large": (_MESSAGE_BYTES,),
-    "an earlier write": (_STORAGE, _REMOTE_STORAGE),  # from a transaction without delivery reports
+    "an earlier write": (_STORAGE, _REMOTE_STORAGE),  # a write in a transaction failed for an unknown reason
 }
 
 

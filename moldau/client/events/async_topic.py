@@ -47,7 +47,8 @@ READ_UNCOMMITTED, READ_COMMITTED = 0, 1
 PARTITION_BYTES = 1 << 20
 LEADER_CHECK_S = 0.5  # how often metadata is refreshed while requests are in flight
 NEXT_BROKER_S = 0.25  # how long a broker may be silent before the next one is asked too
-# Before reading a stream, ask another broker who leads the partition if the last check is older than this.
+# Limits how stale the leader metadata may be when a stream is read. After this time, another broker is asked to confirm
+# the leader.
 METADATA_AGE_MAX_S = 1.0
 DOWNLOAD_POLL_S = 0.02  # the pause between fetches while the broker downloads from remote storage
 # The ids of the connections to one broker. A partition's long polls use the partition index as their id. Connections
@@ -103,13 +104,16 @@ class AsyncTopic:
         # arrive in request order.
         self._links: dict[tuple[Address, int], AsyncBrokerConnection] = {}
         self._connecting: dict[tuple[Address, int], asyncio.Task[AsyncBrokerConnection]] = {}
-        self._in_flight: dict[tuple[int, Address, int], int] = {}  # by partition, presumed leader and connection
+        # Counts the requests in flight, so that a change of their leader can be noticed. The key is (partition, leader
+        # address, connection id).
+        self._in_flight: dict[tuple[int, Address, int], int] = {}
         self._newest: dict[int, LeaderAndEpoch] = {}  # the latest known leader of each partition
         self._confirmed_at = -math.inf
         self._confirmations = 0
         self._watcher: asyncio.Task[None] | None = None
         self._responsive: Address | None = None  # the broker that responded last
-        self._interruptions = 0  # does not count the closed connections that are still in `_links`
+        # Counts lost connections and leader changes. A closed connection is not included while it is still in `_links`.
+        self._interruptions = 0
 
     @property
     def interruptions(self) -> int:
@@ -270,7 +274,8 @@ class AsyncTopic:
             self._watcher = asyncio.create_task(self._watch_leaders())
         try:
             link = self._links.get((leader.address, which))
-            if link is None or link.closed:  # checked here too, to save a coroutine per append
+            # `_link` makes the same check. Repeating it here avoids creating a coroutine for each append.
+            if link is None or link.closed:
                 link = await self._link(leader.address, which)
             return await link.ask(request, response, wait_s)
         except Unreachable:

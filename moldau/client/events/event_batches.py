@@ -43,7 +43,9 @@ TRACE_HEADER = b"traceparent"
 
 _RECORD_BYTES_MIN = 7
 _TIMESTAMP_BYTES = 10
-_SHARED_HEADERS_FROM = 3  # reusing parsed headers pays off if at least this many records follow
+# Parsed headers are kept for reuse only if at least this many records follow in the batch. With fewer records, reuse
+# saves no time.
+_SHARED_HEADERS_FROM = 3
 _VERSION_DIGITS_MAX = 18
 
 

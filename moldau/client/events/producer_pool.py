@@ -19,7 +19,9 @@ from moldau.client.events.transactional import Admit, ProducerFenced, Transactio
 IDS = 10_000
 PRODUCERS_MAX = 16
 TIMEOUT_SETTING = "transaction.timeout.ms"
-TIMEOUT_MS = 4000  # with 1 s for the abort markers, a crashed client blocks others for at most 5 s
+# The default transaction timeout. Writing the abort markers takes up to 1 s more, so a crashed client blocks other
+# writers for at most 5 s.
+TIMEOUT_MS = 4000
 
 T = TypeVar("T")
 

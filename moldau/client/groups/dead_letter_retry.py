@@ -30,7 +30,8 @@ from moldau.security.tenants.tenant import NAME_SEPARATOR
 PROGRESS_SUFFIX = "-moldau-retry"
 
 _HEADER_PREFIX = "__dlq.errors."
-# The broker puts this prefix on a job's own headers if their names begin with _HEADER_PREFIX.
+# A job's own header may begin with _HEADER_PREFIX, like the headers that the broker adds to a dead letter. To avoid a
+# clash, the broker gives such a header this prefix instead.
 _ORIGINAL_PREFIX = _HEADER_PREFIX + "original."
 _COMMIT_EVERY = 100  # the progress is committed after this many dead letters
 _POLL_S = 0.2
@@ -97,7 +98,8 @@ class DeadLetterRetry(ExitStack):
         self._overwrite = overwrite
         self._uncompacted: set[str] = set()
         self._topics: dict[str, TopicDescription | None] = {}
-        self._originals: dict[bool, OriginalRecords] = {}  # by whether they read committed records only
+        # The readers that fetch the original jobs, one for each isolation level. The key is True for read_committed.
+        self._originals: dict[bool, OriginalRecords] = {}
         self._producers: dict[int, Producer] = {}  # by index in _COMPRESSIONS
 
     def run(self, topic: str) -> Generator[RetryResult, None, None]:
@@ -122,7 +124,8 @@ class DeadLetterRetry(ExitStack):
             if start.epoch is None and start.offset > starts[key]:
                 for previous in self._read(letters, key, start.offset - 1, start.offset):
                     start = start.after(start.offset - 1, previous.leader_epoch())
-            self._commit(key, start)  # fails before any job is written if the user may not store the progress
+            # Commit once before any job is written, to fail early if the user may not store the progress.
+            self._commit(key, start)
             done = start
             try:
                 for count, letter in enumerate(self._read(letters, key, start.offset, end), 1):

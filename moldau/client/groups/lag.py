@@ -47,7 +47,9 @@ class PartitionLag:
     start: int | None = None
     from_start: bool = False  # whether the group reads from `start` if it has no committed offset
     scan: RangeScan | None = None  # counts the records from the group's next offset
-    no_record_before: int = 0  # There were no records from `committed` up to this offset.
+    # The offsets from `committed` up to this offset had no records. If retention deletes these offsets, the group has
+    # lost nothing.
+    no_record_before: int = 0
     is_shared: bool = False  # whether it is a share group, in which records after `committed` may be done already
     share_lag: int | None = None
     gets_aborted: bool | None = False  # whether the group receives aborted records; None if unknown

@@ -29,7 +29,7 @@ class _TimestampSearch:
     offset: int
     high_ms: int
     low_ms: int | None = None
-    time_ms: int | None = None  # the result
+    time_ms: int | None = None  # the estimated timestamp; None until the search is done
 
     def next_ms(self, now_ms: int) -> int:
         """Return the timestamp to look up next. Until there is a lower bound, go back in growing steps."""

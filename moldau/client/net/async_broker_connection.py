@@ -19,7 +19,8 @@ R = TypeVar("R")
 COALESCED_MAX = 8  # at most this many requests share one write, so that the broker can start on them early
 
 
-# A request, its response class, future and deadline. A plain tuple, because one is built for every append.
+# A request that awaits its response: (request, response class, future, deadline). A plain tuple is used for speed,
+# because every append builds one.
 _InFlight = tuple[PendingResponse, type[Any], asyncio.Future[Any], float]
 
 

@@ -39,8 +39,8 @@ def tls_context(settings: Mapping[str, str]) -> ssl.SSLContext:
     """
     tls = frozenset((name, value) for name, value in settings.items() if name.startswith(("ssl.", "enable.ssl.")))
     paths = tls_files(settings)
-    # With certificate files, use a shared context, which keeps its old certificates while a file is half written.
-    # Without files, create a new context, so that changes to the system's CAs take effect.
+    # If certificates come from files, use a shared TLS context. That context keeps its old certificates while a file is
+    # half written. Otherwise create a new context, so that changes to the system's CAs take effect.
     return _shared_context(tls, tuple(paths)) if paths else _load_context(settings)
 
 

@@ -19,7 +19,9 @@ MISSING_MAX_S = 600.0  # how long a missing broker is remembered; enough for a r
 class _Cluster(NamedTuple):
     id: str | None
     updated_s: float
-    servers: dict[str, float | None]  # the time when each broker disappeared from Metadata, or None if it is listed
+    # Maps each known broker to the time at which it disappeared from Metadata responses. The time is None while the
+    # broker is still listed.
+    servers: dict[str, float | None]
 
 
 class KnownBrokers:

@@ -182,7 +182,8 @@ class _GraphBuilder:
             self._nodes.append(replace(node, rate=rate))
             return
         group = self._sample.groups.get(node.group or "")
-        topics = topics or sorted({*activity.topics, *(topics_of(group) if group else ())})  # a sink with topics.regex
+        # A sink with topics.regex has no configured topic list, so use the topics that it actually reads.
+        topics = topics or sorted({*activity.topics, *(topics_of(group) if group else ())})
         rates = {topics[0]: rate} if connect.is_counted and len(topics) == 1 else {}
         node = self._reads(node, topics, group.committed if group else {}, rates)
         if dead_letters := connector.config.get("errors.deadletterqueue.topic.name"):
@@ -349,7 +350,8 @@ class _GraphBuilder:
             records = sum(ends.values()) if len(ends) == count else None
             owner = node_id(NodeKind.TOPIC, name)
             rate = self._rate_of(owner, None if records is None else self._passed(owner, ends))
-            # No record counts are available, so the rate includes transaction markers.
+            # Without record counts, the rate is based on offsets and includes transaction markers. Correct it for these
+            # markers.
             if "READ" not in topic.may or not self._sample.passed:
                 rate = _without_markers(rate, _total(self._written.get(name, [None])), count)
             state = NodeState.RUNNING if has_leaders else NodeState.FAILED

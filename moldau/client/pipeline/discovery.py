@@ -14,7 +14,8 @@ KAFKA_STREAMS, MOLDAU_STREAMS = "Kafka Streams", "Moldau Streams"
 _INTERNAL = ("-changelog", "-repartition", "-subscription-registration-topic", "-subscription-response-topic")
 _MANIFEST = "-manifest"
 _CONNECT_SUFFIXES = ("offsets", "configs", "status")
-# A user's topic can have this suffix too. A topic counts as internal only if the program's group reads it.
+# The suffix of a join's internal topic. A user's topic can have the same suffix, so a topic counts as internal only if
+# the program's group reads it.
 _JOIN_TABLE = "-table"
 # Our programs end their client id with the address of their HTTP listener, or with "@" alone.
 _OWN_CLIENT_ID = re.compile(rf"(?!{CONNECT_WORKER}).*@(\S+:\d+)?")

@@ -36,7 +36,7 @@ from moldau.core.protocol.partitioner import partition_of, partitions_of
 
 R = TypeVar("R")
 
-LINGER_S = 1.0  # the next append sends any partly filled batch that is at least this old
+LINGER_S = 1.0  # The maximum age of a partly filled batch. An older batch is sent by the next append.
 IN_FLIGHT = 5  # the most requests in flight per broker that an idempotent producer may have
 RECORD_BYTES = 1_000_000  # larger values are rejected, as in librdkafka
 _RETRY_TIMEOUT_S = 60.0

@@ -22,7 +22,9 @@ from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest
 from moldau.core.protocol.messages.produce import ProduceRequest, ProduceResponse, TopicProduceData
 
 R = TypeVar("R")
-Step = tuple[Any, type[R], int | None]  # a version of None selects the newest that both sides support
+# One request of a transaction: (request, response class, version). A version of None selects the newest version that
+# both sides support.
+Step = tuple[Any, type[R], int | None]
 
 ACKS_ALL = -1
 # Request versions that behave the same under every transaction.version: partitions are added explicitly, and EndTxn

@@ -29,7 +29,7 @@ LEADERS, FOLLOWERS = "leader.replication.throttled.replicas", "follower.replicat
 RATES = ("leader.replication.throttled.rate", "follower.replication.throttled.rate")
 WILDCARD = "*"
 
-# The entries of each list, by topic and config name. Empty lists are left out.
+# The lists of throttled replicas, by topic and config name. Empty lists are left out.
 ReplicaLists = dict[tuple[str, str], frozenset[str]]
 
 

@@ -229,7 +229,8 @@ class TableEvents:
 
         Key columns and masked columns are left out.
         """
-        # Key columns get no exact text, because a sink must store the same key that a later delete looks for.
+        # Leave out key columns, so that a sink stores the key as it appears in the record. A later delete looks for the
+        # key in that form.
         keys = {field.at for field in self.key_fields}
         fields = (field for field in self.fields if field.mask is None and field.at not in keys)
         inexact = [field for field in fields if field.at in row.texts]

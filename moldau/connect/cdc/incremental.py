@@ -38,7 +38,8 @@ _STATE = "moldau_incremental"
 _TABLES = "moldau_tables"
 _MASKS = "moldau_masks"
 _COLUMN_LISTS = "moldau_column_lists"
-# A snapshot is reported as stuck if this status text stays the same. It includes the number of chunks for that reason.
+# The status text of a waiting snapshot. A snapshot is reported as stuck if this text stays the same. The text includes
+# the number of chunks, so that any progress changes it.
 _WAITING = "the snapshot of %s waits for the server's open transactions, a lock, or earlier changes (chunks read: %d)"
 
 Key = list[Any]  # a row's key, as JSON values that can be used as query parameters
@@ -56,11 +57,11 @@ class TableScan(msgspec.Struct, omit_defaults=True):
     # True if only the connector asked for this scan. False if a user has also requested a snapshot of the table.
     is_repeated: bool = False
     is_new: bool = False  # the table was not captured before
-    # True until the start of the scan is recorded, so that sinks can be told. Offsets of earlier releases lack this
+    # True if the start of this scan still has to be announced to the sinks. Offsets of earlier releases lack this
     # field.
     is_unannounced: bool = False
-    # The scan reads only one row, just to have a record that carries headers. The headers tell sinks about new columns,
-    # or about the end of an earlier scan.
+    # True if the scan exists only to deliver headers to the sinks. It then reads a single row. The headers of that
+    # row's record report new columns, or the end of an earlier scan.
     is_carrier: bool = False
 
 
@@ -138,7 +139,9 @@ class IncrementalSnapshot:
             )
         self._chunk: Chunk | None = None
         self._chunks_read = 0
-        self._awaited: tuple[TableScan, Any] | None = None  # a scan, and the log position at which it may begin
+        # Delays a scan until the stream has caught up. It holds the scan and the log position that the stream must
+        # reach first.
+        self._awaited: tuple[TableScan, Any] | None = None
         self._carriers: list[SourceRecord] = []
         self.watched: TableId | None = None  # the table whose changes must be passed to `changed`
 

@@ -47,10 +47,11 @@ class KeyPlacement:
         stored = unpack(position[_FIELD], list[_Placement]) if position and _FIELD in position else []
         self._placements = {connector.topic(*placement.table): placement for placement in stored}
         self._position: Position | None = None
-        self._latest: dict[str, tuple[Schema, object]] = {}  # by topic: the key schema and headers that were noted last
+        # The key schema and headers of each topic's latest record. Further records with the same values need no check.
+        self._latest: dict[str, tuple[Schema, object]] = {}
         self._unchecked = set(self._placements)
-        # The changes of key schema seen in this run. The same change causes only one re-read, so that keys which
-        # alternate between two schemas cannot cause endless re-reads.
+        # Prevents endless re-reads of a table whose keys alternate between two schemas. Each entry is a change that
+        # this run has seen: (topic, old checksum, new checksum). The same change causes only one re-read.
         self._transitions: set[tuple[str, int, int]] = set()
         self._prune_above = 0
 

@@ -43,7 +43,8 @@ logger = logging.getLogger("moldau.connect")
 _HISTORY = "moldau_table_history"
 _IS_TAKEN_OVER = "moldau_taken_over"
 _LISTING_S = 2.0
-_SPARE_ENTRIES = 100  # how many entries may stay for tables that are no longer captured
+# Limits the entries of tables that are no longer captured. Above this number, dropped tables are forgotten.
+_SPARE_ENTRIES = 100
 
 
 class TableHeaders:
@@ -73,8 +74,8 @@ class _Entry(msgspec.Struct, omit_defaults=True):
     lacks_row: bool = False  # no record has shown the table's new columns yet
     is_repeated: bool = False  # the connector itself has asked for the current or next snapshot
     is_awaited: bool = False  # a new snapshot is queued or running, and sinks can wait for it
-    # The topic has gained partitions. The flag is never reset, so that every later snapshot reports it to sinks that
-    # lag.
+    # True if the topic has gained partitions. The flag is never reset, because a lagging sink must be able to learn
+    # this from any later snapshot.
     is_repartitioned: bool = False
     # The topic has records that are older than this history, so the sinks' tables may have unknown columns.
     has_lost_past: bool = False
@@ -93,12 +94,15 @@ class TableHistory:
         self._entries: dict[TableId, _Entry] = {}
         self._headers: dict[TableId, TableHeaders] = {}
         self._tables: dict[str, TableId | None] = {}  # by topic
-        # The running snapshots, by the header that identifies the snapshot in its records.
+        # The running snapshots, whose records are being counted. The key is the header that marks a snapshot's records.
         self._counted: dict[tuple[str, bytes], _Entry] = {}
         # The snapshots that end in this batch, each with the record to send if its table was empty.
         self._ended: list[tuple[_Entry, list[SourceRecord]]] = []
-        self._lacking: dict[TableId, None] = {}  # an ordered set; see `lacking_carriers`
-        self._restored: list[_Entry] = []  # the entries whose `reads` headers are rebuilt after this batch
+        # The tables that still need a record to deliver new headers to the sinks. The dict serves as an ordered set.
+        self._lacking: dict[TableId, None] = {}
+        # These tables have temporary headers on their snapshot rows. Their normal headers are restored after the
+        # current batch.
+        self._restored: list[_Entry] = []
         self._warnings = LogLimiter(logger)
         self._position: Position | None = {}
         self._latest_id = 0
@@ -392,7 +396,8 @@ class TableHistory:
         """
         for table in self.lacking_carriers:
             holder, topic = self.headers(table), self._connector.topic(*table)
-            # Compare by identity, because records from before the table was last altered may have equal headers.
+            # Check whether a record of this batch already has the table's current headers. Compare by identity, because
+            # a record from before the table was altered may have equal headers.
             of_table = (record.headers for record in records if record.topic == topic)
             if any(headers is holder.rows or headers is holder.reads for headers in of_table):
                 self.needs_no_carrier(table)

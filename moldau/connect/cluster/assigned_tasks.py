@@ -40,7 +40,8 @@ class AssignedTasks:
         self._context = context
         self._control = TaskControl(context.settings, context.connection)
         self._tasks: dict[TaskId, _AssignedTask] = {}
-        # The (connector, commit offset) of each source that `stops_sources` has stopped.
+        # The source connectors that `stops_sources` has stopped, so that their tasks are not started again. Each entry
+        # is (connector name, offset of its commit record).
         self._sources: set[tuple[str, int]] = set()
 
     @property

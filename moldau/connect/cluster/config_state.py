@@ -55,11 +55,13 @@ class StoredConnector:
     config_offset: int
     state: TaskState = TaskState.RUNNING
     task_count: int = 0  # from the last commit record
-    # Each task's part of the work. None if the last commit is outdated, is empty, or was written by Kafka Connect.
+    # Each task's share of the connector's work. It is None if the last commit record is outdated, has no tasks, or was
+    # written by Kafka Connect.
     shares: Sequence[Mapping[str, str]] | None = None
     commit_offset: int = -1
-    is_fenced: bool = True  # no task from before the last commit can write
-    # The offset of the last restart request, by its target: a task number, "every", "failed" or "none".
+    # Whether the tasks from before the last commit record have been fenced. The new tasks may run only after that.
+    is_fenced: bool = True
+    # The offset of the last restart request for each target. A target is a task number, "every", "failed" or "none".
     restarts: Mapping[str | int, int] = field(default_factory=dict)
     passwords: Sequence[str] = ()  # the settings that its class declares as secret
 
@@ -89,12 +91,15 @@ class ConfigState:
 
     def __init__(self) -> None:
         self.connectors: dict[str, StoredConnector] = {}
-        # By connector, the number of tasks that may still have a producer. Deleted connectors are included.
+        # How many task producers must be fenced for each connector. Deleted connectors are included, because their
+        # tasks may still have a producer.
         self.fencing_counts: dict[str, int] = {}
         self.assignment: dict[TaskId, str] = {}
         self.group = ""  # the group whose leader wrote the assignment
         self.levels: dict[str, tuple[int, str]] = {}  # offset and level, by logger
-        self._targets: dict[str, TaskState] = {}  # a target state may come before its connector
+        # The target state of each connector. It is kept separately, because its record may arrive before the
+        # connector's configuration.
+        self._targets: dict[str, TaskState] = {}
         self._uncommitted: dict[str, dict[int, Mapping[str, str | None]]] = {}
 
     def tasks(self) -> list[TaskId]:

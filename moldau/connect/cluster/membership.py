@@ -151,7 +151,9 @@ class Membership:
         except errors.KafkaError as error:
             if error.code != ErrorCode.GROUP_AUTHORIZATION_FAILED:
                 raise
-            return  # the other group cannot be checked, and may just be this cluster's previous group.id
+            # Skip the check, because this user may not describe the other group. That group may just be this cluster's
+            # previous group.id.
+            return
         if workers:
             self._member_until_s = -math.inf
             raise ConfigError(

@@ -22,7 +22,7 @@ from moldau.connect.runtime.tasks import TaskState
 from moldau.core.base.decoding import prepared
 
 _CONNECTOR, _TASK, _TOPIC, _TOPIC_OF = "status-connector-", "status-task-", "status-topic-", ":connector-"
-_WRITERS_MAX = 8  # per key, the last status of this many writers is kept
+_WRITERS_MAX = 8  # the maximum number of workers whose last status is kept for one record key
 
 
 class StatusDetails(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -60,8 +60,8 @@ class StatusState:
     """
 
     def __init__(self) -> None:
-        # By key, then by member, oldest first. Inner dicts are replaced and never modified, because other threads read
-        # them.
+        # The last status that each worker wrote, by record key and then by member, oldest first. The inner dicts are
+        # replaced instead of modified, because other threads read them.
         self._statuses: dict[str, dict[str, Status]] = {}
         self._topics: dict[str, frozenset[str]] = {}
 

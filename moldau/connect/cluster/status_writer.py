@@ -52,7 +52,8 @@ class StatusWriter:
         }
         self._producers = RenewedClient(connection.settings, lambda: connection.producer(settings))
         self._written: dict[str, Status] = {}  # the last status written for each key, until the key is released
-        self._sent_s: dict[str, float] = {}  # send times by key, kept for `_REPEAT_S`
+        # When each key was last sent. An entry delays repeated writes of its key, and expires after `_REPEAT_S`.
+        self._sent_s: dict[str, float] = {}
         self._is_failing = False
 
     def publish(self, state: StatusState, owned: Mapping[str, Status], ending: Iterable[str] = ()) -> None:

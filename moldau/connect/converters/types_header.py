@@ -31,7 +31,8 @@ CAPTURE_HEADER = "__debezium.context.connectorName"
 _ATTRIBUTES = ("name", "version", "scale", "micros", "parameters")
 # The schema parameter that lists an enum's labels. It is left out, because it can be far longer than a row.
 _LABELS = "allowed"
-# The labels of this type are not left out. There are at most 64, and the stored values depend on their order.
+# The schema name of a SET column. Its labels stay in the header, because the stored values depend on their order. A SET
+# has at most 64 labels.
 _SET = "io.debezium.data.EnumSet"
 
 

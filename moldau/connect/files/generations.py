@@ -47,7 +47,8 @@ class FileGenerations:
         self.positions: dict[str, FilePosition] = {}
         self.by_key: dict[str, dict[str, None]] = {}  # each log's generations, the most recently read last
         self._forgotten: list[tuple[str, str]] = []  # (key, generation)
-        # The generations whose file is gone, and that were either fully read or already reported as lost.
+        # The generations whose file is gone and needs no further warning. Each was either fully read or already
+        # reported as lost.
         self.closed: set[str] = set()
         self._closed_changes: set[str] = set()  # generations whose `closed` flag has yet to be stored
         self._by_inode: dict[str, dict[str, None]] = {}

@@ -62,7 +62,9 @@ class StoredOffsets:
         self.births: dict[str, int] = {}
         self.modified_ms: dict[str, int] = {}
         self.checksums: dict[str, Checksum] = {}
-        self.repeated_hours: dict[str, int] = {}  # by key
+        # One hour occurs twice when summer time ends. For each log, this is the last timestamp that was read in that
+        # hour.
+        self.repeated_hours: dict[str, int] = {}
         self.ran_ms = max(
             (int(at.get("searched", at["seen"]) or 0) for _, at in positions if "seen" in at), default=None
         )

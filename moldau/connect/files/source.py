@@ -140,7 +140,7 @@ class FileSource(FileSettings, SourceConnector):
         self._skipping_since_ms = now_ms if self._skips_all else stored.skipping_since_ms
         self._left_out: set[str] = set()
         self._warnings = LogLimiter(logger)
-        self._gap: str | None = None  # the reason for polling that was already logged
+        self._gap: str | None = None  # why files are polled instead of watched; kept so that it is logged only once
         self._look_s = self._scan_all_s = 0.0  # the earliest times for the next scan, and for the next full one
         self._scan_s = 0.0  # the CPU time of the last full scan
         self._checksums = ContentChecksums(stored.checksums)

@@ -57,14 +57,16 @@ class JournalReader:
     report_loss: Callable[[int, str], None]
 
     def __post_init__(self) -> None:
-        # Maps a file id to the inode that the file had when its stored offset was verified.
+        # Avoids verifying a file's stored offset twice. It maps the file's id to its inode at the time of the
+        # verification.
         self._verified: dict[str, int] = {}
-        # Pairs of a file and a journal (by sequence id) that have no entries in common, as checked since the last scan.
+        # Avoids repeating a check for copied entries. Each pair names a file and a journal (by sequence id) that have
+        # no entries in common. Each scan clears the set.
         self._unrelated: set[tuple[str, str]] = set()
         self._running: set[Journalctl] = set()
         self._is_interrupted = False
-        # Maps a file id to two values: the file's last sequence number at the previous attempt to read it, and the time
-        # of the next attempt if the file does not grow.
+        # Decides when a file is read again. It maps a file id to two values. The first is the file's last sequence
+        # number at the previous attempt. The second is the time of the next attempt if the file does not grow.
         self._tried: dict[str, tuple[int, float | None]] = {}
 
     def entries(self, files: Collection[JournalFile]) -> Generator[Entry, None, None]:

@@ -47,7 +47,7 @@ class Batch:
     size: int = 0
     is_last: bool = False
     chunk: str | None = None
-    # The split lines that this chunk contributed to and that are still incomplete.
+    # The split lines that have a part in this chunk and are still waiting for their remaining parts.
     waiting: list[WaitingLine] = field(default_factory=list)
     error: Malformed | None = None
 

@@ -251,8 +251,8 @@ class Reader:
             if type(key) is str:
                 fields[key] = value_at(depth)
                 continue
-            # A key can itself be a map with such keys. `str` would then double the backslashes at every level. To avoid
-            # that growth, use the key's raw bytes if the name has backslashes.
+            # Convert a key that is not a string to a field name. If the name has backslashes, use the key's raw bytes
+            # instead. Keys can be nested maps, and `str` would double the backslashes at every level of nesting.
             name = str(key)
             name = self._text(start, self._at) if "\\" in name else name
             others.append((name, self._value(depth)))

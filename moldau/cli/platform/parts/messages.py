@@ -51,7 +51,8 @@ class PartSpec(msgspec.Struct, frozen=True):
     url: str = ""  # the address at which the other parts reach this part
     bootstrap: str = ""
     client: dict[str, str] = {}
-    wiring: dict[str, list[str]] = {}  # flags with the addresses of other parts; `values` override them
+    # Command-line flags that tell this part the addresses of other parts. Entries in `values` override these flags.
+    wiring: dict[str, list[str]] = {}
     environment: dict[str, str] = {}
     connectors: dict[str, dict[str, str]] = {}
     command: list[str] = []  # the command to run, if the part is a service

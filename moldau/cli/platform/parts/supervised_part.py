@@ -104,7 +104,8 @@ class SupervisedPart(ProcessSupervisor):
             await self.process.until()
             self.error = self.process.describe_exit() if self.process.exit_code else ""
             is_partial = self.process.status in (INTERRUPTED, SOURCES_STOPPED)
-            # A service's exit code alone says whether it has finished.
+            # Report a run that was interrupted before the end of its input. This does not apply to a user's service,
+            # which counts as finished whenever it exits with 0.
             if is_partial and not self.error and self.spec.kind is not PartKind.SERVICES:
                 self.state, self.error = PartState.STOPPED, "stopped by a signal before the end of its input"
                 return -signal.SIGTERM

@@ -32,10 +32,10 @@ logger = logging.getLogger("moldau.connect")
 
 _PROGRESS = "moldau_snapshot"
 _LISTS = "moldau_lists"
-_QUIET_OFFSET_S = 1.0  # the time between batches that have only an offset and no records
+_QUIET_OFFSET_S = 1.0  # how often the offset is advanced while there are no records
 _LAG_S = 5.0
 _SERVER_CHECK_S = 5.0
-_TABLE_CHECK_S = 30.0  # listing the tables is slow on a server that has many
+_TABLE_CHECK_S = 30.0  # the interval between table checks; it is long because listing many tables is slow
 _BUSY_S = 0.05  # the maximum time for collecting a batch while changes keep arriving
 _CHUNK_WAIT_S = 0.01
 
@@ -349,8 +349,8 @@ class Capture:
         self._migrations.reached(stream.reached)
         if not settings.once:
             self._migrations.cascades.step()
-        # A table that a foreign key cascade has changed must be read again. A one-time run does that only once, at the
-        # end. Otherwise new cascades could keep the run from ending.
+        # The binlog lacks the changes made by foreign key cascades, so the affected tables must be read again. A
+        # one-time run does that only once, at its end. Otherwise new cascades could keep the run from ending.
         elif not self._has_reached_end and stream.reached >= self._end:
             self._has_reached_end = True
             self._migrations.cascades.step(at_once=True)

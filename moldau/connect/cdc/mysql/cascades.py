@@ -30,8 +30,8 @@ from moldau.core.base.log_limiter import LogLimiter
 logger = logging.getLogger("moldau.connect")
 
 _WAITING = "moldau_cascades"
-# A row event with one of these flags causes no unlogged cascade: either foreign_key_checks is off (0x02), or MySQL logs
-# the cascaded changes (0x10).
+# These flags show that a row event has no cascaded changes that are missing from the binlog. Either foreign_key_checks
+# is off (0x02), or MySQL logs the cascaded changes (0x10).
 _WITHOUT_HIDDEN_CHANGES = 0x02 | 0x10
 
 

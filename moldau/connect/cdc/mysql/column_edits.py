@@ -17,7 +17,8 @@ class Edited(NamedTuple):
     # Maps each renamed column to its new name, and each dropped column to None. All steps apply simultaneously.
     steps: dict[str, str | None]
     cause: str | None  # why the table must be read again, or None
-    retyped: list[str]  # the new names of the captured columns whose type has changed to another kind
+    # The captured columns that now have a different kind of type. They are listed by their new names.
+    retyped: list[str]
 
 
 def edited(before: KnownTable, edits: Sequence[ColumnEdit], is_captured: Callable[[str], bool]) -> Edited:

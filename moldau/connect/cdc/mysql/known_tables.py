@@ -27,7 +27,7 @@ class KnownTable(msgspec.Struct, frozen=True, omit_defaults=True):
     is_exact: bool = True  # if false, `columns` comes from earlier records, and may not match the table
     is_gone: bool = False
     dropped: tuple[str, ...] = ()  # the names of dropped columns, in lower case
-    former_key: tuple[str, ...] | None = None  # the last known key, while `key` is None
+    former_key: tuple[str, ...] | None = None  # preserves the previous primary key while the current `key` is unknown
 
     @property
     def last_key(self) -> tuple[str, ...] | None:

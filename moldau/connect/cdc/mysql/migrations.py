@@ -49,7 +49,9 @@ class Context(NamedTuple):
 
     place: str  # FILE:POS
     source: Callable[[TableId], Source]
-    is_unread: Callable[[TableId], bool]  # whether a running snapshot has not started to read the table yet
+    # Returns whether a table is still waiting for its turn in a running snapshot. Such a table need not be queued for
+    # another read.
+    is_unread: Callable[[TableId], bool]
     uses_temporary: bool  # the statement, or an earlier one of its stored procedure, used a temporary table
 
 
@@ -212,8 +214,9 @@ class Migrations:
             if table not in gone and not context.is_unread(table):
                 self._incremental.reread(table, cause)
         for table, old, new in steps:
-            # A snapshot may already have sent the column under its new name, so a sink may have both columns. The sink
-            # merges them only if "+reread" tells it that the table will be read again.
+            # Tell sinks, with the suffix "+reread", whether the table will be read again. A sink may have both the old
+            # and the new column, because a snapshot may already have sent the new name. The sink merges the two columns
+            # only if it sees the suffix.
             is_reread = table in causes and self._incremental.is_queued(table)
             self._settings.history.renamed(table, old, new, context.place + "+reread" * is_reread)
         for table, name in retypes:
@@ -317,7 +320,8 @@ class Migrations:
             return False
         had_rows = self.known.may_have_existed(table) or (effect.replaces and not self.known.lists_all)
         if known is not None and not known.is_gone and not effect.replaces:
-            # The known definition belongs to this new table, because the catalog was read after this statement ran.
+            # No earlier table had this name. The table is known only because the catalog was read after this statement
+            # had created it.
             had_rows = False
         may_exist = effect.is_conditional and known is None and not self.known.lists_all
         if known is None and not (had_rows or may_exist):

@@ -40,7 +40,9 @@ class Fingerprint(msgspec.Struct, frozen=True, omit_defaults=True):
     created_s: int | None = None  # when the offset's binlog file was created
     last: TransactionMark | None = None
     server_uuid: str | None = None  # the UUID of the server that has the offset's file; MySQL only
-    unlogged: str | None = None  # the replication position of a server that does not log replicated changes
+    # Used to detect replicated changes that are missing from the binlog. If the server does not log such changes, this
+    # is its replication position.
+    unlogged: str | None = None
     # A checksum of the offset's position. If a user edits the position, the old fingerprint is ignored.
     place_checksum: int = 0
 

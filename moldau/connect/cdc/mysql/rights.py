@@ -35,7 +35,7 @@ _PLAIN_NAME = re.compile(r"[\w-]+(\\?\.[\w-]+)*")
 class _Readable(msgspec.Struct, omit_defaults=True):
     databases: list[str] = []  # the databases in which all tables are readable
     tables: list[TableId] = []
-    parts: list[tuple[TableId, list[str]]] = []  # tables of which only these columns are readable
+    parts: list[tuple[TableId, list[str]]] = []  # the partly readable tables, each with its readable columns
 
 
 class Rights:

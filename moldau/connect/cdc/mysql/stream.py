@@ -294,8 +294,8 @@ class Stream:
             for table in named:
                 self._migrations.cascades.changed_by_statement(table)
         elif kind == "TEMPORARY" and not settings.captures(statement.effects[0].table):
-            # Ignore a temporary table that does not have a captured table's name. Other DDL makes an incremental
-            # snapshot read its current chunk again. Temporary tables can be so frequent that the snapshot would never
+            # Ignore a temporary table, unless it has the name of a captured table. DDL normally makes an incremental
+            # snapshot read its current chunk again. With frequent temporary tables, the snapshot would then never
             # advance.
             return
         elif kind == "GRANT":  # new privileges may make more foreign keys visible in the catalog
@@ -418,8 +418,8 @@ class Stream:
             for identity in identities:
                 self._incremental.changed(identity)
             return
-        # The settings may filter out this change. If the row were also dropped from the chunk, it would never be sent.
-        # Update the row instead.
+        # Update the row in the snapshot chunk instead of dropping it. The settings may filter out this change, and a
+        # dropped row would then never be sent.
         for at in range(1, len(images), 2) if op == "u" else range(len(images)):
             if op == "u" and identities[at - 1] != identities[at]:
                 self._incremental.changed(identities[at - 1])

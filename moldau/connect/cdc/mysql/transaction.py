@@ -19,7 +19,8 @@ class Transaction:
     start: Place
     gtid: str | None = None
     commit_us: int | None = None
-    # An earlier run has already written everything before this event number and row number.
+    # The point at which to resume inside the transaction: (event number, row number). An earlier run has already
+    # written everything before it.
     written: tuple[int, int] = (0, 0)
     is_begun: bool = False  # false until BEGIN is read; a standalone statement has no BEGIN
     is_xa: bool = False

@@ -58,8 +58,11 @@ class Capture:
         self._writers_before: int | None = None
         self._has_read_chunk = False  # if the last step read a chunk, the next step does not wait for the stream
         self._returned: Position | None = None
-        self._has_ended = False  # whether a one-time run has returned everything that was in the log at its start
-        # Whether a one-time run has queued its last snapshots of tables that must be read again.
+        # True when a one-time run is complete. It has then returned all changes that were in the log when the run
+        # started.
+        self._has_ended = False
+        # A table must be read again if an update may have changed a key without logging the old key. A one-time run
+        # queues these reads only once, at its end, so that it can finish. This flag is set when they are queued.
         self._has_taken_last_reads = False
         self._quiet_commit_due_s = self._refresh_due_s = 0.0
 

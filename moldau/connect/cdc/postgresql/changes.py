@@ -70,7 +70,7 @@ class ChangeDecoder:
         self._streamed: deque[int] = deque(maxlen=_RECENT_TRANSACTIONS)
         self.chunks = PostgresChunks(context, self._streamed)
         self.incremental = IncrementalSnapshot(settings, self.chunks, position)
-        # The tables in which an update may have changed a key without showing the old one.
+        # The tables that must be read again, because an update may have changed a key without logging the old key.
         self.hidden_keys = PacedRereads(_HIDDEN_KEYS, position, settings.reread_interval_ms, self.incremental.is_queued)
         self._messages = MessageEvents(settings)
         self.place = place
@@ -82,18 +82,22 @@ class ChangeDecoder:
         # reopened whenever a catalog change is found.
         self.has_stale_routes = context.connection.info.server_version < _ROUTES_UPDATED_SINCE
         self._tables: dict[int, CapturedTable | None] = {}
-        # The RELATION messages to apply at their table's next change.
+        # The RELATION messages (table definitions) that have not been applied yet, by table oid. Each is applied when
+        # the table's next change arrives.
         self._described: dict[int, pgoutput.Relation] = {}
         self._last_described = 0
         self._generated: dict[int, GeneratedColumns] = {}
-        self._fetched: list[GeneratedColumns] = []  # the fetchers that hold generated values for the current batch
+        # These objects have cached the values of generated columns for the current batch. Their caches are cleared
+        # afterwards.
+        self._fetched: list[GeneratedColumns] = []
         self._deferrable = DeferrableKeys(context)
         self._signal_table: CapturedTable | None = None
         self._previous_commit: int | None = None
         self._origin: tuple[str, int] | None = None
         self._source_parts = (b"", b"", b"")
         self._endings: dict[int, bytes] = {}
-        # The stored position. It is set only while the stream repeats changes that are already in the topics.
+        # After a restart, the stream may repeat changes that are already in the topics. This is the stored position at
+        # which the repetition ends. It is None once the stream has passed that position.
         self._resumed: StreamPlace | None = None
         self._live = StreamPlace(0)
         # An offset written by Debezium lacks the commit LSN of its transaction. The current end of the log serves as an
@@ -356,8 +360,8 @@ class ChangeDecoder:
             partition, self._last_described = self._last_described or oid, 0
             self._prepare(oid, lsn, is_repeated=is_repeated, partition=partition)
         table = self._tables[oid]
-        # A change that is already in the topics is still decoded if transaction metadata must count it, or if a
-        # deferrable key must be tracked.
+        # Skip a change that is already in the topics. There are two exceptions: transaction metadata must count every
+        # change, and a deferrable key must be tracked through every change.
         if table is None or (is_repeated and self._context.transactions is None and not table.has_deferrable_key):
             return []
         tuple_kind = data[TUPLE_KIND_AT]

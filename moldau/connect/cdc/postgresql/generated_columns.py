@@ -54,7 +54,8 @@ class GeneratedColumns:
             self._places.append(at)
         facts = facts._replace(columns={**facts.columns, **dict(zip(self._names, columns, strict=True))})
         self.table = CapturedTable(context, streamed.relation._replace(columns=tuple(described)), facts)
-        # By key; each row has the input columns, then the generated columns.
+        # The rows that were fetched from the table, by key. Each row has the input columns first, and then the
+        # generated columns.
         self._fetched: dict[Key, list[RawRow]] = {}
         self._may_read = True
 

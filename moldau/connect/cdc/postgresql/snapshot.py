@@ -257,9 +257,9 @@ class Snapshot:
             is_filtered = pending.condition is not None or settings.snapshot_select(table.id) is not None
             opening = settings.history.begin(table.events, source, is_new=is_new, is_filtered=is_filtered)
             records += self._context.finished(opening)
-            # For a table without a key, the records so far tell sinks to empty their target tables. Other tables have
-            # no such records. An emptied table is treated as new: after a restart, changes to its unread rows are
-            # skipped.
+            # Treat the table as new if sinks are told to empty their copy of it. That happens only for a table without
+            # a key; for other tables, `records` is empty here. After a restart, changes to the unread rows of a new
+            # table are skipped.
             pending.is_new |= bool(records)
         return records
 

@@ -30,8 +30,8 @@ class JsonSchemaConverter(RegistryConverter):
     """Converts values to and from JSON in Confluent's wire format, described by a JSON Schema."""
 
     kind = "JSON"
-    # The registered schema differs from the record's: it keeps dropped fields, and by default marks no field as
-    # required.
+    # The registered schema does not preserve a record's exact schema. It keeps dropped fields, and by default marks no
+    # field as required.
     keeps_types = False
     limits = FormatLimit.NAN
 

@@ -65,12 +65,13 @@ class Notices:
     """The events to warn the user about. The follower adds entries, and its caller removes reported ones."""
 
     left_out: dict[str, str] = field(default_factory=dict)  # the paths that are not read, each with the reason
-    # By path: True if a line was sent in two parts, and False if a line was sent that may still continue.
+    # The files whose last line was sent before it had a line end. The value is True if the writer has since continued
+    # that line, and False if it still might.
     split_lines: dict[str, bool] = field(default_factory=dict)
     long_lines: list[str] = field(default_factory=list)  # the file of each line that is returned in pieces
-    # Files that are read from their start, although they begin like the file that they replaced.
+    # These files are read from their start, although each has the same first bytes as the file that it replaced.
     reread: list[str] = field(default_factory=list)
-    copied: dict[str, str] = field(default_factory=dict)  # files that are read again, and their earlier paths
+    copied: dict[str, str] = field(default_factory=dict)  # maps each copied file that is read again to its earlier path
     doubtful_copies: list[str] = field(default_factory=list)  # rotated files skipped as copies, maybe wrongly
 
 

@@ -213,8 +213,9 @@ class FileFollower:
             return not wait_ms or tracker.age_ms(now_ms) >= wait_ms
         if idle_ms >= (IDLE_MS if wait_ms is None else wait_ms):
             return True
-        # Read a deleted file's last line early, because it would be lost if the connector stopped. But wait if a new
-        # file has taken the name, because rsync may still deliver the rest of the line in a rotated file.
+        # Normally a deleted file's last line is read without waiting for its line end, because a stop of the connector
+        # would lose it. The exception is a file whose name a new file has taken. In that case rsync may still deliver
+        # the rest of the line in a rotated file.
         is_replaced_log = tracker.key in self._finder.matched and self.generations.checksums is None
         may_be_copied = is_replaced_log and now_ms - tracker.moved_ms < options.copy_wait_ms
         return idle_ms >= _SETTLED_MS and not may_be_copied and self._context.trackers.is_deleted(tracker)

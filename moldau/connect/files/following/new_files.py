@@ -43,7 +43,8 @@ class NewFiles:
         self._context = context
         self._finder = finder
         self._reader = reader
-        self._copies: dict[FileId, int] = {}  # for each copy of a followed file: when it was first seen
+        # When each copy of a followed file was first seen. This tells lasting copies from temporary copies.
+        self._copies: dict[FileId, int] = {}
 
     def continue_in_inode(self, path: str) -> None:
         """Resume reading a file if a position is stored for its inode, and the file's content still matches."""
@@ -177,7 +178,8 @@ class NewFiles:
             self._context.files.close(opened[0])
         if not is_copy:
             return key != path and self.search_context.older_copies.get(stat.id) == stat
-        if key != path and stat.id not in self._copies:  # the rotation search may warn about the copy
+        # Schedule a search for rotated files, which decides whether to warn about this new copy.
+        if key != path and stat.id not in self._copies:
             self._context.searches.retry_at(key, clock.now_ms)
         is_lasting = clock.now_ms - self._copies.setdefault(stat.id, clock.now_ms) >= IDLE_MS
         if key != path and (is_lasting or self._context.options.once):

@@ -33,9 +33,9 @@ class FileScanner:
     """Keeps the set of tracked files up to date with the file system."""
 
     def __init__(self, context: FollowContext, finder: FileFinder, reader: LineReader, losses: Losses) -> None:
-        # The rotated or deleted files that were last checked through their open descriptor instead of a path. Every
-        # scan checks these files, for two reasons: inotify may not report their changes, and another file can reuse the
-        # inode once the descriptor is closed.
+        # The rotated or deleted files that were last checked through an open descriptor instead of a path. Every scan
+        # must check these files, because inotify may not report their changes. Also, another file can reuse the inode
+        # once the descriptor is closed.
         self.detached: set[FileId] = set()
         self._context = context
         self._finder = finder

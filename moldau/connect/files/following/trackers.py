@@ -31,11 +31,13 @@ class TrackedFile:
     # Whether the final search for a copy of this deleted file has been requested.
     was_copy_sought: bool = False
     birth_us: int | None = None
-    # The earliest time at which the file is known to have had its current `generation`.
+    # The file is known to have held its current content (`generation`) since this time.
     began_ms: int = 0
     moved_ms: int = 0  # when it was last renamed or deleted
     long_line: int | None = None  # the start offset of an overlong line that is being returned in pieces
-    searched_head: bytes = b""  # its first bytes when rotated files were last searched for; cleared once it is read
+    # Used to detect a truncation before the file's first read. It holds the file's first bytes as of the last search
+    # for rotated files. Reading the file clears it.
+    searched_head: bytes = b""
     held_line: LineBlock | None = None  # a copy of the last line, while it waits for a newline
 
     @property

@@ -29,10 +29,10 @@ from moldau.connect.files.records.stack_traces import MultilineRule
 
 logger = logging.getLogger("moldau.connect")
 
-# The buffer of one file holds at most this many records of the maximum size. The limit is raised if two lines of the
-# maximum size would not fit.
+# Limits the bytes that are buffered for one file, as a multiple of the maximum record size. The buffer always has room
+# for at least two lines of the maximum size.
 _HELD_RECORDS = 8
-_HELD_FILES = 8  # all files together hold back at most this many times the limit of one file
+_HELD_FILES = 8  # the buffer limit for all files together, as a multiple of the limit for one file
 
 
 class JoinLimits(NamedTuple):
@@ -107,7 +107,9 @@ class RecordJoiner:
     too_long: Callable[[str, bool], None]
 
     def __post_init__(self) -> None:
-        self._long_lines: dict[tuple[str, str | None], object] = {}  # ids of unfinished lines, by key and stream
+        # The id of each overlong line that is not finished yet, by log and stream. The line's later pieces get the same
+        # id.
+        self._long_lines: dict[tuple[str, str | None], object] = {}
         self._multiline_bytes = max(self.limits.line_bytes, self.limits.record_bytes)
         self._files: dict[str, _File] = {}  # the files with lines held back, by key
         self._size = 0

@@ -28,7 +28,8 @@ from moldau.core.base.log_limiter import LogLimiter
 logger = logging.getLogger("moldau.connect")
 
 _CACHED_FILES = 16_384
-_GROWTH = 1024  # an upper bound for a value's size divided by its line's length
+# A value is at most this many times as large as its line. The values of short lines therefore need no size check.
+_GROWTH = 1024
 _encode = msgspec.json.Encoder().encode
 
 

@@ -34,11 +34,15 @@ class Losses:
         self._context = context
         self._wait_ms = 0 if context.options.once else context.options.copy_wait_ms
         self._replacements = Replacements(context.files, context.generations, self._wait_ms)
-        self._unreported: dict[str, str] = {}  # by log path: the id of missing content whose copy may still appear
+        # Losses that are not reported yet, because a copy of the missing file may still appear. This maps a log's path
+        # to the id of the missing content.
+        self._unreported: dict[str, str] = {}
         # By log path: the last line of an overwritten file, kept while the search for a copy continues.
         self._last_lines: dict[str, LineBlock] = {}
         self._rescued: list[LineBlock] = []
-        self._doubted: dict[str, tuple[int, int]] = {}  # by log path: the size and time of the last reported copy
+        # Prevents repeated warnings about the same copy. It maps a log's path to the size and time of the copy that was
+        # reported last.
+        self._doubted: dict[str, tuple[int, int]] = {}
 
     def take_rescued(self) -> list[LineBlock]:
         """Return and clear the last lines saved from overwritten files. Send them before the new content."""

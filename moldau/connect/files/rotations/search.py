@@ -43,7 +43,9 @@ class RotationSearch:
         self.log = SearchedLog(context, listings, key, since_ms)
         self.files = ExaminedFiles(self.log)
         self.skipped: list[str] = []  # recent files that may be rotated files of this log, but are not read
-        self.current_head = b""  # the first bytes of the current file before the search, if none of it was read
+        # The first bytes of the log's current file, saved before the search to detect a later truncation. They are
+        # saved only if the file has not been read yet.
+        self.current_head = b""
         self._context = context
         self._locator = GenerationLocator(self.log, self.files)
         self._unread = UnreadRotations(self.log, self.files, self._locator)
@@ -214,7 +216,7 @@ def was_copied_and_rewritten(
         return False
     if not _is_unchanged(context.files, tracker):
         return False
-    # If little was read, it may be only a header, which the log repeats after each truncation.
+    # If only a few bytes were read, they may be just a header that the log repeats after each truncation.
     may_be_header = is_first_scan and position.end <= HEAD_BYTES
     is_wide = (is_complete or may_be_header) and not listings.is_rotated_nearby(tracker.key)
     near, name = listings.around(tracker.key, wide=False), os.path.basename(tracker.key)

@@ -31,7 +31,8 @@ class SearchSchedule:
         self._retry_ms: dict[str, int] = {}
         self._layouts: dict[str, Layout] = {}  # search results that a second search has yet to confirm
         self._late_copies: dict[str, _LateCopy] = {}
-        # The time until which reading is postponed, for each log whose files moved during the last search.
+        # Reading a log is postponed if its files moved during the last search. This maps each such log to the end of
+        # the delay.
         self._unsettled: dict[str, int] = {}
 
     def note_settled(self, key: str) -> None:

@@ -33,8 +33,8 @@ class SearchContext:
     generations: FileGenerations
     trackers: TrackedFiles
     track: Callable[[str, FileId, str, str | None], None]
-    # Returns the log whose rotated files are moved to another folder. Its argument is that folder joined with the log's
-    # file name, such as old/app.log.
+    # Finds the log that rotates its files into a given folder. For example, it maps old/app.log to app.log if the
+    # rotated files of app.log are moved to old/.
     owner_of: Callable[[str], str | None]
     left_out: dict[str, str]
     finished_gzips: dict[str, FileStat] = field(default_factory=dict)  # fully read gzip files, by generation
@@ -115,7 +115,8 @@ class SearchedLog:
         """
         if not self.may_be_rotation(path):
             return False
-        # If no line of the log was read yet, contents cannot be compared. Assume that a subfolder is its olddir.
+        # If no line of the log was read yet, contents cannot be compared. Assume that a subfolder holds the log's
+        # rotated files, as with logrotate's `olddir`.
         is_likely |= not self.generations and self._is_in_subfolder(path)
         is_unclaimed = is_likely and self.path_beside(path) not in self.context.generations.by_key
         if is_unclaimed and not self.listings.has_rotations(self.key):

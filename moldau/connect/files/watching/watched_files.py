@@ -48,7 +48,9 @@ class WatchedFiles(OsLogFiles):
         self._links: dict[str, set[str]] = {}  # the symbolic links that point to each target
         self._visited: set[str] = set()  # the folders that the current scan has visited
         self._changes: Changes | None = None
-        self._toward: dict[str, set[str]] = {}  # by folder: the entries that have changed or contain a changed path
+        # Lets a scan visit only the changed paths. It maps each folder to the entries that have changed or that contain
+        # a changed path.
+        self._toward: dict[str, set[str]] = {}
 
     def begin(self) -> None:
         """Create the inotify instance, so that the next full scan adds watches. On failure, set `gap`."""

@@ -91,10 +91,14 @@ class Snapshot:
         self._rows = self._all_rows()
         self._next: _Row | None = None
         self._previous: CapturedTable | None = None
-        self._opened: deque[CapturedTable] = deque()  # tables whose read has begun, and that have no record yet
+        # The tables that have been opened for reading but have not produced a record yet. `_begin_tables` records the
+        # start of their snapshots.
+        self._opened: deque[CapturedTable] = deque()
         self._watch = LockWatch(settings, self._connection)
         self.is_done = False
-        self.needs_new_view = False  # a new Snapshot must continue from `progress`
+        # True if this snapshot has given up its transaction. The caller must then create a new Snapshot that continues
+        # from `progress`.
+        self.needs_new_view = False
 
     def close(self) -> None:
         self._watch.close()

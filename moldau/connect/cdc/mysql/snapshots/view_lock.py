@@ -90,8 +90,8 @@ def _block_writers(locker: Connection, tables: Sequence[TableId]) -> bool:
         return True
     denial = None
     try:
-        # First check that each table can be locked by itself; each LOCK TABLES releases the previous lock. Without this
-        # check, the request for all tables could hold some of them while it waits for a busy table.
+        # First check that no table is busy, by locking one table at a time. (Each LOCK TABLES releases the previous
+        # lock.) Otherwise the request for all tables could block writes to some tables while it waits for a busy table.
         locks = [f"{quoted(*table)} READ" for table in tables]
         if all(_lock(locker, f"LOCK TABLES {listed}") for listed in dict.fromkeys([*locks, ", ".join(locks)])):
             return True

@@ -76,7 +76,9 @@ class Hidden(NamedTuple):
 class Altered:
     table: TableId
     columns: list[ColumnEdit] = field(default_factory=list)
-    cause: str | None = None  # the first clause that may have changed rows, apart from the edits in `columns`
+    # The reason why the statement may have changed existing rows, such as the first clause that can do so. The edits in
+    # `columns` do not count here.
+    cause: str | None = None
     drops_constraint: bool = False
 
 

@@ -131,7 +131,8 @@ class TableState(msgspec.Struct, array_like=True, frozen=True):
     shape: Shape
     storage: dict[int, Storage]  # by the oid of the table itself, or of each leaf partition
     memberships: list[str]  # an identifier for each way in which the table belongs to the publication
-    # For each enum label that the selected columns use: the transaction that created or last renamed the label.
+    # Used to detect renamed enum labels in the selected columns. It maps each label to the transaction that created or
+    # last renamed it.
     labels: dict[int, int]
     expressions: dict[int, int] = {}  # for each virtual generated column: the oid of its expression
 

@@ -95,7 +95,8 @@ class _Entry(msgspec.Struct, omit_defaults=True):
     partitions: list[int] = []  # partitions that have produced records, but are not in `state` yet
     truncates: list[int] = []  # the transaction ids of streamed TRUNCATEs
     generated: list[str] = []  # the generated columns that were in a snapshot, but are missing from the stream
-    # If true, the existing rows need no further snapshot. The next catalog state is stored without a comparison.
+    # True if the table's existing rows need no further snapshot. The next catalog state is then stored without being
+    # checked for migrations.
     is_covered: bool = False
     is_gone: bool = False  # the table is no longer captured, but sinks may still have its rows
 
@@ -134,7 +135,8 @@ class TableWatch:
         self._is_look_whole = True
         self._is_abridged = False
         self._names: dict[int, TableId] | None = None
-        # For each new partition: the last transaction in which the stream sent a RELATION message for it.
+        # Used to detect a partition that is created and truncated in one transaction. It maps each new partition to the
+        # transaction of its last RELATION message.
         self._described: dict[int, int] = {}
         self._is_outdated = False
         self.is_active = settings.snapshot_mode != "initial_only" and not settings.previewing
@@ -590,7 +592,9 @@ class TableWatch:
             names = dict(layout.columns)
             moved = {old: names.get(n) for n, old in previous.columns if n != UNKNOWN and names.get(n) != old}
             require_current_names(settings, table, moved, [names[number] for number in layout.key])
-        same_numbers = layout if previous.oid == layout.oid else previous  # a key column may have been renamed
+        # If this is still the same table, look up the old key's columns under their current names. A key column may
+        # have been renamed.
+        same_numbers = layout if previous.oid == layout.oid else previous
         old_key = {name for number, name in same_numbers.columns if number in previous.key}
         new_key = {name for number, name in layout.columns if number in layout.key}
         require_no_hidden_key(settings, table, sorted(new_key - old_key))

@@ -33,7 +33,8 @@ class Identities:
         self._connection = connection
         self._settings = settings
         self._runner = SetupRunner(connection, settings)
-        # The oids of the tables for which FULL has failed. They are not retried, because each attempt locks the table.
+        # The oids of the tables for which setting REPLICA IDENTITY FULL has failed. They are not retried, because each
+        # attempt locks the table.
         self._impossible: set[int] = set()
 
     def differs(self, table: Table, kind: str, index: str | None) -> bool:
@@ -54,7 +55,7 @@ class Identities:
         """
         identity = f"USING INDEX {sql.Identifier(index).as_string(self._connection)}" if index else kind
         statement = f"ALTER TABLE {table.quoted} REPLICA IDENTITY {identity};"
-        # This flag keeps Moldau's event trigger from changing DEFAULT back to FULL.
+        # This flag keeps Moldau's event trigger from changing a replica identity of DEFAULT back to FULL.
         self._connection.execute("SET moldau.is_connector = on")
         try:
             steps = self._runner.run_exclusive(statement, trial=self._trial(table))

@@ -22,9 +22,9 @@ logger = logging.getLogger("moldau.connect")
 
 _IS_ENABLED = "SELECT evtenabled <> 'D' FROM pg_event_trigger WHERE evtname = 'moldau_replica_identity'"
 _DROP = "DROP FUNCTION moldau_capture.set_identities() CASCADE; DROP SCHEMA moldau_capture;"
-# For security, the function runs with the rights of the user who issued the DDL, and lives in a new schema that nobody
-# else owns. It skips tables that have generated columns or are listed in another publication, because FULL could make
-# them reject writes.
+# The SQL that creates the event trigger and its function. For security, the function runs with the rights of the user
+# who issued the DDL. It also lives in a new schema that nobody else owns. The function skips tables that have generated
+# columns or are listed in another publication. REPLICA IDENTITY FULL could make such tables reject writes.
 _CREATE = f"""CREATE SCHEMA moldau_capture;
 CREATE FUNCTION moldau_capture.set_identities() RETURNS event_trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$

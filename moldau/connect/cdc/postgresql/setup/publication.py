@@ -102,7 +102,8 @@ class Publication:
         [row] = connection.execute(_SERVER).fetchall()
         self._wal_level, self._slots, self._senders, self._is_superuser, self._user, self._replicates = row
         self._known: set[TableId] | None = None  # the tables that were published after the last `prepare`
-        self.has_all_tables = False  # also true if the last `prepare` has just replaced FOR ALL TABLES
+        # Whether the publication was FOR ALL TABLES at the start or at the end of the last `prepare`.
+        self.has_all_tables = False
         if self._version < _OLDEST_SERVER:
             raise ConfigError("change data capture needs PostgreSQL 13 or later")
 
