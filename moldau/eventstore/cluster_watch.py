@@ -21,7 +21,8 @@ from moldau.eventstore.parts import StoreParts
 from moldau.worker.failures import reported_error
 
 CHECK_EVERY_S = 1.0
-# A number of checks instead of a duration, so that a blocked event loop does not look like an outage.
+# An outage is reported after this many checks without a response. Checks are counted instead of seconds, so that a
+# blocked event loop does not look like an outage.
 TOLERATED_CHECKS = 5
 
 logger = logging.getLogger("moldau.eventstore")

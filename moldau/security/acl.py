@@ -243,7 +243,8 @@ class Authorizer:
 
     def is_super_user(self, principal: str, groups: frozenset[str] = NO_GROUPS) -> bool:
         users = self.super_users
-        # As in Kafka, `User:*` in super.users is not a wildcard. In a tenant's list of administrators, it is one.
+        # In super.users, `User:*` is not a wildcard, as in Kafka. In a tenant's list of administrators, it matches
+        # every user.
         return (
             principal in users
             or not users.isdisjoint(groups)

@@ -20,7 +20,7 @@ class CoordinatorTimers(Generic[K]):
 
     def __init__(self) -> None:
         self._deadlines: dict[K, int] = {}
-        # The deadline of each key's valid heap entry; its other entries are stale.
+        # A key can have stale entries in the heap. This dict identifies the valid entry by its deadline.
         self._entries: dict[K, int] = {}
         self._heap: list[tuple[int, int, K]] = []
         self._count = 0

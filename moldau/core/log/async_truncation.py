@@ -38,7 +38,8 @@ from moldau.core.log.segments.log_segment import LogSegment
 logger = logging.getLogger(__name__)
 
 LONG_BYTES = 8 * MIB  # freeing or syncing more bytes takes milliseconds, so a thread does it
-REPLAY_BYTES_MAX = 128 * KIB  # a longer scan (which may exceed 2,000 batches) is spread over several loop turns
+# A scan of more bytes than this is spread over several loop iterations, because it may cover over 2,000 batches.
+REPLAY_BYTES_MAX = 128 * KIB
 
 # The limits of the scan per loop turn.
 SLICE_BATCHES = 500

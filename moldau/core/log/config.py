@@ -23,7 +23,7 @@ from moldau.core.base.sync_method import SETTING as SYNC_METHOD
 SYNCED = "synced"
 PAGE_CACHE = "page-cache"
 
-AS_TOTAL_RETENTION = -2  # if local.retention.* has this value, retention.* applies
+AS_TOTAL_RETENTION = -2  # setting local.retention.* to this value means "use retention.*"
 RESTORE_ID = "moldau.remote.restore.topic.id"
 RESTORE_EPOCH = "moldau.remote.restore.leader.epoch"
 KEY_VERSION = "key-version"

@@ -122,7 +122,8 @@ class ReplicaState:
 
     replicated_offset: int = LONG_MAX  # the offset that all in-sync replicas have reached; LONG_MAX without followers
     under_replicated: bool = False  # an assigned replica is out of sync: compaction keeps tombstones and markers
-    # The high watermark as of the last change between leader and follower, or from the checkpoint.
+    # Preserves the high watermark when the replica changes between leader and follower. At startup, the value comes
+    # from the checkpoint.
     last_watermark: int = 0
     recovered_end: int = -1  # the end offset after crash recovery; later records may have been lost
     min_truncation_offset: int = LONG_MAX  # the lowest end offset since `reset_truncation`

@@ -189,7 +189,9 @@ class RetentionChecker:
         self._logs = logs
         self._call_soon = call_soon
         self._todo: list[PartitionLog] = []
-        self._held: dict[PartitionLog, int] = {}  # the segments that a future timestamp protects, by log
+        # Used to warn about segments that cannot expire because they have a future timestamp. It maps each log to the
+        # base offset of such a segment.
+        self._held: dict[PartitionLog, int] = {}
         self._held_before: dict[PartitionLog, int] = {}  # `_held` of the last check, to avoid repeated warnings
 
     def begin(self, now_ms: int) -> None:

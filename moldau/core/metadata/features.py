@@ -23,8 +23,10 @@ GROUP_VERSION = "group.version"  # 1: consumer groups of KIP-848
 SHARE_VERSION = "share.version"  # 1: share groups of KIP-932
 TRANSACTION_VERSION = "transaction.version"
 ELIGIBLE_REPLICAS_VERSION = "eligible.leader.replicas.version"  # 1: KIP-966
-LOG_ENDS_VERSION = "moldau.log.ends.version"  # never finalized; marks brokers that report their log end offsets
-REMOTE_STORAGE_VERSION = "moldau.remote.storage.version"  # never finalized; marks brokers with tiered storage
+# A broker advertises this feature if it reports its log end offsets. The feature is never finalized.
+LOG_ENDS_VERSION = "moldau.log.ends.version"
+# A broker advertises this feature if it has tiered storage. The feature is never finalized.
+REMOTE_STORAGE_VERSION = "moldau.remote.storage.version"
 
 # The level of metadata.version 4.3-IV0. All records are written in this format.
 METADATA_LEVEL = 30

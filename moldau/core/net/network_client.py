@@ -28,8 +28,9 @@ log = logging.getLogger("moldau.links")
 
 CONNECT_TIMEOUT_S = 10
 NONCE_BYTES = 24
-IDLE_MS = 600_000  # an unused connection is closed after at least this long, and at most twice as long
-RENEW_AT = 0.85  # fraction of a SASL session's lifetime after which the connection is replaced
+# An unused connection is closed after this time. The closing may be delayed by up to the same time again.
+IDLE_MS = 600_000
+RENEW_AT = 0.85  # A connection is replaced once this fraction of its SASL session's lifetime has passed.
 SCRAM_HINT = (
     ". If the other node was down when the user was created or changed, it does not know the new login yet. Restart "
     "this node with its earlier login until the other node has caught up"

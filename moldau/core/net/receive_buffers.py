@@ -21,11 +21,15 @@ from moldau.core.base.options import KIB, MIB
 
 SIZE = struct.Struct(">i")
 SHARED_BYTES = 256 * KIB
-SCARCE_BYTES = 4 * KIB  # read size while the budget is exceeded, and at the start of a frame that is probably large
+# A reduced size for socket reads. It is used while the memory budget is exceeded. It is also used for the first read of
+# a frame that is probably large.
+SCARCE_BYTES = 4 * KIB
 POOLED_BYTES = MIB + 16 * KIB  # fits a Produce request with one batch of librdkafka's default size
 POOLED_MAX = 8
 FIRST_BYTES = 4 * KIB
-FAIR_BYTES = 256 * KIB  # While other connections wait for memory, a frame must grow by this much in each stall timeout.
+# Keeps slow senders from holding memory that other connections wait for. A frame then counts as stalled if fewer than
+# this many bytes arrive within the stall timeout.
+FAIR_BYTES = 256 * KIB
 GROWTH = 4
 
 Retry = Callable[[], bool]
@@ -138,7 +142,8 @@ class PartialFrame:
         self._pool = pool
         self.filled = len(start)
         self._needed = SIZE.size
-        self._seen = -1  # bytes received at `_seen_ms`
+        # Used to detect a stalled sender. It is the number of bytes that had arrived at the time `_seen_ms`.
+        self._seen = -1
         self._seen_ms = 0
         capacity = FIRST_BYTES
         if self.filled > capacity:

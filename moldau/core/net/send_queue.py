@@ -99,8 +99,9 @@ class SendQueue:
         self.waiting: deque[Chunk] = deque()  # unsent chunks; read-only for callers
         self._sent = 0  # bytes of the first chunk that are already sent
         self._waits_for = ""  # "", "socket", "disk" or "closed"
-        self._warm_until = 0  # how far the first waiting slice is known to be in the page cache
-        self._duplicate: socket.socket | None = None  # for the loop to watch, and for `send` with flags
+        self._warm_until = 0  # The first file slice in the queue is known to be in the page cache up to this position.
+        # A duplicate of the socket. The event loop watches it, and it is used for `send` calls with flags.
+        self._duplicate: socket.socket | None = None
         self.waiting_bytes = 0  # the queued bytes that are in memory, so not counting file slices
 
     @property

@@ -32,7 +32,9 @@ CLIENT_DISCONNECTED = "the client disconnected"
 PORTIONS_MAX = 16  # reads per loop turn; a peer may send tiny records that are costly to process
 RECEIVE_THRESHOLD_BYTES = 64 * KIB
 BULK_BYTES = 4 * KIB  # a read of this size suggests that more of the request follows
-POLL_SECONDS = 1.0  # the poll interval while SO_RCVLOWAT is raised, so that slow senders do not look idle
+# While SO_RCVLOWAT is raised, small amounts of data do not wake the event loop. The socket is then polled at this
+# interval, so that slow senders do not look idle.
+POLL_SECONDS = 1.0
 UNSENT_PIECES_MAX = 100  # limit on alerts queued for a peer that does not read
 
 # OpenSSL's reasons for input that is not TLS.

@@ -30,7 +30,8 @@ class Layout:
         self.racks = {id: broker.rack for id, broker in self.brokers.items()}
         self.replicas = [list(partition.replicas) for partition in partitions]
         self.reasons: dict[int, tuple[Goal, str]] = {}  # the goal and reason of each partition's first change
-        # The (giver, taker) of each partition's first change.
+        # The source broker and the target broker of each partition's first change. They show whether the reason in
+        # `reasons` still applies after later changes.
         self._first_changes: dict[int, tuple[int | None, int | None]] = {}
         self.changes = 0
         self.held: dict[int, set[int]] = {id: set() for id in self.brokers}

@@ -18,13 +18,15 @@ from moldau.core.base.quantities import size_text
 from moldau.core.placement.layout import Layout
 from moldau.core.placement.model import Goal, Mobility
 
-TRAFFIC_SECONDS = 10  # a traffic difference is ignored if it amounts to less than `min_bytes` in this time
+# Small differences in traffic are ignored. A difference must add up to at least `min_bytes` within this many seconds.
+TRAFFIC_SECONDS = 10
 # The search gives up after examining too many replicas that cannot move. FAILURES_MAX is the limit for one measure,
 # such as bytes. FAILURES_PER_SWEEP is the limit for one pass over all pairs of brokers. Each pair gets at least
 # FAILURES_PER_PAIR attempts.
 FAILURES_MAX, FAILURES_PER_SWEEP, FAILURES_PER_PAIR = 150_000, 200_000, 16
 SWAP_PARTNERS = 4  # how many replicas are tried in a swap with one replica
-MIN_WEIGHT = 0.05  # replicas with less than this fraction of the mean load of their broker's replicas are not moved
+# Very light replicas are not moved. A replica needs at least this fraction of the mean replica load on its broker.
+MIN_WEIGHT = 0.05
 MIN_GAIN = 0.1  # a move must improve the balance by at least this fraction of the moved weight
 
 Candidate = tuple[int, int, int]  # a partition's weight, negated size, and number

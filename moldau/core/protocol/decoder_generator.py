@@ -434,8 +434,9 @@ class DecoderSource:
                 self._write(f"if {count} > 127:")
                 self._write(f"    {self.again}")
         elif self.views or not self.hands_over:
-            # The fast decoder omits this check for a flexible request without records. There the count is small, and
-            # the buffer ends where the request ends. A false count therefore soon causes an error anyway.
+            # Check that the items can fit into the remaining bytes. The fast decoder omits this check for a flexible
+            # request without records. In such a request, the count is small and the buffer ends with the request. A
+            # false count therefore soon causes an error anyway.
             self._refuse(f"{need} > end - p + {least}", f"{field.name} has more items than bytes")
         if self.counted:
             self._write(f"left -= {count}")

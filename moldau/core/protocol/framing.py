@@ -21,7 +21,8 @@ from moldau.core.protocol.primitives import SHORT_LIMIT, Buffer, skip_tags
 SIZE = struct.Struct(">i")
 HEAD = struct.Struct(">hhi")  # api key, api version, correlation id
 
-_NULL_LENGTH = 1 << 15  # an unsigned length from this value on is negative as an int16, and means null
+# Lengths are read as unsigned. A length of at least this value is really a negative int16, which means null.
+_NULL_LENGTH = 1 << 15
 _RESPONSE = struct.Struct(">ii")
 _FLEXIBLE_RESPONSE = struct.Struct(">iix")
 _TEXT = text_readers()
@@ -61,7 +62,8 @@ class HeaderReader:
 
     def __init__(self) -> None:
         self.client_id: str | None = None
-        # The last header of each form (classic, flexible), as (unpack function, expected bytes, header size).
+        # Caches the last classic header and the last flexible header. Each entry is (unpack function, expected bytes,
+        # header size).
         self._known: list[tuple[Callable[..., tuple[bytes]], bytes | None, int]] = [(_NOTHING, None, 0)] * 2
 
     def body_start(self, buffer: Buffer, start: int, end: int, flexible: bool) -> int:

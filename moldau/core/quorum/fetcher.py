@@ -69,7 +69,8 @@ class QuorumFetcher:
         self._anchor: CommittedBatch | None = None  # the batch being fetched for comparison with the leader's log
         self._sent_ms = LONG_AGO_MS  # when the last request was sent
         self._watermark = -1  # the leader's high watermark in the last response
-        self.up_to_date_ms = LONG_AGO_MS  # this replica has everything that the leader had committed at this time
+        # When this replica was last up to date. It has every record that the leader had committed by then.
+        self.up_to_date_ms = LONG_AGO_MS
 
     def role_changed(self) -> None:
         """Reset after a change of role, epoch or leader."""
@@ -233,7 +234,8 @@ class QuorumFetcher:
                 self._join_problem = response.error_message or ErrorCode(response.error_code).name
                 log.info("not a voter yet: %s", self._join_problem)
             return True
-        if isinstance(response, UpdateRaftVoterResponse):  # a change of leader is noticed by the next fetch
+        # Ignore the leader that this response names, because the next fetch notices a change of leader.
+        if isinstance(response, UpdateRaftVoterResponse):
             self._introduced = response.error_code in (ErrorCode.NONE, ErrorCode.UNSUPPORTED_VERSION)
             if response.error_code == ErrorCode.REQUEST_TIMED_OUT:  # the leader is busy with another change
                 self._update_due_ms = now_ms + RETRY_MS

@@ -91,7 +91,7 @@ class RaftActions:
     """The I/O that the caller of `Raft` must perform, in the order of the fields."""
 
     election: ElectionState | None = None
-    # Append a LeaderChange batch; these are the voters that voted for this leader.
+    # If set, the caller must append a LeaderChange batch. The value lists the voters that voted for this leader.
     opening: tuple[int, ...] | None = None
     high_watermark: int | None = None
     moved: bool = False  # the role, epoch or leader changed
@@ -124,8 +124,8 @@ class Raft:
         self.endpoints = endpoints  # where this node's controller listens
         self.leader_endpoints: tuple[VoterEndpoint, ...] = ()
         self.progress: LeaderState | None = None  # set while this replica leads
-        # If the log is empty, the first election waits this long for all voters. A majority may have lost their disks,
-        # and a missing voter may have the only copy of the metadata.
+        # A replica with an empty log waits this long for all voters before its first election. The reason is that a
+        # majority may have lost their disks. A missing voter may then have the only copy of the metadata.
         self.first_wait_ms = 0
         self._first_wait_ends_ms = NEVER_MS
         self._log_end = log_end
@@ -375,7 +375,9 @@ class Raft:
             return
         (self._granted if granted else self._rejected).add(sent.to.key.id)
         if not granted:
-            self._first_wait_ends_ms = NEVER_MS  # restart the wait: that voter may have the metadata
+            # Restart the wait before the first election. The voter that said no may have metadata that this replica
+            # lacks.
+            self._first_wait_ends_ms = NEVER_MS
         if self.voters.is_majority(self._granted):
             if self.role is RaftRole.CANDIDATE:
                 self._become_leader(now_ms)

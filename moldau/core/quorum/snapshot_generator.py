@@ -14,8 +14,9 @@ from moldau.core.quorum.voters import VoterSet
 
 log = logging.getLogger("moldau.quorum")
 
-# A snapshot is taken at startup if the replayed log exceeds both this size and twice the size of the newest snapshot.
-# Every start appends a record per partition, so without snapshots each start would be slower than the last.
+# A snapshot is taken at startup if the replayed log is large. The log must exceed this size, and also twice the size of
+# the newest snapshot. Every start appends a record per partition, so without snapshots each start would be slower than
+# the last.
 REPLAY_BYTES = 256 * KIB
 
 

@@ -28,7 +28,7 @@ from moldau.core.quorum.voters import DYNAMIC_VOTERS, ReplicaKey, Voter, VoterSe
 FEATURE = "kraft.version"
 NO_DIRECTORY_ID = bytes(16)
 
-# A new voter must have caught up once, and fetched within this time.
+# A replica can become a voter only if it has fetched within this time. It must also have caught up at least once.
 CAUGHT_UP_MS = 3_600_000
 
 
@@ -45,7 +45,9 @@ class VoterChangeHandler:
     def __init__(self, quorum: QuorumReplica) -> None:
         self._quorum = quorum
         self._change: _PendingVoterChange | None = None
-        self._updates: VoterSet | None = None  # the static voters with their UpdateRaftVoter data
+        # Static voters report their directory ids and endpoints with UpdateRaftVoter. The reports are kept here,
+        # because static voters are not stored in the log.
+        self._updates: VoterSet | None = None
         self.kinds: dict[type[Any], Callable[[Any, str], Any]] = {
             AddRaftVoterRequest: self._add,
             RemoveRaftVoterRequest: self._remove,

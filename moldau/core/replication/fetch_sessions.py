@@ -22,13 +22,18 @@ FULL_EPOCH = 0  # a full fetch that asks for a new session
 FINAL_EPOCH = -1  # a fetch without a session; it also closes the session that it names
 EPOCH_MAX = 0x7FFF_FFFF
 
-INVALIDATED_EPOCH = -2  # a broker epoch that no follower sends
+# Stored as a session's follower epoch, to make the next request process all fetch offsets again. No follower sends this
+# value.
+INVALIDATED_EPOCH = -2
 
-EVICTION_MS = 120_000  # a session may be evicted if it is unused for this long, or is small and at least this old
+# A session may be evicted once it has been unused for this long. A small session may also be evicted once it is this
+# old.
+EVICTION_MS = 120_000
 SESSION_BYTES = 1024  # the approximate memory per session
 PARTITION_BYTES = 800  # the approximate memory per partition, without its topic's name or id
 
-SessionKey = tuple[str | bytes, int]  # topic name, or its id in sessions of version 13 and later; partition
+# A (topic, partition) pair. From Fetch version 13 on, the topic is given by its id instead of its name.
+SessionKey = tuple[str | bytes, int]
 RequestedPartition = tuple[str, bytes, FetchPartition]  # topic name, topic id (only one is set), request
 
 
@@ -97,7 +102,8 @@ class FetchSession:
     tenant: str = ""  # the tenant whose share of the cache the session uses, if any
     follower: int = -1  # the follower's broker id, or -1 for a consumer
     follower_epoch: int = -1  # the broker epoch in its last request
-    alone: int = 0  # how many responses in a row waited in vain for more records
+    # A response may be delayed to collect more records. This counts the delays in a row that brought none.
+    alone: int = 0
     epoch: int = 1  # the epoch that the next request must have
     evictable: bool = False
     timer_due_ms: int = 0  # when its timer fires; 0 if there is none

@@ -22,7 +22,8 @@ from moldau.core.replication.fetch_sessions import FetchSessionCache
 from moldau.core.replication.isr.isr_state import IsrState
 from moldau.core.replication.replica import LocalReplica
 
-# Must exceed 1 s: an idle follower's latest confirmation can be twice as old as a fetch's maximum wait.
+# The shortest lease. It must exceed 1 s, or it could expire while the followers are idle. An idle follower's latest
+# confirmation can be as old as two fetch waits.
 DURATION_MIN_MS = 1500
 
 

@@ -375,7 +375,9 @@ class Partition(LocalReplica):
         if in_sync is not None and self._isr_support is not None:
             in_sync.on_leader_append(written, self._isr_support.now_ms)
             self._notify(self.follower_waiters)  # followers fetch uncommitted records too
-            if not in_sync.complete:  # with all replicas in sync, only a fetch can advance the high watermark
+            # If all replicas are in sync, a write alone cannot advance the high watermark. The followers must fetch
+            # first.
+            if not in_sync.complete:
                 self.advance()
         elif not self.synced_only:
             self._advance(written)

@@ -41,7 +41,9 @@ class LocalReplica:
         self.high_watermark = partition_log.start_offset
         self.fetch_waiters: dict[FetchWaiter, None] = {}
         self.in_sync: IsrState | None = None  # set only if this replica is the leader and has followers
-        self.closed = False  # true once the replica is removed, or is replaced because it has become leader or follower
+        # Whether this object is no longer in use. The replica was either removed, or has changed between leader and
+        # follower.
+        self.closed = False
 
     @property
     def last_stable_offset(self) -> int:

@@ -57,7 +57,7 @@ DAMAGED_FOLLOWER_DELAY_MS = 10_000
 # be copied again needlessly.
 CLOCK_SKEW_MS = 5000
 
-# None: this broker does not lead the partition.
+# A partition that this broker leads, or None if this broker is not the leader.
 LedPartition = Partition | None
 
 

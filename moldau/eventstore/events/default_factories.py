@@ -24,8 +24,8 @@ from moldau.eventstore.events.read_back import difference
 from moldau.worker.class_fields import ATOMS, annotation_parts, is_pydantic, resolved_fields
 
 _CONSTANT = (list, dict, set, frozenset, tuple, bytearray, *ATOMS)
-# A factory that uses one of these methods or modules counts as varying, even if two calls return the same value, as
-# they do for `date.today`.
+# These methods and modules reveal a default factory whose result varies. Calling the factory twice is not a sufficient
+# test: `date.today` would return the same value.
 _CLOCK_METHODS = frozenset({"now", "utcnow", "today"})
 _VARYING_MODULES = frozenset({"time", "random", "secrets", "os", "posix", "socket", "_socket", "getpass", "platform"})
 

@@ -21,8 +21,8 @@ from moldau.worker.class_fields import is_pydantic
 
 T = TypeVar("T")
 
-# The nesting levels kept in reserve when writing. Python's recursion limit counts the caller's frames too, and a
-# reader's stack may be deeper than the writer's.
+# A value is written only if it could be nested this many levels deeper. This margin keeps it readable: a reader's stack
+# may be deeper than the writer's, and counts towards Python's recursion limit.
 _SPARE_DEPTH = 200
 _HIDDEN_SECRET = "**********"  # what pydantic writes for a SecretStr
 # Matches the msgspec error messages that are safe to show, because they quote no values.

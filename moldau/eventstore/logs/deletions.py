@@ -89,7 +89,7 @@ class ListScanner:
     def __init__(self, topic: AsyncTopic, partition: int) -> None:
         self._topic = topic
         self._partition = partition
-        # The last scan, as (interruptions, first scanned offset, deleted streams). `interruptions` counts closed
+        # Caches the last scan, as (interruptions, first scanned offset, deleted streams). `interruptions` counts closed
         # connections and leader changes. If that count changes, the log may have lost records, and is scanned again.
         self._known = -1, 0, Deletions({}, 0)
 

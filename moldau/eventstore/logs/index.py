@@ -41,8 +41,8 @@ _KEEP_VERSIONS = f"""
 INSERT OR REPLACE INTO trimmed SELECT ?, stream, partition, max(version) FROM events
 WHERE partition = ? AND offset < ? AND stream NOT GLOB '{RECEIPT_PREFIX}*' GROUP BY stream
 """
-# An SQL index on ids is created only when an id is looked up in a stream with more events than this. Short streams are
-# scanned instead, because that index doubles the time to fill the file.
+# An SQL index on event ids doubles the time to fill the file, so it is created on demand. A lookup by id creates it if
+# the stream has more events than this. Shorter streams are scanned.
 ID_INDEX_THRESHOLD = 1000
 _VERSION_MAX = 2**63 - 1
 

@@ -16,7 +16,8 @@ from moldau.eventstore.logs.index import StreamIndex
 from moldau.eventstore.logs.log import EventPage
 from moldau.eventstore.reading.loss_check import Pages, has_history
 
-# How a reader polls while another client's open transaction blocks it: the pause, and the number of attempts.
+# A reader polls while another client's open transaction blocks it. These are the pause between attempts, and the number
+# of attempts.
 BLOCKED_PAUSE_S = 0.02
 BLOCKED_TRIES = 500
 
@@ -44,7 +45,8 @@ class IndexUpdater:
         self._log = log
         self._index = index
         self._locks = [asyncio.Lock() for _ in range(log.partitions)]
-        # By partition: how many lost connections and leader changes the log had counted at the last `_verify`.
+        # A partition must be verified again after each lost connection or leader change. This holds the count of such
+        # interruptions at each partition's last `_verify`.
         self._verified: dict[int, int] = {}
         self._begun = [0] * log.partitions
         # For each partition, the sequence number and the error of the last finished catch-up. Cancelled catch-ups are

@@ -27,9 +27,11 @@ class LossWatch:
     def __init__(self, topic: AsyncTopic) -> None:
         self.losses = 0
         self._topic = topic
-        # The newest known batch of each partition: its base offset, and either its timestamp or its bytes.
+        # A loss is detected by checking that each partition's newest known batch still exists. This holds the batch's
+        # base offset, and either its timestamp or its bytes.
         self._newest: dict[int, tuple[int, int | bytes]] = {}
-        # For each partition: how many broken connections and leader changes the client had seen at the last check.
+        # A partition must be checked again after each broken connection or leader change. This holds the count of such
+        # interruptions at each partition's last check.
         self._verified: dict[int, int] = {}
         self._checks: dict[int, asyncio.Task[None]] = {}
 

@@ -84,7 +84,8 @@ class Intake:
     def require_unaffected(self, input: Input, source: Source, marker: StoredEvent, deleted: Deleted) -> None:
         """Raise StoreError if the view may have applied an event of a deleted stream."""
         partition, first = marker.partition, deleted.first_offset
-        # An earlier release, which did not record the applied types, may have read the stream.
+        # Earlier releases did not record which types a view had applied. If such a release may have read the stream,
+        # assume that it applied every type that has a handler.
         if first < source.unrecorded.get(partition, 0):
             is_affected = any(map(input.may_handle, deleted.types))
         elif marker.offset < source.began.get(partition, 0) or (
@@ -116,7 +117,8 @@ class Intake:
                 if built is None:
                     is_lost = not self.inputs[topic_id].may_handle(name)
                 else:
-                    # An upcaster may drop events on purpose, or split off a new type that needs no handler.
+                    # Not every skipped event is an error. An upcaster may drop events on purpose, or split off a new
+                    # type that needs no handler.
                     new = built.sources[topic_id]
                     skipped = {decoded for decoded, offsets in new.skipped.get(name, {}).items() if offsets}
                     is_lost = bool(skipped & types.keys() if name in new.applied else skipped - {DROPPED})

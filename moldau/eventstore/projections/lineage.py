@@ -17,16 +17,16 @@ from moldau.core.protocol.event_records import id_in_receipt
 from moldau.eventstore.logs.log import StoredEvent
 from moldau.eventstore.positions import CHECKSUM_LENGTH, Position, id_checksum
 
-# Stored instead of the topic id if a view reads several stores, or has parked events (failed events that were set
-# aside).
+# This placeholder for the topic id keeps earlier releases from running a view that they do not support. Such a view
+# reads several stores, or has parked events (failed events that were set aside).
 EXTENDED = "see-lineage"
 
 # These placeholders are stored instead of a type name if a record was not decoded to any event.
 UNKNOWN = "moldau.unknown"
 DROPPED = "moldau.dropped"  # an upcaster returned no event
 
-# The view remembers a checksum of the write id for this many recent offsets, divided among a store's partitions. The
-# number is small, because each transaction rewrites the whole lineage.
+# For each recent offset, the view remembers a checksum of the write id. This is the number of such offsets over all
+# partitions of a store. It is small, because each transaction rewrites the whole lineage.
 RECENT_OFFSETS = 400
 _RECENT_OFFSETS_MIN = 25  # for each partition
 # The checksum for an unread offset, such as a transaction marker or an event of a deleted stream.

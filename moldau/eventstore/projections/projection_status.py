@@ -136,7 +136,8 @@ class ProjectionStatus:
         position = self._position[self._first_partitions.get(record.topic, 0) if record else 0 :]
         if record is None or record.partition >= len(position):
             return bool(position)
-        # A projection without lag is past the record too. Its offset can be lower only if the topic was recreated.
+        # If the topic was recreated, the projection may never reach the record's offset. So a projection without lag
+        # also counts as past the record.
         return position[record.partition] > record.offset or self.report().lag == 0
 
 

@@ -31,7 +31,7 @@ class Resumer:
 
     def __init__(self, intake: Intake, input: Input) -> None:
         self._intake, self._input, self._log = intake, input, input.store.parts.log
-        # The skipped event types that were already checked, and that the current code does not handle either.
+        # Avoids checking the same skipped events twice. The current code is known to skip these events too.
         self._checked: set[tuple[str, str, int, int]] = set()
 
     async def resume(self, source: Source, checkpoint: Position, *, is_recorded: bool) -> list[Recorded]:

@@ -55,12 +55,14 @@ if TYPE_CHECKING:
 log = logging.getLogger("moldau.eventstore")
 
 EVENTS_PER_TRANSACTION = 1000
-SWITCH_LAG_MAX = 5000  # A build may replace the live version once it is at most this many offsets behind.
+# A newly built version of a view may replace the live version once it lags by at most this many offsets.
+SWITCH_LAG_MAX = 5000
 
 _FIRST_PAUSE_S = 0.5
 _LONGEST_PAUSE_S = 30.0
 _IDLE_CHECK_S = 1.0  # how often to check for replay requests, and whether an idle version is still live
-_SWITCH_READ_S = 5.0  # how long a switch may read events while it locks the live version
+# The switch to a new version locks the live version. While it holds the lock, it may read events for this long.
+_SWITCH_READ_S = 5.0
 
 
 @dataclass

@@ -42,8 +42,11 @@ class PartitionReader:
         self._topic = parts.topic
         self._unreadable = parts.unreadable
         self._log = log
-        self._verified: int | None = None  # the count of broken connections and leader changes at the last `verify`
-        self._deleted: dict[str, Anchor] = {}  # deleted streams whose deletion marker has not been read yet
+        # `verify` must run again after each broken connection or leader change. This is the count of such interruptions
+        # at its last run.
+        self._verified: int | None = None
+        # The events of these streams are hidden, because the streams are deleted later in the log.
+        self._deleted: dict[str, Anchor] = {}
         self._deleted_until = 0
 
     async def verify(self) -> None:

@@ -25,7 +25,8 @@ from moldau.eventstore.states.fold import Fold, fold_stream
 from moldau.eventstore.states.snapshot_log import Restored, Snapshot, SnapshotLog, mark
 from moldau.eventstore.states.snapshots import Snapshots
 
-PAUSE_S = 30.0  # how long lookups are skipped after a failure, and the minimum time between warnings
+# After a failure, snapshot lookups are skipped for this long. It is also the minimum time between warnings.
+PAUSE_S = 30.0
 WAITING_MAX = 1000  # the maximum number of streams that are queued for a snapshot
 CLOSE_WAIT_S = 5.0
 _ENTRY_BYTES = 500

@@ -19,7 +19,7 @@ from moldau.eventstore.events.value_codecs import codec_of
 from moldau.worker.class_fields import ATOMS
 
 MAX_STATES = 10_000
-MAX_STATE_VALUES = 1000  # a long string counts as several values
+MAX_STATE_VALUES = 1000  # A state with more values than this is not cached. A long string counts as several values.
 
 _CHARACTERS_PER_VALUE = 64  # characters that count as one value
 

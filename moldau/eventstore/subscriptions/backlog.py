@@ -86,7 +86,9 @@ class Backlog:
         self._table = backlog_table(run, partition)
         # The parked events that block each stream or process; see `holders`.
         self._holds: dict[str, dict[str, tuple[int, int]]] = {}
-        self._due: dict[tuple[str, str, str], int] = {}  # the first offset to catch up on, by type, stream and process
+        # The skipped events that must now be delivered. This maps (event type, stream, process id) to the first such
+        # offset.
+        self._due: dict[tuple[str, str, str], int] = {}
         self._end = 0
 
     async def load(self, ledger: Ledger, offset: int, *, follows_earlier_release: bool) -> int:

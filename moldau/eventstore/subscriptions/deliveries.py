@@ -27,7 +27,8 @@ from moldau.eventstore.subscriptions.parking import Parked
 
 logger = logging.getLogger("moldau.eventstore")
 
-_COLLECTED_MIN = 16  # a replay may collect at least this many deliveries for each parked event
+# In a replay, the parked events share one buffer for deliveries. Each gets room for at least this many.
+_COLLECTED_MIN = 16
 
 
 class Deliveries:

@@ -22,7 +22,7 @@ class Member(Protocol):
 
 
 class Group(Protocol):
-    poll_s: float  # how often replay requests and timeouts are looked for
+    poll_s: float  # the interval between checks for replay requests and due timeouts
     reset: set[int]  # partitions whose offset was set by hand; `commit` does not remove them from this set
 
     async def join(self, member: Member) -> None: ...

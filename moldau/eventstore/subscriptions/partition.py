@@ -299,9 +299,9 @@ class PartitionWorker:
                     offsets = f"offsets {self._next} to {page.start_offset - 1}"
                     self._deliveries.report_trimmed(f"{offsets} of partition {self.partition}")
                 if reader.offset > known.offset:
-                    # A reader notices data loss only in records that it has read itself. This one started before the
-                    # previous reader's position, so check that the last record read by the previous reader still
-                    # exists.
+                    # A reader notices data loss only in records that it has read itself. The new reader started at an
+                    # earlier offset than the previous reader had reached. So check that the previous reader's last
+                    # record still exists.
                     if is_rereading:
                         await run.basis.require({self.partition: known})
                     run.basis.places[self.partition], is_rereading = Place(reader.offset, reader.anchor), False

@@ -28,7 +28,7 @@ V = TypeVar("V")
 logger = logging.getLogger("moldau.eventstore")
 
 ENTRY_TYPE = "moldau.entry"
-_SPARE_RECORDS = 64  # a load reads about this many records, plus two for each entry
+_SPARE_RECORDS = 64  # Bounds the cost of loading the table. A load reads about two records per entry, plus this many.
 _CONFLICT_TIMEOUT_S = 30.0
 
 

@@ -68,7 +68,8 @@ class TransactionRun:
         self._receipt = receipt_name(writer.parts.log.partition_of(id), id) if id else ""
         self._touched: Mapping[str, TouchedStream] = {}
         self._is_consistent = True  # whether the states that the function saw were all current at one moment
-        self._history = 0  # the number of data losses detected in the log before the function was called
+        # Used to notice a data loss while the function runs. It is the log's count of losses before the call.
+        self._history = 0
 
     async def run(self) -> Committed:
         self._cache.running += 1

@@ -203,7 +203,8 @@ class _Reader:
                 break
             source = self._callers_name(origin, topic)
         chosen = self._of_record(source)
-        # A subject that is named after a record type may be in use in any of the caller's topics.
+        # The copy may use a schema of the caller. A subject that is named after a record type can apply to any of the
+        # caller's topics.
         may_be_own = self._owner(topic) is None and any(not topic_named_by(mine.subject) for mine in _resolved(own))
         if may_be_own and source != topic and _content(chosen) != _content(own):
             raise self._ambiguous([topic, source], "The record is a copy: decode the original instead")

@@ -94,7 +94,8 @@ def validate_claims(
         raise InvalidToken(f"its claim {wanted.subject_claim} is missing, empty or too long")
     if not subject.isprintable():
         raise InvalidToken(f"its claim {wanted.subject_claim} has unprintable characters")
-    # If the token has expired but is within the allowed clock skew, its session ends at the expiry time plus that skew.
+    # An expired token is still accepted within the allowed clock skew. Its session then ends at the expiry time plus
+    # that skew.
     ends_ms = expires_ms if expires_ms > now_ms else expires_ms + wanted.clock_skew_ms
     return ValidatedToken(subject, ends_ms, _tenant(claims, wanted), _groups(claims, wanted), wanted.subject_prefix)
 

@@ -50,8 +50,9 @@ class ShareStateLog(ShardLog, Protocol):
 class _Pruning:
     log: ShareStateLog
     due_ms: int
-    end_offset: int = 0  # the log end offset after the last snapshots
-    # The offset range of the newest committed snapshots; None once the log is pruned.
+    # Used to count the records that were appended since the last snapshots. It is the offset after those snapshots.
+    end_offset: int = 0
+    # The log can be pruned once new snapshots are committed. This holds their offset range until the pruning is done.
     snapshots: tuple[int, int] | None = None
 
 

@@ -125,7 +125,7 @@ class InFlightRecords:
         self.exhausted = 0  # how many records have run out of deliveries
         self.totals: Counter[str] = Counter()  # records that were accepted, redelivered, expired and rejected
         self._runs: list[_Run] = []
-        self._can_join = False  # whether a delivery has ended since the last `_join_finished`
+        self._can_join = False  # Whether `_join_finished` may find ranges to merge. It is set when a delivery ends.
         self._available_from = start_offset  # no earlier offset is AVAILABLE
         for first, last, state, deliveries in stored:
             self._extend(first - 1, AVAILABLE)
@@ -273,8 +273,8 @@ class InFlightRecords:
         portion = max(1, runs[0].unit.size >> (deliveries - suspect_from + 1))
         before_last = _size(takewhile(lambda run: limit <= 2 or run.deliveries != limit - 1, runs))
         if _size(takewhile(lambda run: run.deliveries < suspect_from, runs)) >= portion:
-            # The reduced portion would contain no record that has failed repeatedly. As in Kafka, the reduction then
-            # does not apply.
+            # Small portions serve to isolate records that have failed repeatedly. This portion would contain no such
+            # record, so ignore its size limit, as Kafka does.
             return before_last
         return max(1, min(before_last, portion))
 

@@ -67,7 +67,8 @@ class TransactionCoordinator:
         self._clock = clock
         self._logs: dict[int, TransactionShardLog] = {}
         self._markers = TxnMarkerSender(write, self._ended, self._epoch_of)
-        # Unfinished `add` calls by transactional id, and the `end` calls queued after them.
+        # An `end` call must wait for the unfinished `add` calls of its transactional id. The next two fields count
+        # these `add` calls and queue the `end` calls.
         self._pending_adds: Counter[str] = Counter()
         self._ends_after_adds: dict[str, list[Callable[[], None]]] = {}
         self._runtime = CoordinatorRuntime(

@@ -33,14 +33,15 @@ log = logging.getLogger("moldau.transactions")
 
 Waiter = Pending[Any]
 
-# Ids per step of the expiry check, and the pause between steps, so that it does not block the event loop.
+# The expiry check runs in steps, so that it does not block the event loop. These are the number of ids per step, and
+# the pause between steps.
 IDS_CHECKED_AT_ONCE = 200
 CHECK_PAUSE_MS = 5
 # The maximum record size, which is Kafka's default max.message.bytes. One record lists all partitions of a transaction,
 # so this limits their number.
 RECORD_BYTES_MAX = 1_048_588
 
-# How long to wait before retrying, if an abort needs a new producer id and none could be allocated.
+# An abort may need a new producer id. If no id can be allocated, the abort is retried after this time.
 FRESH_ID_RETRY_MS = 1000
 
 _EXPIRY = ""  # the key of the id expiry timer; no transactional id is empty

@@ -62,7 +62,7 @@ class CleaningParams(NamedTuple):
 
     now_ms: int
     delete_retention_ms: int
-    upto: int  # end of the cleanable range; the batch that ends there is kept even if empty
+    upto: int  # The end offset of the cleanable range. The last batch of the range is kept even if it becomes empty.
     producers: dict[int, LastRecord]
     max_bytes: int  # limit for one decompressed batch
     keeps_deletions: bool = False  # tombstones and markers stay even after their delete horizon
@@ -186,7 +186,7 @@ def without_records(batch: bytes, header: BatchHeader, below: Mapping[bytes, int
         _keep(content, records, gone, pieces)
     if kept == count:
         return CleanedBatch(batch, header[MAX_TIMESTAMP], count, count)
-    if not kept:  # keep the base timestamp, by which the index of event streams recognizes the batch
+    if not kept:  # Keep the base timestamp, because the stream index uses it to recognize the batch.
         return CleanedBatch(empty_batch(header, header[BASE_TIMESTAMP]), header[MAX_TIMESTAMP], 0, count)
     return _rebuilt(header, _RetainedRecords(b"".join(pieces), kept, 0), None)
 

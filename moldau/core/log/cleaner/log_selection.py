@@ -23,7 +23,7 @@ class DirtyRange(NamedTuple):
     """The cleanable range of one log."""
 
     first_dirty: int
-    upto: int  # a segment's base offset
+    upto: int  # the end of the range, which is always a segment's base offset
     clean_bytes: int
     cleanable_bytes: int
     overdue: bool

@@ -31,7 +31,7 @@ from moldau.core.protocol.compression import MAX_DECOMPRESSED
 from moldau.core.protocol.event_records import DELETED_VERSION
 
 INDEX_MEMORY_BYTES = 32 * MIB
-KEY_MEMORY = 160  # bytes per deleted stream in a dict, not counting its key
+KEY_MEMORY = 160  # the estimated bytes of memory to track one deleted stream, without its key
 
 
 def round_for(files: Files, job: CleanerJob, spent: Callable[[int], None]) -> CleanerRound:

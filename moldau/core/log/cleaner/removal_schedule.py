@@ -71,7 +71,7 @@ def prepare_removal(log: PartitionLog, first_dirty: int, marker: int) -> DirtyRa
         return None
     upto = next(segment.base_offset for segment in log.segments if segment.base_offset > marker)
     if log.synced_offset < upto:
-        log.writer.request_sync(log)  # a restart may have cancelled the sync after the roll
+        log.writer.request_sync(log)  # The roll has already requested a sync, but a restart may have cancelled it.
     if log.stream_index is None or not log.stream_index.committed_runs(upto):
         return None
     return DirtyRange(first_dirty, upto, 0, 0, overdue=True)

@@ -120,7 +120,9 @@ class SegmentSwap:
                 new.rename("", self._files)
             except OSError as error:
                 failure = error
-            if new not in log.segments:  # retention dropped the segment meanwhile, but did not see its .swap files
+            # Retention may have dropped the new segment during the swap. Its files still had the suffix .swap then, so
+            # they were not deleted.
+            if new not in log.segments:
                 self._deleter.files(segment_paths(log.directory, new.base_offset), log.config.file_delete_delay_ms)
         if failure is not None:
             # The segment is served under its .swap name until a restart completes the renames.

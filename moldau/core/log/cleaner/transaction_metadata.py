@@ -42,7 +42,8 @@ class CleanedTransactionMetadata:
     def __init__(self, aborted: Iterable[AbortedTransaction]) -> None:
         self._heap = list(aborted)
         heapify(self._heap)
-        self._aborted: dict[int, tuple[AbortedTransaction, bool]] = {}  # by producer id; True once a batch is seen
+        # The aborted transactions by producer id. The flag says whether a batch of the transaction has been seen.
+        self._aborted: dict[int, tuple[AbortedTransaction, bool]] = {}
         self._committed: set[int] = set()
         self._open: dict[int, int] = {}  # first offset by producer id
         self.kept: list[AbortedTransaction] = []

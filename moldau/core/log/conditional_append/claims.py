@@ -39,7 +39,8 @@ _USUAL_START = b"\x06\x16moldau.type"
 _USUAL_REST = re.compile(rb"\x1cmoldau\.version(.)([1-9][0-9]{0,17})\x12moldau\.id(.)(.{1,36})", re.DOTALL).fullmatch
 _TYPE_SIZE_AT = len(_USUAL_START)
 
-Checks = tuple[tuple[bytes, int], ...]  # keys, and the versions that they must have before the batch
+# The preconditions of a batch. Each is a key, and the version that the key must have before the append.
+Checks = tuple[tuple[bytes, int], ...]
 
 
 class VersionClaim(NamedTuple):

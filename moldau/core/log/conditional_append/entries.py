@@ -38,7 +38,7 @@ SearchKey = tuple[bytes, bool, bytes]
 class EntrySource(Protocol):
     """A set of index entries: a memtable, or a sorted file (a run). Reading a run may raise DamagedIndex."""
 
-    keys: int  # the number of keys that are in no older memtable or file
+    keys: int  # How many keys are new here. Keys that an older memtable or file also has are not counted.
 
     def newest(self, name: bytes) -> bytes | None:
         """Return the entry with the highest offset for the hash `name`, or None."""

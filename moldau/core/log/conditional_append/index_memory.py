@@ -13,8 +13,9 @@ from typing import Protocol
 from moldau.core.base.options import MIB
 
 MEMORY_BYTES = 128 * MIB
-ENTRY_MEMORY = 256  # bytes per memtable entry, if no other entry has the same name
-PAGE_MEMORY = 13_000  # bytes per parsed page of a full section
+# The estimated memory of one memtable entry, in bytes. The estimate assumes that no other entry has the same hash.
+ENTRY_MEMORY = 256
+PAGE_MEMORY = 13_000  # the estimated bytes of memory for one cached page of an index file
 
 
 class IndexOwner(Protocol):

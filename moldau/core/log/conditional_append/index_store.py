@@ -53,13 +53,16 @@ FLUSH_RECORDS = 32_768
 FLUSH_BYTES = 8 * MIB
 
 SLICE_BYTES = 32 * KIB  # how much of the log is replayed without a pause
-RECORD_BYTES = 64  # the least that a record counts towards SLICE_BYTES, however well it is compressed
-RETRY_MS = 1_000  # the pause before a failed write of a run is retried
-# Retrying a large merge may fill the disk, so the pause grows with its size: RETRY_MS per this many entries.
+# Each record counts as at least this many bytes towards SLICE_BYTES. Otherwise highly compressed records would be
+# replayed for too long without a pause.
+RECORD_BYTES = 64
+RETRY_MS = 1_000  # the pause before a failed write of an index file is retried
+# A large merge that has failed is retried less often, because each attempt may fill the disk. The pause is RETRY_MS for
+# every MERGE_PAUSE_ENTRIES entries of the merge.
 MERGE_PAUSE_ENTRIES = 100_000
 THREAD_MEMORY_BYTES = MIB  # the size of the private page cache of `read_on_thread`
 
-UNREAD = -1  # the value of `offset` until the runs are opened
+UNREAD = -1  # the value of `offset` until the index files are opened
 
 InBackground = Callable[[Work, DoneCallback], None]
 
@@ -114,12 +117,15 @@ class VersionIndexStore:
         self._earliest_offset = 0  # the log's earliest offset at the last tick
         self.runs: list[Run] = []  # the index files, oldest first
         self._frozen: tuple[Memtable, RunScope] | None = None
-        self._outdated: set[Run] = set()  # index files with an old kind of checksum; rewritten before the cleaner runs
+        # These index files have an old kind of checksum. They are rewritten before the log cleaner runs.
+        self._outdated: set[Run] = set()
         self._flushing = False
         self._merging: set[Run] = set()  # includes the runs in `_failed_merges`
         self._failed_merges: dict[tuple[Run, ...], int] = {}  # the time at which each merge may be retried
-        self._end = 0  # the log offset up to which entries are in index files, or are being flushed
-        self._resumed: Mapping[int, int] = {}  # the transactions that were open at the end of the loaded index files
+        self._end = 0  # The entries below this log offset are already in index files, or are being flushed.
+        # The index files lack the transactions that were open when the files were written, so these must be replayed.
+        # This maps their producer ids to their first offsets.
+        self._resumed: Mapping[int, int] = {}
         self._flushed_bytes = log.writes.size
         self._frozen_at = self._recounted_at = 0  # log start offsets at the last flush and the last key recount
         self._counted = 0  # this index's contribution to the shared total `memory.entries`
@@ -299,7 +305,8 @@ class VersionIndexStore:
     def can_trim(self, offset: int, retry: Callable[[], None]) -> bool:
         """Return whether the index allows deleting the records below `offset`. If not, call `retry` later."""
         self.on_tick()
-        if self._store_below(offset) or self.postponed:  # do not block on a failed write: the disk may be full
+        # If the index could not be written, allow the deletion anyway, because the disk may be full.
+        if self._store_below(offset) or self.postponed:
             return True
         failure = self._remote_failure
         if failure is not None and failure.code is ErrorCode.CORRUPT_MESSAGE and offset <= self._log.start_offset:

@@ -117,7 +117,8 @@ class RemoteSource:
         for copy in reversed(reached):
             if describes(copy, log) and all(run.floor <= log.earliest_offset for run in copy.runs):
                 return copy
-        if len(reached) < len(copies):  # wait, because the follower will soon reach the end of a newer copy
+        # A newer copy ends after this follower's committed offset. Wait, because the follower will soon catch up.
+        if len(reached) < len(copies):
             raise NotCached
         return None
 

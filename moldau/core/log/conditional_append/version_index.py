@@ -73,8 +73,8 @@ class _Transaction:
     aborted: bool = False
 
 
-# A batch that may still be rolled back: base offset, next offset, entries (none for a marker), number of new keys, and
-# its transaction.
+# Describes a batch that may still be rolled back. The items are its base offset, next offset, index entries, number of
+# new keys, and transaction. A transaction marker has no index entries.
 _Step = tuple[int, int, list[bytes], int, _Transaction | None]
 
 
@@ -136,7 +136,8 @@ class VersionIndex:
         self.final = 0  # the number of entries in `table` that can no longer be rolled back
         self.older: list[EntrySource] = []
         self._open: dict[int, _Transaction] = {}
-        self._holders: dict[bytes, int] = {}  # the producer id of the open transaction that locks each hashed key
+        # The keys that open transactions have locked. This maps each key's hash to the transaction's producer id.
+        self._holders: dict[bytes, int] = {}
         self._steps: deque[_Step] = deque()
         self._checked: dict[bytes, _Lookup] = {}  # cached lookups for the latest batch; cleared on any change
 

@@ -63,8 +63,9 @@ Key = tuple[str, int]
 SavedCallback = Callable[[bool], None]
 DelayedDeletion = tuple[int, list[str]]  # how long files are kept, and their paths
 
-# How often to retry creating the disk reserve (space that is set aside, and freed when the disk fills up). RESERVE_MS
-# applies after the disk was full, and FIRST_RESERVE_MS if the reserve has never existed.
+# The disk reserve is space that is set aside, and freed when the disk fills up. These are the intervals between
+# attempts to create it. RESERVE_MS applies after the disk was full. FIRST_RESERVE_MS applies if the reserve has never
+# existed.
 RESERVE_MS, FIRST_RESERVE_MS = 1000, 60_000
 
 # Background syncs use fdatasync for up to this many dirty files.
@@ -108,7 +109,7 @@ class LogDirectory:
         self.on_offline: Callable[[str], None] = do_nothing
         self.random: Callable[[int], bytes] = os.urandom
         self.siblings: Sequence[str] = ()  # the broker's other log directories
-        self.unfinished: list[Key] = []  # partitions that were moving here when the last run ended
+        self.unfinished: list[Key] = []  # partitions that were moving here when the broker last stopped
         self.arriving: set[PartitionLog] = set()  # logs in the last step of moving here
         # The paths of the old files of replicas that are being repaired, by topic id and partition.
         self.damaged_copies: dict[tuple[bytes, int], str] = {}
@@ -131,7 +132,7 @@ class LogDirectory:
         self._closing: Pending[bool] | None = None
         self._broker_epoch: int | None = -1
         self.last_broker_epoch = -1  # from the clean-shutdown marker; -1 after a crash
-        # True while a crash may have shortened the logs here, and replication has not checked them yet.
+        # Whether the logs here may have lost records in a crash. It stays true until replication has checked them.
         self.unconfirmed = False
         self._checkpointed_ms = clock.monotonic_ms()
         self.deleter = FileDeleter(files, clock, workers.files)

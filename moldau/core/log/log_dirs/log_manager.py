@@ -36,9 +36,12 @@ class LogManager:
         self.metadata = metadata if metadata is not None else self.all[0]
         self.moves: AlterLogDirsManager | None = None
         self._preferred: dict[tuple[str, int], LogDirectory] = {}
-        self._left: dict[tuple[str, int], LogDirectory] = {}  # the former directories of deleted logs
+        # The former directory of each deleted log. That directory must be synced before the partition gets a new log.
+        self._left: dict[tuple[str, int], LogDirectory] = {}
         self._arriving: dict[tuple[str, int], int] = {}  # the expected sizes of logs that are being copied
-        self._deleted_offsets = 0  # the sum of the end offsets of the logs deleted since the broker started
+        # Keeps `offsets_assigned` from decreasing when a log is deleted. It is the sum of the deleted logs' end
+        # offsets.
+        self._deleted_offsets = 0
 
     @property
     def opened(self) -> list[LogDirectory]:

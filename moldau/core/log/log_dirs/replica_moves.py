@@ -63,7 +63,8 @@ class ReplicaMove:
         self.target = target
         self.over = False
         self.swapping = False
-        # Logs that were created with this log's name while its directories were being swapped.
+        # A new log with the same name may be created while the directories are being swapped. Such logs are listed
+        # here, and stay paused until the swap ends.
         self.newcomers: list[tuple[LogWriter, PartitionLog]] = []
         self._moves = moves
         self._path = f"{target.path}/{name}"

@@ -84,7 +84,8 @@ class AbortCheck:
         ordered = sorted(entries, key=attrgetter("last_offset"))
         self._by_marker = {entry.last_offset: entry for entry in ordered}
         self._marker_offsets = list(self._by_marker)
-        # By producer id: each entry's last offset, and the lowest first offset among that entry and all later entries.
+        # Used to check whether any aborted transaction overlaps an offset range. Each producer id maps to one pair
+        # (last offset, first offset) per abort. The first offset is the minimum over this abort and all later aborts.
         self._hidden: dict[int, list[tuple[int, int]]] = {}
         for entry in reversed(ordered):
             spans = self._hidden.setdefault(entry.producer_id, [])

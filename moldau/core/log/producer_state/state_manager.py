@@ -103,7 +103,7 @@ class ProducerStateManager:
 
     def __init__(self) -> None:
         self._states: dict[int, ProducerStateEntry] = {}
-        # Each producer's latest write, as seen by the last expiration check. A write is identified by its batch's base
+        # The expiration check remembers each producer's latest write here. A write is identified by its batch's base
         # offset. If the producer has no batch, the inverted timestamp of its marker is used.
         self._newest: Mapping[int, int] = _NOTHING
         self._looked_ms: int | None = None

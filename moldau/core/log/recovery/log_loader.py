@@ -113,7 +113,8 @@ class LogLoader:
         self._cleaned = hints.cleaned
         self._listed = hints.listed if hints.clean else None
         self._checks_losses = not hints.own and log.topic != METADATA_TOPIC  # the quorum checks its own log
-        self._lost_segments: list[int] = []  # base offsets of segments whose indexes describe records that are gone
+        # The base offsets of the segments that have lost records. Their indexes still describe these records.
+        self._lost_segments: list[int] = []
         self._headers = HeaderCheck()
         self.result = RecoveryStats()
 

@@ -71,7 +71,8 @@ _SLICE = 64
 # checkpoints grows by this amount per log.
 _LOG_BYTES = 128 * KIB
 
-# A page-cache log's index and snapshot files are rewritten once they are this many batches out of date.
+# For a log with page-cache durability, a checkpoint may skip writing the index and snapshot files. It must write them
+# once they are this many batches out of date.
 _LAG_BATCHES = 16
 
 NEVER = 1 << 62
@@ -257,8 +258,11 @@ class Checkpointer:
         self._apart_bytes = config.checkpoint_bytes  # the interval between checkpoints
         self._todo: list[PartitionLog] = []
         self._written: list[LogCheckpoint] = []
-        self._filed: dict[PartitionLog, tuple[int, int]] = {}  # (generation, batch count) when last written
-        # Each log's batch count at the last checkpoint that did not rewrite its index and snapshot files.
+        # Tells how outdated each log's index and snapshot files are. It holds the log's generation and batch count from
+        # the last write of these files.
+        self._filed: dict[PartitionLog, tuple[int, int]] = {}
+        # A checkpoint may skip writing a log's index and snapshot files. It then stores the log's batch count here, so
+        # that the next checkpoint can tell whether the log has grown.
         self._pointed: dict[PartitionLog, int] = {}
         self._unsynced_paths: dict[PartitionLog, dict[str, None]] = {}  # written files that are not synced yet
         self._stage = "idle"
@@ -487,7 +491,9 @@ class Checkpointer:
             if rises:
                 self.recovery_points[key] = point
                 parts.append(PartitionPaths(log.fencing.files, list(unsynced)))
-            if log.deleted or (rises and point >= written):  # otherwise a later checkpoint must sync the files
+            # Stop tracking the files once the log is deleted or completely synced. Until then, a later checkpoint must
+            # sync them.
+            if log.deleted or (rises and point >= written):
                 del self._unsynced_paths[log]
         self._recovery_content = encode_offsets(self.recovery_points)
         return parts

@@ -33,8 +33,8 @@ class LocalStart:
     def __init__(self, log: PartitionLog, in_background: Callable[[Work, DoneCallback], None]) -> None:
         self._log = log
         self._in_background = in_background
-        # The offset at which the producer state is saved. It is valid only while the log still uses the same
-        # `FencedFiles`.
+        # The offset at which the producer state was saved, and the log's `FencedFiles` at that time. If the log gets
+        # new `FencedFiles`, the offset is no longer valid.
         self._prepared = (0, log.fencing.files)
         self._is_running = False
 

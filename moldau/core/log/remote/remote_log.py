@@ -64,7 +64,9 @@ class RemoteLog:
         self._cache = cache
         self.run = run
         self.is_searching = False  # the log is empty, and it is not known yet whether the bucket has its records
-        self.is_noted_unused = False  # whether a note on disk says that the log and the bucket were both empty
+        # Whether a file on disk marks the partition as never used. This means that the log and the bucket were both
+        # empty.
+        self.is_noted_unused = False
         self.manifest: Manifest | None = None  # None until it is loaded
         self.manifest_failure: BaseException | None = None  # why the manifest could not be loaded
         self.size = 0  # the bytes of all remote segments, including segments that also have a local copy

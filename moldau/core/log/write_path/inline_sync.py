@@ -10,7 +10,9 @@ from __future__ import annotations
 
 from typing import Protocol
 
-ROUNDS = 32  # inline syncing starts after this many syncs in a row were fast and served at most one request
+# Syncs move onto the event loop after this many suitable syncs in a row. A sync is suitable if it is fast and serves at
+# most one request.
+ROUNDS = 32
 QUICK_MS = 10
 
 

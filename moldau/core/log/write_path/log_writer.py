@@ -68,8 +68,8 @@ class LogWriter:
         self._holds: dict[PartitionLog, int] = {}
         self._asked: dict[PartitionLog, Callable[[], None]] = {}  # callbacks to run between two writes
         self._unsynced_max = config.unsynced_bytes_max
-        # Writes are checked against `scan_bytes_max` only after this many bytes have been written since the last
-        # checkpoint.
+        # The limit `scan_bytes_max` needs no check while it is far away. Checks begin once this many bytes have been
+        # written since the last checkpoint.
         self._tight = config.scan_bytes_max // 2
         self._batch_bytes = config.checkpoint_batch_bytes
         self._warnings = LogLimiter(logger, interval_ms=_WARN_INTERVAL_MS)

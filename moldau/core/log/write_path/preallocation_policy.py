@@ -11,8 +11,8 @@ logger = logging.getLogger(__name__)
 
 CHECK_INTERVAL_MS = 500
 APPENDS_FIRST = 8  # a log gets preallocated space after this many appends within one check interval
-# The maximum number of preallocated logs. Each needs a file descriptor. More would gain little, because a large number
-# of busy logs is synced with one syncfs.
+# The maximum number of logs with preallocated space. Each needs a file descriptor. A higher limit would gain little,
+# because a single syncfs call is used when many logs are busy.
 LOGS_MAX = 64
 
 
@@ -24,7 +24,7 @@ class PreallocationPolicy:
         # `writev`.
         self._wanted = getattr(files, "makes_room", False)
         self._appends: dict[PartitionLog, int] = {}
-        self._seen: dict[PartitionLog, int] = {}  # preallocated logs: end offset at the last check
+        self._seen: dict[PartitionLog, int] = {}  # the end offset of each preallocated log at the last check
         self._looked_ms = 0
 
     def appended(self, log: PartitionLog) -> None:

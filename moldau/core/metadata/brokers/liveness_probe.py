@@ -41,7 +41,8 @@ class LivenessProbe:
         self._own_host_is_local = _is_loopback(own_host)
         self._ended = ended
         self._refused: dict[BrokerEpoch, NodeAddress] = {}
-        # Brokers that have sent one heartbeat since they refused a connection.
+        # Used to detect addresses at which probes are unreliable. These brokers refused a connection, and then sent one
+        # heartbeat. A second heartbeat marks the address as unreliable.
         self._heard_once: dict[BrokerEpoch, NodeAddress] = {}
         self._unreliable_addresses: set[NodeAddress] = set()
 

@@ -68,11 +68,12 @@ class ClusterControlManager:
         self.log_comparisons = LogComparisons(config.recovery_wait_ms)
         self.loads = BrokerLoads()
         self._rebalance_due_ms = self._unclean_due_ms = 0
-        # Until this time after a full restart, preferred leader elections run every few seconds.
+        # After a restart of the whole cluster, preferred leader elections run every few seconds. This is when that
+        # period ends.
         self._restart_ends_ms = 0
         self._image_at_takeover = MetadataImage()  # the image when this controller became active
-        # The broker epochs that have sent a heartbeat since the takeover. For each broker, only its epoch at the
-        # takeover and its newest epoch are kept.
+        # The brokers that have sent a heartbeat since this controller became active. At most two epochs are kept per
+        # broker: the newest epoch, and the epoch that it had when this controller became active.
         self._heard: set[BrokerEpoch] = set()
         self.liveness_probe: LivenessProbe | None = None  # set if there are other nodes
         self.own_id = -1  # this node, which is known to be alive
@@ -80,7 +81,8 @@ class ClusterControlManager:
         self.defer: Callable[[Callable[[], None]], object] = operator.call
         self._in_transition: set[BrokerEpoch] = set()
         self._ended: set[BrokerEpoch] = set()  # brokers that exited while their state change was being written
-        # The incarnation ids of broker processes that newer processes have replaced.
+        # Used to recognize a registration from a broker process that a newer process has replaced. It holds the
+        # incarnation ids of the replaced processes.
         self._replaced: deque[bytes] = deque(maxlen=REPLACED_INCARNATIONS_MAX)
         self._rejections: deque[tuple[int, bytes, Refusal]] = deque(maxlen=LOGGED_REJECTIONS_MAX)
         writer.on_lead = self._lead

@@ -86,8 +86,8 @@ class MetadataWriter:
         self._loader = MetadataLoader(self.image)
         self._loaded = False
         self._begin_at_ms = 0  # when to check that the bootstrap records are written
-        # A new leader appends a batch to abort the previous leader's open transaction. This is the end offset of that
-        # batch until it is committed, and otherwise -1.
+        # A new leader appends a batch to abort the previous leader's open transaction. While that batch is uncommitted,
+        # this is its end offset. Otherwise it is -1.
         self._aborted = -1
 
     def load(self) -> None:

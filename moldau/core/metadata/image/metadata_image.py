@@ -17,8 +17,8 @@ from moldau.security.tenants.tenant import Tenant
 
 NO_LEADER = -1
 
-# Reserved directory ids (KIP-858, Kafka's `DirectoryId`): for a replica that predates directory ids, and for one that
-# has no directory yet.
+# Reserved directory ids (KIP-858, Kafka's `DirectoryId`). The first marks a replica that was created before directory
+# ids existed. The second marks a replica that has no directory yet.
 MIGRATING_DIRECTORY = bytes(16)
 UNASSIGNED_DIRECTORY = bytes(15) + b"\x01"
 

@@ -56,7 +56,8 @@ class PartitionElectionResult(NamedTuple):
 # Partitions by topic; None means all.
 ElectionPartitions = Sequence[tuple[str, Sequence[int]]] | None
 ElectionResults = list[tuple[str, list[PartitionElectionResult]]]
-# Returns the replica of a partition (topic, index) that has reported the most complete log, or NO_LEADER.
+# A function that chooses a leader for a partition (topic, index). It returns the replica that has reported the most
+# complete log, or NO_LEADER.
 BestLeader = Callable[[MetadataImage, TopicImage, int], int]
 
 

@@ -154,7 +154,7 @@ def build_partition_change(
     if completed is not None:
         replicas, in_sync = completed
         adding = removing = ()
-    elif adding:  # during a reassignment, use the same upper bound on the minimum ISR size as the leader
+    elif adding:  # During a reassignment, the leader caps the minimum ISR size. Apply the same cap here.
         rules = rules._replace(min_in_sync=min(rules.min_in_sync, old.min_isr_cap))
     eligible = _eligible(old, replicas, in_sync, target, rules)
 

@@ -45,7 +45,8 @@ from moldau.security.tenants.settings import (
 )
 from moldau.security.tenants.tenant import tenant_name_problem
 
-DELETED_NAMES_MAX = 900  # this many names of maximum length fit into one config value
+# How many names of deleted tenants are remembered. They must fit into one config value, even at their maximum length.
+DELETED_NAMES_MAX = 900
 
 _KEEP_DATA = ConfigChange(KEEP_DATA, AlterConfigOp.SET, "true")
 

@@ -20,7 +20,8 @@ from moldau.core.server.cluster.join_state import read_joined
 from moldau.core.server.config.node_config import parse_node_config
 from moldau.core.server.remote.open_bucket import open_bucket
 
-# If a manifest's partition count implies more missing partitions than this, the manifest counts as damaged.
+# Used to detect an implausible partition count. A manifest counts as damaged if more than this many of its topic's
+# partitions are missing.
 MISSING_PARTITIONS_MAX = 10_000
 
 

@@ -17,7 +17,7 @@ from moldau.core.protocol.schema import (
     uuid,
 )
 
-# The events of which this request can notify a partition's leader. This is a Moldau extension.
+# In Moldau, this request can also notify a partition's leader of one of these events.
 STATE_CREATED, STATE_CHANGED, LEADER_CHANGED = 1, 2, 3
 
 

@@ -51,8 +51,12 @@ _BATCH_TOO_LARGE = Refusal(
     ErrorCode.MESSAGE_TOO_LARGE,
     "The compressed batch has too many or too long keys for the stream index: split it, or raise max.message.bytes",
 )
-EXPANSION_MAX = 4  # lookups block the loop, so a batch's keys may total at most this many times max.message.bytes
-KEY_OVERHEAD = 16  # bytes added per key, because each key needs at least a header name in an uncompressed batch
+# Limits the total size of a batch's keys, as a multiple of max.message.bytes. A compressed batch can hold very many
+# keys, and looking them up blocks the event loop.
+EXPANSION_MAX = 4
+# Each key counts this many extra bytes towards that limit, so that the number of short keys is limited too.
+# The value is about the size of the header name that accompanies each key in an uncompressed batch.
+KEY_OVERHEAD = 16
 SETTLE_RECORDS = 64  # the index's memory use is updated at least once per this many records
 TRANSACTION_SHARE = 4  # one transaction may fill a quarter of the memtables, so that it cannot block all writers
 

@@ -85,8 +85,10 @@ class ReplicaFetcher:
         self._throttle_of = throttle_of
         self._followers: dict[Key, Follower] = {}
         self._asked = FetchSessionClient()
-        self._positions: dict[Key, tuple[int, int, int]] = {}  # what `_position_of` returned for the last request
-        self._named: dict[Key, int] = {}  # by partition: the sequence number of the request that sent its offsets
+        # The next two fields are used to detect outdated responses. This field holds each partition's position as it
+        # was last sent.
+        self._positions: dict[Key, tuple[int, int, int]] = {}
+        self._named: dict[Key, int] = {}  # the number of the request that sent each position
         self._sent = 0
         self._delayed: dict[Key, Follower] = {}
         self._unsettled: dict[Key, Follower] = {}

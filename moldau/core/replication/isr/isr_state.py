@@ -59,8 +59,8 @@ class FollowerState:
 class IsrTimeouts(NamedTuple):
     """The times after which a follower is removed from the ISR."""
 
-    lag_max_ms: int  # for a follower that lags
-    silence_max_ms: int  # for a follower that has stopped fetching while producers wait for acks
+    lag_max_ms: int  # how long a follower may lag before it leaves the ISR
+    silence_max_ms: int  # how long a follower may stop fetching while producers wait for acks
 
 
 class IsrChange(NamedTuple):

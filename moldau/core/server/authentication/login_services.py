@@ -50,7 +50,8 @@ class LoginServices:
         if own_logins:
             controller.own_logins = set(own_logins.values())
             controller.on_image.append(self._report_lockout)
-        # The metadata that was on disk at startup. Logins use it until the metadata known to be committed is as recent.
+        # The metadata that was on disk at startup, which may be partly uncommitted. Logins use it until the committed
+        # metadata has caught up.
         self.stored: MetadataImage | None = None
         self.initial: MetadataImage | None = None  # the bootstrap records, if the disk had no metadata at the start
         self.tokens: DelegationTokenManager | None = None

@@ -30,7 +30,8 @@ from moldau.security.sasl.oauthbearer import ValidatedToken
 
 log = logging.getLogger("moldau.server")
 
-# The most tokens that may be in validation or waiting for a key. A limit is needed, because anyone can send tokens.
+# Limits the number of tokens that are being validated or wait for a key. A limit is needed, because anyone can send
+# tokens.
 WAITING_MAX = 1000
 SIGNATURES = "moldau.security.jwt.signatures"
 

@@ -77,8 +77,11 @@ class SaslAuthenticator:
         self._expiry: Callable[[], None] | None = None
         self._checking: Pending[SaslOutcome] | None = None
         self._scram_name = ""  # a user name or a token id
-        self._scram_tenant: str | None = None  # the id of that user's tenant when its credential was looked up
-        # The credential that this login used, if it came from metadata that is not known to be committed.
+        # Used to notice that the user's tenant was replaced. It is the tenant's id at the time of the credential
+        # lookup.
+        self._scram_tenant: str | None = None
+        # A login may use a credential from uncommitted metadata. That credential is kept here, to check later whether
+        # it has changed.
         self._provisional: tuple[ScramMechanism, ScramCredential] | None = None
         self._authenticated_ms = 0
         self._renewable_from_ms = 0

@@ -29,7 +29,8 @@ class _Sample(NamedTuple):
     """
 
     at_ms: int
-    end: EndMark | None  # None while the replica is catching up, because those writes do not count as traffic
+    # The log's end position. It is None while the replica is catching up, because those writes do not count as traffic.
+    end: EndMark | None
     size: int
     delete_delay_ms: int
     produced: float = 0
@@ -48,7 +49,8 @@ class LoadReporter:
         self._controller = controller
         self._live = live
         self._samples: dict[tuple[bytes, int], _Sample] = {}
-        # For each deleted log: the time until which its files may exist, and their size.
+        # The files of a deleted log stay on disk for a while. Each entry holds the time by which they are gone, and
+        # their size.
         self._deleted: list[tuple[int, int]] = []
         self._cycle: Iterator[None] | None = None
         self._now_ms = 0

@@ -53,7 +53,8 @@ class Survey:
     lost: Counter[int] = field(default_factory=Counter)
     # For each broker that is gone: the partitions that an operator is moving to it.
     blocked: dict[int, list[str]] = field(default_factory=dict)
-    held_back: int = 0  # partitions in the cooldown after an operator's reassignment or a cancelled move
+    # The number of partitions that may not move yet. A cooldown follows an operator's reassignment or a cancelled move.
+    held_back: int = 0
     short_tenants: set[str] = field(default_factory=set)  # tenants whose internal topics have too few replicas
     _chunks: list[bytes] = field(default_factory=list)
 

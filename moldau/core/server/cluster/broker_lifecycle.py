@@ -60,10 +60,11 @@ class BrokerLifecycleManager:
         self.state = BrokerLifecycleState.STARTING
         self.epoch = -1
         self.on_epoch: Callable[[int], None] = do_nothing  # called after each registration
-        self.hint: Callable[[], str] = str  # advice for when this broker lacks a feature of the cluster
+        self.hint: Callable[[], str] = str  # Returns the advice to show if this broker lacks a feature of the cluster.
         self.replaced: Callable[[], bool] = _never  # whether another registration has taken this broker's id
         self.is_unregistered: Callable[[], bool] = _never  # this broker was unregistered
-        # Returns the epoch of this broker's previous, dead process if that is still registered.
+        # This broker's previous process may still be registered although it has exited. This function then returns its
+        # epoch.
         self.predecessor: Callable[[], int] = lambda: -1
         # Returns the log ends of this broker's partitions that have no leader.
         self.log_ends: Callable[[], list[ReplicaLogEnd]] = list
@@ -92,7 +93,7 @@ class BrokerLifecycleManager:
         self._in_flight = False
         self._hurry = False
         self._problem = ""  # why the last request failed
-        self._reported = -1  # epoch of the dead incarnation that was reported to the controller
+        self._reported = -1  # the epoch of the previous process, once its exit was reported to the controller
         self._turn = 0  # numbers the scheduled heartbeats, so that only the latest one is sent
 
     # -- called by the broker
@@ -128,7 +129,8 @@ class BrokerLifecycleManager:
 
     def request_fencing(self, aside: bool) -> None:
         """Ask to be fenced while running, or withdraw that request."""
-        # Only a running broker may ask: startup waits to be unfenced, and shutdown moves the leaderships itself.
+        # Only a running broker may ask to be fenced. A starting broker waits to be unfenced. A stopping broker already
+        # hands over its partitions.
         aside = aside and self.state is BrokerLifecycleState.RUNNING
         if aside != self._want_fence:
             self._want_fence = aside

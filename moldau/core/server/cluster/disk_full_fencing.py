@@ -36,7 +36,9 @@ class DiskFullFencing:
         self._is_full = is_full
         self.wanted = False
         self._due_ms: int | None = None  # when this broker's turn to be fenced comes
-        self._seen: tuple[int, int] | None = None  # metadata offset and number of full disks at the last evaluation
+        # Avoids repeating an evaluation if nothing has changed. It holds the last metadata offset and number of full
+        # disks.
+        self._seen: tuple[int, int] | None = None
 
     def reset(self) -> None:
         if self.wanted:

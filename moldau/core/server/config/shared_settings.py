@@ -32,7 +32,8 @@ OF_ONE_MACHINE = (
     *("moldau.log.format", "moldau.log.level"),
 )
 
-# The ids of the nodes that have each value. The key None means that there is neither a value nor a default.
+# Maps each value of a setting to the ids of the nodes that use it. The key None means that there is neither a value nor
+# a default.
 NodesByValue = dict[str | None, list[int]]
 
 

@@ -36,7 +36,7 @@ from moldau.core.server.dispatch.error_responses import error_response
 
 log = logging.getLogger("moldau.server")
 
-WAIT_MS = 30_000  # for the active controller, which may have to be elected first
+WAIT_MS = 30_000  # How long a forwarded request waits for the active controller, which may have to be elected first.
 PRINCIPAL_VERSION = 0
 DESCRIBE_QUORUM_KEY = 55
 PARTLY_FORWARDED = frozenset({33, 44})  # config changes: the broker handles its own part and forwards the rest

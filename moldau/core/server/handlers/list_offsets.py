@@ -221,8 +221,8 @@ class ListOffsetsQuery(NamedTuple):
         """Search the local log by timestamp, and wait for uncommitted records if they could match."""
         search = partial(_search, partition, (timestamp, self.version, self.isolation_level), answer)
         all_committed = partition.high_watermark >= partition.log.end_offset
-        # A committed match for a timestamp cannot change, so it needs no wait. The maximum timestamp may still be in an
-        # uncommitted record.
+        # A search by timestamp can run now, because a committed match is final. A search for the maximum timestamp must
+        # wait, because an uncommitted record may have that timestamp.
         is_answered = search() if all_committed or timestamp != MAX_TIMESTAMP else False
         if not is_answered and not all_committed:
             self.pending.wait(partition, answer, search)

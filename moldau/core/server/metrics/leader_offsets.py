@@ -41,10 +41,11 @@ if TYPE_CHECKING:
 log = logging.getLogger("moldau.server")
 
 PURPOSE = "metrics"  # names the connections to other brokers that this module uses
-TIMEOUT_MS = 2_000  # per phase of a scrape; Prometheus waits 10 s by default
+TIMEOUT_MS = 2_000  # the timeout for each phase of a scrape; Prometheus waits 10 s by default
 PARTITIONS_AT_ONCE = 500  # partitions per ListOffsets request
 BYTES_MAX = 4 << 20  # the most that one scrape fetches; each timestamp lookup returns a whole batch
-# How long a Fetch waits for a record in remote storage. The leader would extend a shorter wait to one second.
+# How long a Fetch waits for a record in remote storage. Do not lower this value: the leader extends any shorter wait to
+# one second.
 DOWNLOAD_WAIT_MS = 100
 LATEST, EARLIEST, CONSUMER = -1, -2, -1
 

@@ -41,7 +41,7 @@ log = logging.getLogger("moldau.server")
 ALTER_USER_SCRAM_CREDENTIALS_KEY = 51
 
 SIZE_BYTES = SIZE.size
-HEAVY_MS = 20  # after a request blocks the loop this long, its connection is muted for the same time
+HEAVY_MS = 20  # If a request blocks the event loop for this long, its connection is muted for the same time.
 TURN_MAX = 256  # requests handled for one connection before yielding to the others
 # A template (`RepeatedProduce`) speeds up Produce requests that have the same layout as an earlier one. Building it
 # pays off only after a few matches. So if a client's requests never match, a new template is built only once in this
@@ -335,7 +335,8 @@ class ClientSession(asyncio.BufferedProtocol):
         else:
             began_ns = perf_counter_ns()
             request = endpoint.decode(view, body, end)[0]
-            if key != PRODUCE and account.request_time.limit is None:  # `begin` would have nothing to check
+            # Skip `account.begin`, because it has no limit to check for this request.
+            if key != PRODUCE and account.request_time.limit is None:
                 account.weight, wait_ms = 1, 0
             else:
                 wait_ms = account.begin(key, end - start)

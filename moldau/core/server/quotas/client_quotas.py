@@ -33,7 +33,8 @@ from moldau.core.protocol.produce_fast_path import SingleBatchProduce
 from moldau.core.server.quotas.rates import QuotaConfig, TokenBucket, WindowedRate
 from moldau.security.tenants.tenant import Tenant, tenant_of_principal
 
-METERS_MAX = 10_000  # above this, idle meters are dropped; if most are active, all meters are dropped
+# The maximum number of quota meters. Above it, the idle meters are dropped. If most meters are active, all are dropped.
+METERS_MAX = 10_000
 CLIENT_ID_MAX = 1000  # client ids are truncated to this length, because thousands of them are kept in memory
 UNLIMITED = float(1 << 62)
 
@@ -44,7 +45,8 @@ QuotaIdentity = tuple[str, str]  # the user's name, and the client id
 MeteredLimit = tuple[float, WindowedRate]  # a limit, and the meter that measures the usage against it
 RequestStart = tuple[int, int]  # a request's throttle time so far in ms, and its start time in ns
 QuotaLimit = tuple[float, tuple[str, str | None, str | None]]  # the limit, and the key of its meter
-# One level of quota precedence: the entity to look up, and the user and client id that identify its meter.
+# One level in the order of quota precedence. The first item is the quota entity to look up. The second is the (user,
+# client id) that identifies its meter.
 QuotaLevel = tuple[tuple[tuple[str, str | None], ...], tuple[str | None, str | None]]
 
 EXCEEDED = Refusal(ErrorCode.THROTTLING_QUOTA_EXCEEDED)

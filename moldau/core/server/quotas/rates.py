@@ -71,7 +71,8 @@ class WindowedRate:
         which is harmless while the rate is below the limit.
         """
         used = self._sum + amount
-        # `_span_ms` is the shortest time over which the rate is measured, so this tests the highest possible rate.
+        # Test the worst case. The rate is never measured over less than `_span_ms`, so it cannot exceed `used /
+        # _span_ms`.
         if lately_ms >= self._fresh_until_ms or used * 1000 > limit * self._span_ms:
             return False
         self._window[1] += amount

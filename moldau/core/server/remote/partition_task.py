@@ -46,7 +46,9 @@ logger = logging.getLogger("moldau.server")
 # The setting with which an operator accepts losing records to keep a partition available.
 UNCLEAN = "unclean.leader.election.enable"
 FIRST_RETRY_MS = 500
-HOLD_MS = 5000  # how long a log that was never used blocks appends while remote storage does not respond
+# A leader with an empty log blocks appends until it has checked remote storage. If the partition was never used, the
+# leader waits at most this long for a response.
+HOLD_MS = 5000
 _HELD = Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER, "The leader is looking for this partition in remote storage")
 
 
@@ -80,7 +82,8 @@ class PartitionTask:
         self._job_deadline_ms = 0
         self._is_problem_of_job = False
         self._is_unsettled = True  # if true, remote storage is checked even if the log shows no work to do
-        self._leader_start = -1  # the leader's local start offset, if this follower must skip ahead to it
+        # A follower may have to skip ahead to the leader's local start offset. That offset is then stored here.
+        self._leader_start = -1
         # After a lost disk or in a restored topic, new records must not reuse the offsets of remote records.
         is_new = not log.config.remote_restore_id and (is_new or not self._epoch)
         may_continue = self._epoch and not is_new and not log.end_offset and log.damage is None
@@ -339,7 +342,7 @@ class PartitionTask:
         """
         log, config = self._log, self._log.config
         if config.remote_restore_id and self._epoch == config.remote_restore_epoch:
-            return  # nothing to accept: a newly restored topic has had no readers yet
+            return  # The operator need not accept a loss, because a newly restored topic has had no readers yet.
         loss = f"{log.topic}-{log.partition} has lost its local records, and the store ends before offset {offset}"
         if config.unclean_leader_election_enable:
             logger.warning(

@@ -31,13 +31,17 @@ class TopicPurge:
         self._controller = controller
         self._run = run
         self._ownership = ownership
-        # For each folder that was deleted once: when to delete it the second time.
+        # The time of each folder's second deletion pass.
         self._last_pass_ms: dict[str, int] = {}
         self._is_running = False
         self._retry_ms = 0
-        self._delayed = ""  # the folder whose delay was logged
-        self._strays: set[str] = set()  # the folders that are being deleted in another store
-        self._seen_ms: dict[str, int] = {}  # when a node that is not the controller first saw each deletion
+        self._delayed = ""  # avoids logging twice that a folder's deletion is delayed
+        # If the controller uses a different store, deleted folders may remain in this node's store. A warning was
+        # already logged for these folders.
+        self._strays: set[str] = set()
+        # Used to notice that the active controller is late with a deletion. It holds the time when this node first saw
+        # each deletion.
+        self._seen_ms: dict[str, int] = {}
         self.problem = ""
 
     def tick(self, now_ms: int, config: RemoteConfig) -> None:

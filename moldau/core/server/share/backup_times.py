@@ -21,7 +21,8 @@ if TYPE_CHECKING:
     from moldau.core.replication.replica_manager import ReplicaManager
 
 NEVER = -1
-HeadStarts: TypeAlias = dict[int, int | None]  # by broker
+# Maps each broker id to how many ms before this broker it backed up its share group state.
+HeadStarts: TypeAlias = dict[int, int | None]
 
 
 @dataclass(eq=False, repr=False)

@@ -106,7 +106,7 @@ class SharePartition:
         self._leader_epoch = partition.leader_epoch
         self._stored_start = UNSET
         self._is_current = False  # nothing is acquired until the stored state has been read
-        # A state that was read, but can be applied only after a download from remote storage.
+        # Applying the stored state may need a download from remote storage. The state is kept here in the meantime.
         self._deferred_state: read.PartitionResult | None = None
         # The reference time for a `by_duration` offset reset. It is fixed now, so that slow downloads do not shift it.
         self._opened_ms = env.clock.wall_ms()

@@ -40,8 +40,8 @@ MAX_PRODUCER_IDS = "max.producer.ids"
 
 PRODUCE = 0  # the API key
 SMALL_BYTES = 2048  # the maximum size of a "small" Produce request
-# For a tenant without a request limit, small Produce requests are sampled: after each timed request, this many are not
-# timed.
+# If a tenant has no request limit, only a sample of its small Produce requests is timed. This many requests are skipped
+# between two samples.
 UNTIMED = 63
 NS_PER_PERCENT = 10_000_000  # one percent of a second
 LOG_INTERVAL_MS = 10_000  # each limit is logged at most once in this time
@@ -51,7 +51,8 @@ BURST_S = 2  # a burst of logins or controller requests may use this many second
 # A tenant with a request limit gets this many requests per loop iteration, divided among its connections.
 TURN_REQUESTS = 64
 TURN_REQUESTS_MIN = 4  # but each connection gets at least this many
-STORAGE_STEPS = 100  # near the limit, storage is measured again after each 1/100 of the limit is produced
+# Storage is measured more often near its limit: each time the tenant has produced another 1/100 of the limit.
+STORAGE_STEPS = 100
 _unpack_producer_id = struct.Struct(">43xq").unpack_from
 
 

@@ -22,8 +22,8 @@ from moldau.core.replication.replica_manager import ReplicaManager
 from moldau.core.server.tenant_limits.account import Holdings
 from moldau.security.tenants.tenant import NAME_SEPARATOR, owner_of
 
-# After a change of leader, a partition's size counts only after this many measurements. Until then the previous
-# leader's last report may still include it, and counting it twice would reject valid writes.
+# A new leader counts a partition's size only after this many measurements. Until then, the previous leader's last
+# report may still include the partition. Counting it twice could cause valid writes to be rejected.
 SETTLED_AFTER = 3
 
 
@@ -34,7 +34,8 @@ class _PartitionSize:
 
     def __init__(self, measurements: int) -> None:
         self.measurements = measurements
-        # The log start offset and first segment when `_deleted` was computed.
+        # Tells when `_deleted` must be computed again. It holds the log start offset and the first segment at the last
+        # computation.
         self._start: tuple[int, int] | None = None
         self._deleted = 0
 
@@ -81,7 +82,7 @@ class HoldingsMeter:
         self._transactions = transactions
         self._sizes: dict[Partition, _PartitionSize] = {}
         self._topics: dict[str, list[str]] = {}  # by tenant
-        # The metadata's topics and tenants when `_topics` was built.
+        # `_topics` was built from these topics and tenants, and is rebuilt when they change.
         self._indexed: tuple[object, object] = (None, None)
 
     def measure(self, image: MetadataImage) -> dict[str, Holdings]:

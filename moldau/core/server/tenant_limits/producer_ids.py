@@ -5,7 +5,7 @@ Both are counted, because a client can invent ids that were never issued.
 
 from __future__ import annotations
 
-TRACKED_MAX = 100_000  # the most ids that are remembered for a tenant without a limit
+TRACKED_MAX = 100_000  # If a tenant has no limit on producer ids, at most this many of its ids are remembered.
 
 
 class RecentProducerIds:

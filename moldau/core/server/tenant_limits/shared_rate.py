@@ -13,7 +13,8 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable
 
-BUSY = 0.01  # a broker that uses less than this fraction of the limit needs no share
+# The limit is divided among the busy brokers. A broker is busy if it uses more than this fraction of the limit.
+BUSY = 0.01
 
 
 class SharedRate:

@@ -22,11 +22,11 @@ from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.quotas.throttling import bytes_read, throttled_fetch_response
 from moldau.core.server.tenant_limits.account import MAX_FETCH, TenantAccount
 
-# A response is limited to the bytes that the tenant may fetch in a quarter of a second, so that its consumers take
-# turns.
+# Fetch responses are kept small, so that a tenant's consumers take turns. One response may use a quarter of the
+# tenant's bytes per second.
 FETCHES_PER_SECOND = 4
-# Give up the search for a trailing partial batch after this many batches. With so many batches, each is small, so a
-# partial one wastes little.
+# Fetched records may end with a partial batch. The search for it stops after this many batches. If there are more, the
+# batches are small, so a partial batch wastes few bytes.
 BATCHES_SCANNED = 32
 # The keys of the APIs that `apply_tenant_limits` charges, apart from Fetch.
 CHARGED_APIS = frozenset(key for key, api in APIS.items() if api.forwarded or api.request is ShareFetchRequest)

@@ -53,7 +53,7 @@ class ErrorTexts:
         if word == tenant.name + USER_SEPARATOR:
             return ""
         if word == tenant.prefix and not match.string[match.end() : match.end() + 1].strip():
-            return word  # not a prefix, but the tenant's name followed by a full stop
+            return word  # The word only looks like the prefix. It is the tenant's name at the end of a sentence.
         if word.startswith(tenant.prefix):
             return word[len(tenant.prefix) :]
         name = word.rstrip("./")

@@ -15,7 +15,9 @@ from moldau.core.server.tenants.topic_names import own_topic, stored_topic
 from moldau.core.server.tenants.view import TenantView
 
 STRING_BYTES_MAX = 32767  # the longest string in the protocol and in the coordinators' records
-ALWAYS_FITS = 8000  # a name with this many characters fits even at four bytes per character
+# A name of up to this many characters needs no length check. It fits into STRING_BYTES_MAX even at four bytes per
+# character.
+ALWAYS_FITS = 8000
 
 _MASK = int.from_bytes(os.urandom(16))
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from moldau.security.tenants.tenant import Tenant
 
-# Adding a tenant's prefix would make these invalid names valid. So they also get a character that topic names do not
-# allow.
+# These topic names are invalid, but would become valid with a tenant's prefix. To keep them invalid, an illegal
+# character is added too.
 _RESERVED = frozenset({"", ".", ".."})
 LONGEST_RESERVED = 2
 INVALID_MARK = "!"

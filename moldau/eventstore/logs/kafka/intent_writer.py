@@ -29,14 +29,14 @@ from moldau.eventstore.logs.local_streams import LocalStreams
 from moldau.eventstore.logs.log import EncodedEvent, StreamWrite
 from moldau.eventstore.logs.outages import HistoryChanged
 
-# The size limit for requests that share a transaction: half of Kafka's default `message.max.bytes`. A single request
-# may exceed it.
+# Several requests can share one transaction, up to this total size. It is half of Kafka's default `message.max.bytes`.
+# A single request may exceed it.
 GROUP_BYTES = 512 << 10
 _RECORD_OVERHEAD = 200  # a generous estimate of a record's headers, in bytes
 _FIRST_PAUSE_S = 0.005
 _LONGEST_PAUSE_S = 0.25
-# The minimum number of retries of an interrupted transaction, even after the timeout. Indexing a long partition can use
-# up the whole timeout before the first attempt.
+# An interrupted transaction is retried at least this many times, even after the timeout. The reason is that indexing a
+# long partition can use up the whole timeout before the first attempt.
 _RETRIES_MIN = 3
 
 T = TypeVar("T")

@@ -28,8 +28,9 @@ CONFIGS = {"cleanup.policy": "delete", "retention.ms": "3600000", "segment.ms": 
 POLL_MS = 250
 
 _TIMEOUT_SETTING, _DEFAULT_TIMEOUT_MS = "transaction.timeout.ms", 10_000
-_PATIENCE = 0.3  # the share of the transaction timeout after which a blocking writer is aborted
-# After one abort, the wait for each further writer is multiplied by this factor, because processes often die together.
+_PATIENCE = 0.3  # A writer that blocks others is aborted after this fraction of the transaction timeout.
+# Processes often die together. So after one writer was aborted, the wait for each further writer is shortened by this
+# factor.
 _NEXT_PATIENCE = 0.2
 
 logger = logging.getLogger("moldau.eventstore")

@@ -31,7 +31,8 @@ from moldau.eventstore.subscriptions.processes.step_log import Overtaken, digest
 from moldau.eventstore.writing.receipts import RECEIPT_TYPE, Receipt
 from moldau.eventstore.writing.transaction import Transaction
 
-COMMANDS_MAX = 10_000  # per step; this ends an endless loop of rejections and new commands
+# The maximum number of commands in one step. It ends the loop if each rejected command causes a new command.
+COMMANDS_MAX = 10_000
 
 
 class _Rejected(Exception):

@@ -52,7 +52,7 @@ class Trigger(msgspec.Struct, frozen=True, omit_defaults=True):
     digest: int = 0
     part: int = 0
     is_split: bool = False
-    parts: int = 0  # how many events an upcaster has split the stored event into, if it has
+    parts: int = 0  # If an upcaster has split the stored event, this is the number of resulting events.
 
     @property
     def id(self) -> str:
@@ -106,7 +106,8 @@ class Step(msgspec.Struct, frozen=True, omit_defaults=True):
     key: str = ""
     command_names: tuple[tuple[str, str], ...] = ()  # see `CommandKeys`
     events: tuple[Trigger, ...] = ()  # the newest handled event of each partition, except `trigger` itself
-    receipts: tuple[Written, ...] = ()  # for each partition, the record that proves that the newest command ran
+    # A receipt is a record which proves that a command ran. This holds the newest receipt in each partition.
+    receipts: tuple[Written, ...] = ()
     # Identifies when `events` and `receipts` were last checked for data loss. If the manager has restarted since then,
     # or a topic may have lost records, the check is repeated.
     verified: str = ""

@@ -61,7 +61,8 @@ logger = logging.getLogger("moldau.eventstore")
 
 # The name of an internal timeout that makes a process repeat its undone steps, even if no event arrives.
 REPAIR = "moldau.repair"
-_CHECKED_BYTES_MAX = 2000  # larger states are not checked for changes from encoding, which is slow
+# A state is checked for changes that encoding and decoding cause. The check is slow, so states above this size skip it.
+_CHECKED_BYTES_MAX = 2000
 _AT_ONCE = Timeout(datetime.fromtimestamp(0, UTC), 0, "")
 
 # Called with a process id, the timeouts that the process has set, and the timeouts that it has removed.
@@ -92,7 +93,9 @@ class ProcessSteps:
         self._history = StepHistory(self.parts, self.records, self.basis)
         self._states = StoredStates(self.parts, self.records)
         self._run_id = digest(new_id())[:12]
-        self.is_recovering = False  # whether lost steps may already have sent commands
+        # Whether steps may have been lost after they sent their commands. It is set when a new step finds that its
+        # command has already run.
+        self.is_recovering = False
         self._queues = WriteQueues()
         self._checks_states = True
         markers = personal_markers(self.rules.event_rules.keys() & self.parts.codec.personal_types)

@@ -39,9 +39,10 @@ from moldau.eventstore.subscriptions.table import StreamTable
 
 logger = logging.getLogger("moldau.eventstore")
 
-_SPARE_ENTRIES = 64  # cancelled timeouts that the heap may hold before it is rebuilt
+# Cancelled timeouts stay in the heap. The heap is rebuilt once they outnumber the pending timeouts by more than this.
+_SPARE_ENTRIES = 64
 _SHRINK_EVERY_S = 60.0
-_CHECKED_MAX = 10_000  # how many workflow instance ids `recover` remembers
+_CHECKED_MAX = 10_000  # `recover` remembers up to this many workflow instances, to avoid checking them twice.
 
 
 class Reminder(msgspec.Struct, frozen=True):

@@ -98,7 +98,8 @@ class FetchReader:
         self.follower = follower if follower >= 0 else request.replica_state.replica_id  # -1 for a consumer
         # Whether this read records the follower's fetch offsets. Only the first read of a request does.
         self.records_follower_offsets = False
-        # Whether a follower's offset could not be recorded, because the local log is not written that far yet.
+        # Whether the follower's fetch offset must be recorded later. This happens if the local log is not written that
+        # far yet.
         self.offset_unrecorded = False
         self.response = FetchResponse()
         self.partitions: dict[LocalReplica, FetchPartition] = {}  # the partitions that may yield records
@@ -409,7 +410,8 @@ class FetchReader:
         """Record a follower's fetch offset. Return an error code if the follower may not fetch from here."""
         in_sync = partition.in_sync
         if not isinstance(partition, Partition) or in_sync is None or self.follower not in in_sync.followers:
-            # The follower may know a newer assignment than this broker does.
+            # The sender is not a known follower. Return a retriable error, because it may know a newer assignment than
+            # this broker does.
             known = part.current_leader_epoch == UNCHECKED
             return ErrorCode.NOT_LEADER_OR_FOLLOWER if known else ErrorCode.UNKNOWN_LEADER_EPOCH
         log, offset = partition.log, part.fetch_offset

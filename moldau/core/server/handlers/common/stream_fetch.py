@@ -54,8 +54,8 @@ logger = logging.getLogger("moldau.server")
 COMMIT_WAIT_MS = 100  # the minimum wait for a sync and replication, even if max_wait_ms is 0
 BATCHES_ON_LOOP_MAX = 64
 WEIGHT_EACH = 400  # bytes of memory for a query, or for the location of a batch
-# The size limit for the response to a request that has to wait. It is low, because that much memory is reserved during
-# the wait.
+# A request that has to wait reserves the memory for its response. Such a response is therefore limited to this small
+# size.
 BYTES_AFTER_WAIT = 32 * KIB
 
 
@@ -148,7 +148,8 @@ class StreamFetch(Pending[FetchResponse]):
         if not self.done:
             queries = self._request.stream_queries or ()
             batches = sum(len(location.ranges) for location in self._locations)
-            if not is_located:  # assume the worst case, because `weight` cannot be changed later
+            # The number of batches is not known yet. Assume the maximum, because `weight` cannot be changed later.
+            if not is_located:
                 batches = min(sum(query.limit for query in queries), self._ctx.services.config.stream_fetch_max_records)
             names = sum(len(query.key) + len(query.id) for query in queries)
             self.weight += self._bytes_max + names + WEIGHT_EACH * (len(queries) + batches)
