@@ -82,7 +82,7 @@ class OriginMarker:
             with BrokerPool(self._connection) as brokers:
                 return f"{topic}{TOPIC_ID_SEPARATOR}{describe_topic(brokers, topic).id}"
         except Unreachable:
-            return topic  # Fall back to the name, which is enough as long as it is not reused for another shared topic.
+            return topic  # Use the name without the id. That is enough until another shared topic gets the same name.
         except MoldauError:
             return ""
 

@@ -152,7 +152,8 @@ class RegistrySerializer:
             if is_own and not name and self.schema is not None:
                 name = cache.parsed(self.kind, self.schema, self.references).name
             try:
-                # Values are built for the caller's own schema, so validate them if another schema is used.
+                # The caller builds values for its own schema. They may not fit a schema that the settings select
+                # instead, so validate them in that case.
                 write = schema.parsed.typed_writer(name, validate=settings.validate_json or not is_own)
             except SchemaError as error:
                 raise SchemaRejected(f"cannot write with schema {schema.id}: {error}") from None

@@ -143,7 +143,7 @@ class SerializerSettings:
     validate_json: bool = option(
         "json.fail.invalid.schema", False, doc="Validate every JSON value that is read or written against its schema."
     )
-    # The settings taken from the Kafka client: always its CAs, and its login if that is inherited.
+    # These settings are taken from the Kafka client. They always include its CAs, and may include its login.
     inherited: Mapping[str, str] = field(default_factory=dict, hash=False)
 
     @classmethod

@@ -27,7 +27,8 @@ from moldau.sql.side_effects import has_lasting_effects, reject_piped_input
 from moldau.sql.statements import Statement
 from moldau.sql.tables import Inference, ScannedTable, quoted
 
-# These optimizers are disabled because they can remove a scan without leaving an EMPTY_RESULT in the plan.
+# A scan that DuckDB has optimized away is detected by an EMPTY_RESULT in the plan. These optimizers can remove a scan
+# without leaving that sign, so they are disabled.
 DISABLED_OPTIMIZERS = "empty_result_pullup,statistics_propagation"
 # DuckDB calls these functions even without parentheses. If the sampled records lack a field such as `user`, a query for
 # that field would silently call the function. Macros therefore hide these functions.

@@ -160,7 +160,8 @@ class TestDriver:
         )
         self._registry: StructRegistry | None = None
         self._routes: set[str] = set()
-        self._manifest: Manifest | None = None  # describes the program; computed when it is first replaced
+        # Describes the program. It is computed only when a test first replaces the program with another version.
+        self._manifest: Manifest | None = None
         self._use(app.plan())
         app.attach(lambda: self._engine)
         self._partitions = partitions
@@ -170,7 +171,8 @@ class TestDriver:
         self._frontiers: dict[tuple[str, int], Frontiers] = {}
         # The read positions in topics that only earlier versions of the program used.
         self._unused_positions: dict[tuple[str, int], int] = {}
-        # The ((topic, partition), offset) of each record that the test itself wrote to a topic that is not an input.
+        # A test may write to a topic that is not an input of the program. This holds the ((topic, partition), offset)
+        # of each such record.
         self._sent: set[tuple[tuple[str, int], int]] = set()
         self._read: dict[str, int] = {}
         self._order: dict[str, list[DriverRecord]] = {}

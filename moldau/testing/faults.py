@@ -206,7 +206,7 @@ class Frozen:
         self._partition.log.listen(self)
         self._frozen = True
 
-    # While the partition is frozen, its log calls these listener methods instead of the partition's.
+    # While the partition is frozen, its log notifies this object instead of the partition, through the methods below.
 
     def on_written(self) -> None:
         """Hold back the log's notice that records were written, until the partition thaws.

@@ -34,7 +34,7 @@ from moldau.worker.rest import RestError
 
 CACHE_S = 15.0
 CALLERS_MAX = 1000
-NAMES_MAX = 20_000  # the most topics, and the most groups, to cache per caller
+NAMES_MAX = 20_000  # For each caller, at most this many topics and this many groups are cached.
 TOPICS_PER_REQUEST = 1000
 CLIENT_ID = "moldau-http-caller"
 UNAUTHORIZED = 401

@@ -59,7 +59,8 @@ def _user_frames(error: BaseException) -> list[tuple[str, int, str]]:
         is_standard = package in sys.stdlib_module_names and file.startswith((_STDLIB_DIR, "<"))
         if package == "moldau" or package in _LIBRARIES or is_standard:
             continue
-        if file == "<string>" and frame.f_code.co_name == "__init__":  # generated for a dataclass
+        # Skip the constructor that Python generates for a dataclass.
+        if file == "<string>" and frame.f_code.co_name == "__init__":
             continue
         own_package = own_package or package
         if package == own_package or not ("site-packages" in file or "dist-packages" in file):

@@ -112,9 +112,10 @@ class ScramSaslServer(SaslServer):
         self._secret = secret
         self._name = ""
         self._known = ScramLookupResult(None)
-        self._used: ScramCredential | None = None  # the real credential, or a fake one that no proof matches
+        # The client's proof is checked against this credential. It may be a fake credential, which no proof matches.
+        self._used: ScramCredential | None = None
         self._binding = b""
-        self._said = ""  # the messages so far that the signatures cover
+        self._said = ""  # The signatures are computed over this text. It holds the messages that were exchanged so far.
 
     def step(self, token: bytes) -> bytes | Pending[SaslResult]:
         try:
@@ -158,8 +159,8 @@ class ScramSaslServer(SaslServer):
         match = _CLIENT_FINAL.fullmatch(text)
         if match is None or self.user is not None:
             raise _malformed()
-        # Compare only the end of the nonce, as Kafka does, because librdkafka before 2.6.1 repeats its own part at the
-        # start.
+        # Compare only the end of the nonce, as Kafka does. Before version 2.6.1, librdkafka sends the client's part of
+        # the nonce twice.
         if not match["nonce"].endswith(self._nonce) or _decoded(match["binding"]) != self._binding:
             raise AuthenticationFailed("Invalid client nonce or channel binding in the final client message.")
         digest = self._mechanism.digest

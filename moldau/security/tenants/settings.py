@@ -39,7 +39,7 @@ SHARE = "share."
 KEEP_DATA = "keep.data"  # not stored: an option of the request that deletes a tenant
 USAGE = "usage."  # the prefix of the read-only usage figures that DescribeConfigs returns
 
-# The fields of `TenantLimits` by setting.
+# Maps each setting to its field in `TenantLimits`.
 LIMITS = {
     "max.partitions": "partitions",
     "max.storage.bytes": "storage_bytes",

@@ -60,7 +60,8 @@ class Tenant:
     limits: TenantLimits = field(default_factory=TenantLimits)
     shares: Mapping[str, str] = field(default_factory=dict)
     prefix: str = field(init=False)
-    aliases: Mapping[str, str] = field(init=False)  # `shares` in reverse
+    # Maps the stored name of each shared topic to its alias. This is the reverse of `shares`.
+    aliases: Mapping[str, str] = field(init=False)
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "prefix", self.name + NAME_SEPARATOR)

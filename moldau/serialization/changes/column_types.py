@@ -52,8 +52,8 @@ class ColumnType:
 
 
 UNKNOWN_TYPE = ColumnType()
-# Stands for a MessagePack value of unknown type. It differs from other unknown types because MessagePack has decimals
-# as text, not as Base64.
+# Stands for a MessagePack value of unknown type. MessagePack needs its own marker, because it stores decimals as text
+# and not as Base64.
 MSGPACK_TYPE = ColumnType()
 
 

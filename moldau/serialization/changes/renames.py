@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
-# (old name, new name, time in milliseconds by which the rename had happened).
+# Describes a column rename as (old name, new name, time in milliseconds). The rename happened no later than that time.
 DeclaredRename = tuple[str, str | None, int]
 
 

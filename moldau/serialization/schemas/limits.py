@@ -9,7 +9,8 @@ MAX_DEPTH = 200
 MAX_REFERENCES = 1000
 # The maximum number of steps in a comparison of two schemas. Each step compares one pair of types.
 MAX_COMPARISONS = 50_000
-# The maximum number of Avro array items that take zero bytes, such as nulls. The payload's size does not limit them.
+# The maximum number of Avro array items that take zero bytes, such as nulls. Without this limit, a tiny payload could
+# declare any number of them.
 MAX_EMPTY_ITEMS = 10_000
 # The maximum number of steps for matching one regular expression of a JSON Schema against one text.
 MAX_PATTERN_STEPS = 200_000

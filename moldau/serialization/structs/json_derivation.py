@@ -40,7 +40,7 @@ def json_schema(kind: Any, latest: Any = None) -> str:
     latest = latest if isinstance(latest, dict) else {}
     derivation = _JsonDerivation()
     schema = derivation.derive(mi.type_info(kind), latest, getattr(kind, "__name__", "Value"), "#")
-    # Properties that are kept from the latest version may refer to its definitions.
+    # Copy the definitions of the latest schema. Its properties are kept, and they may refer to these definitions.
     kept = {key: latest[key] for key in ("definitions", "$defs") if key in latest}
     return json_text.write({"$schema": latest.get("$schema", _DRAFT), **schema, **kept})
 

@@ -31,7 +31,8 @@ from moldau.serialization.wire_format import TOPIC_SEPARATOR, prefix, prefix_siz
 
 _FORMAT_NAMES = {form.schema_type: form.name for form in FORMATS.values() if form.schema_type}
 _FETCH_S = 1.0  # `fetch` starts no new request after this many seconds, so that it returns soon.
-# One `fetch` requests at most this many ids. If a topic has another format, each value may seem to have a new id.
+# One `fetch` requests at most this many schema ids. The limit matters for a topic that is not in the registry's format,
+# because each of its values may seem to start with a new id.
 _FETCH_IDS = 256
 _UNKNOWN_S = 10.0  # how long an unknown id is remembered before it is requested again
 
@@ -49,12 +50,14 @@ class StructRegistry:
         self._by_topic: dict[str, StructRegistry] = {}
         self._now_s = now_s
         self._schemas: dict[int | str, CachedSchema] = {}
-        # The schemas of records that were copied from other topics, looked up under the original topic's name. They are
-        # never evicted, because readers cache them by id.
+        # Holds the schemas of records that were copied from other topics. Each schema is looked up under the original
+        # topic's name. Entries are never evicted, because readers cache them by id.
         self._of_origins: dict[int | str, CachedSchema] = {}
         self._unknown: dict[int | str, tuple[str, float]] = {}  # for each unknown id: the error message and its time
         self._read_types: set[str] = set()
-        self._is_fetching = False  # true from the start of a `fetch` until one completes without an error
+        # Lets a failed `fetch` continue where it stopped. The flag stays true until a `fetch` succeeds, and no cached
+        # schema is evicted in the meantime.
+        self._is_fetching = False
 
     def of_topic(self, topic: str) -> StructRegistry:
         """Return the StructRegistry for a topic, and create it on first use."""

@@ -10,7 +10,8 @@ _NAME = re.compile(r'[^\W\d]\w*|".*"')
 _ITEM_END = re.compile(r"[,;]|select|from|where|group|having|qualify|order|limit|join|on|union|except|intersect")
 _OPERATOR = re.compile(r"""[^\w"')\]].*|and|or|not|is|in|i?like|by|distinct|when|then|else|between""")
 _CONVERSION = re.compile(r"(try_)?cast|\w*count\w*|len|length|strlen|hash|over|filter|exists|in")
-_CONSUMING = ("::", "->", "->>", "=", "<>", "is")  # operators whose result does not have the field's type
+# If one of these operators follows a field, the result no longer has the field's type.
+_CONSUMING = ("::", "->", "->>", "=", "<>", "is")
 _COMPARISONS = ("<", "<=", ">", ">=", "between")
 # Matches the lists that rename columns by position, as in `WITH t(a) AS (...)` and `FROM ... AS t(a)`.
 _COLUMN_LIST = re.compile(

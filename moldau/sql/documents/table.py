@@ -49,7 +49,8 @@ class DocumentTable:
         self._read = read
         self._usage = FieldUsage(run.text)
         self._columns = InferredColumns(fixed.names, run.limits.columns_max, self._usage.names)
-        self._bound: dict[str, Shape] = {}  # the columns that DuckDB knows
+        # The column types that were last reported to DuckDB. A scan compares against them to detect changes.
+        self._bound: dict[str, Shape] = {}
         self._is_searched = False
         self._has_changed = False
 

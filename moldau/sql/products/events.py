@@ -60,7 +60,9 @@ _members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 def open_events(run: QueryRun, topic: str, *, masks: Callable[[str], RecordMask | None] | None = None) -> ScannedTable:
     """Return the table of a store's events. Raise QueryError if the topic is not an event store."""
-    log = run.topic(topic)  # Fix the end offsets first, so that `deleted` includes every deletion before those offsets.
+    # Determine the end offsets before reading the deletions. `deleted` then includes every deletion before those
+    # offsets.
+    log = run.topic(topic)
     try:
         deleted = _read_deletions(TopicLog(run.connection, topic, partitions=0, operations="read"))
     except StoreError as error:

@@ -29,8 +29,8 @@ from moldau.serialization.schemas import exact_json
 from moldau.sql.filters import Mask
 from moldau.sql.topics.table import TopicBatch
 
-# A quick test for values that may be change events. It also matches Debezium's placeholder for an unavailable value, in
-# plain or encoded form, because a flattened change event may have no other recognizable part.
+# A quick test for values that may be change events. A flattened event may be recognizable only by Debezium's
+# placeholder for an unavailable value. So the pattern also matches that placeholder, in plain or encoded form.
 _MAY_BE_CHANGE = r'^[^{]|"(op|__op|__deleted)"|__debezium_unavailable|X19kZWJleml1bV91|5f5f646562657a69|95, ?95, ?100'
 _FINISHED = (SnapshotState.LAST, SnapshotState.READ, SnapshotState.TRUNCATED)
 
@@ -47,7 +47,8 @@ class CapturedDeletes:
         self._truncates: dict[str, tuple[int, int]] = {}  # the sort key of the last truncate, by table
         self._snapshot_ms = 0  # the id of the last finished snapshot; an id is the snapshot's start time
         self._follows_snapshots = True
-        self._renames = b""  # the longest header of column renames, which lists all renames so far
+        # The header that lists column renames. Each such header repeats all earlier renames, so the longest is kept.
+        self._renames = b""
 
     def note_truncates(self, keyless: TopicBatch) -> int:
         """Remember the truncate events among these records, and return their number."""

@@ -43,7 +43,8 @@ _CHUNKS_AHEAD = 2
 # A response can be twice this size. It should stay below 8 MB, because the allocator does not reuse larger blocks.
 _FETCH_BYTES = 3 << 20
 _CHUNK_RECORDS = 65_536  # bounds the memory for batches that compress well
-# Sizes for limiting a chunk's memory. A batch does not state its decompressed size, so the estimates are generous.
+# A chunk should take at most _CHUNK_BYTES of memory. A compressed batch does not state its decompressed size, so that
+# size is estimated: _LARGE_RECORD_BYTES per record, up to _FULL_BATCH_BYTES.
 _CHUNK_BYTES, _LARGE_RECORD_BYTES, _FULL_BATCH_BYTES = 24 << 20, 64 << 10, 1 << 20
 _TIMESTAMP_MAX_MS = 2**63 // 1000 - 86_400_000
 _ELECTING = (

@@ -83,9 +83,8 @@ class _Partitions:
 
     def snapshots(self) -> dict[str, TopicSnapshot]:
         """Determine the offset range of every partition, and return the snapshots by topic name."""
-        # List the high watermarks (`written`) before choosing the query's end offsets. An end offset below `written` is
-        # taken as a sign of an open transaction. In the other order, any record that arrived in between would cause a
-        # false report.
+        # An open transaction is reported if the query's end offset is below the high watermark (`written`). So list the
+        # high watermarks first. If they were listed last, a record that arrived in between would cause a false report.
         starts, written = self._offsets(EARLIEST), self._offsets(LATEST)
         tails = self._tails()
         self._wait_for_skipped(tails)

@@ -178,7 +178,8 @@ def topic_table(run: QueryRun, topic: str, mask: RecordMask | None) -> ScannedTa
         for batch in reader.batches(scan):
             if batch.may_have_header(*_CORRECTION_HEADERS):
                 advice = "declare the view WITH (updating = true) and a new topic, and read that topic with latest()"
-                # Keys need not be unique: several rows of a join can inherit the same key from an input.
+                # Recommend latest() only if all records have keys. Even then, several rows of a join can share a key,
+                # so keep the other advice too.
                 if not batch.records.keys.null_count():
                     advice = f"latest('{topic}') applies corrections by key. If several rows share a key, {advice}"
                 run.warn(f"{topic}: corrections of earlier results count as rows; {advice}")

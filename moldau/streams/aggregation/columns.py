@@ -36,7 +36,8 @@ def argument(aggregate: Aggregate, schema: FieldTypes) -> pl.Expr:
     """Return an expression for an aggregate's input value, which is null where its filter rejects a record."""
     of = pl.lit(1) if aggregate.of is None else to_polars(aggregate.of, schema)
     if not any(name for expr in (aggregate.of, aggregate.where) if expr is not None for name in fields_of(expr)):
-        of = pl.when(pl.int_range(pl.len()) >= 0).then(of)  # Repeat a constant for each row, or it counts only once.
+        # Repeat a constant for each row. Otherwise the aggregate would see the constant only once.
+        of = pl.when(pl.int_range(pl.len()) >= 0).then(of)
     return of if aggregate.where is None else pl.when(to_polars(aggregate.where, schema)).then(of)
 
 

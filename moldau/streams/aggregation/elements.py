@@ -187,7 +187,8 @@ class Elements:
         by = aggregate.by or ([aggregate.of] if kind in ("min", "max") and aggregate.of is not None else [])
         self._by = {f"\0rank{at}": expr for at, expr in enumerate(by)}
         self._ranks = ColumnReader(self._by, value.schema)
-        # If the sort key is the value itself, as in `max`, ties are identical values. They are just counted.
+        # The sort key may be the value itself, as in `max`. Values that tie are then identical, so they need only a
+        # count and no tiebreak.
         self._is_own_rank = bool(by) and list(map(repr, by)) == [repr(aggregate.of)]
         self._is_own_rank &= not aggregate.needs_rows(value)
         if aggregate.needs_rows(value) and (aggregate.distinct or tiebreak != ARRIVAL):

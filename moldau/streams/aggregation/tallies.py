@@ -50,7 +50,9 @@ from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.state.keyed_store import KeyedStore, prefix_end
 
-FINAL_AT = "\0final_at"  # the watermark after which a row cannot be retracted; null if already final
+# This column has a time for each row. Once the watermark passes that time, the row can no longer be retracted. Null
+# means that the row is already final.
+FINAL_AT = "\0final_at"
 NEVER = 1 << 62
 
 _MANTISSA_BITS = 53

@@ -51,8 +51,9 @@ _HIGH_BITS, _ZEROS, _TENS = (np.uint64(0x0101_0101_0101_0101 * octet) for octet 
 _POWERS = 10 ** np.arange(9)
 _PATTERN_BYTES = 16
 _AHEAD_BYTES = 2048  # how early data is prefetched
-# The layout remembers how the first members of an object were last written. A member's prefix is the text between the
-# previous value and its own value, such as `, "price": `.
+# The "layout" speeds up parsing by remembering how the first members of earlier objects were written. These constants
+# are the positions within one layout entry. A member's prefix is the text between the previous value and the member's
+# own value, such as `, "price": `.
 _PREFIX_AT, _PREFIX_SIZE, _FIELD, _KIND, _BIT, _COLUMN, _ENTRY = range(7)
 _LAYOUT_SIZE = 128 * _ENTRY
 _TRUE = np.frombuffer(b"true", np.uint8)
@@ -399,7 +400,9 @@ def _repeated_members(
     Return the next position, the next layout entry, the mask of fields seen, and whether the text before the next value
     matches.
     """
-    last = len(data) - 3 * BLOCK  # leaves room for the text before a value, a quote and a block
+    # Stop before the end of the data, because the loop reads ahead. It reads the text before a value, a quote, and one
+    # more block.
+    last = len(data) - 3 * BLOCK
     while entry < known and not rarely(at > last):
         size, column = layout[entry + _PREFIX_SIZE], layout[entry + _COLUMN]
         differences = different_bytes(data, at, layout[entry + _PREFIX_AT]) & (1 << size) - 1

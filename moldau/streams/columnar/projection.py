@@ -25,7 +25,8 @@ from moldau.streams.dsl.values.field_types import RECORD_MARK
 from moldau.streams.dsl.values.schema import FieldType, ValueType
 
 MAX_FIELDS = 60  # The kernel tracks the fields that it has seen in one 64-bit mask.
-_LONGEST_PAUSE = 64  # after a rejected batch, the kernel is skipped for at most this many batches
+# When the kernel rejects a batch, the next batches skip the kernel. This is the maximum number of such batches.
+_LONGEST_PAUSE = 64
 
 _CLASSES = (int, str, float, bool, datetime, Any)
 

@@ -171,7 +171,8 @@ class App:
             timestamp,
             errors,
             dead_letters,
-            # A decoded key hashes to a different partition than the key that the producer wrote.
+            # The producer chose the partition from the raw key. A decoded key has another hash, so the topic does not
+            # count as partitioned by that key.
             partitioned_by_key and not (key_format or key_type or changes),
             *times,
             checked_format(format, declared),
@@ -250,7 +251,8 @@ class App:
         _check_errors(errors, dead_letters)
         source = replace(
             source,
-            # A decoded key hashes to a different partition than the key that the producer wrote.
+            # The producer chose the partition from the raw key. A decoded key has another hash, so the topic does not
+            # count as partitioned by that key.
             partitioned_by_key=partitioned_by_key and not (key_format or key_type or changes),
             errors="skip" if dead_letters else errors,
             snapshot_wait_ms=milliseconds(snapshot_wait, "snapshot_wait"),

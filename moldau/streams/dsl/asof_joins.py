@@ -60,7 +60,8 @@ class AsofJoinNode(OperatorNode):
     history_ms: int
     revise_bytes: int
     combine: Callable[[Any, Any], Any]
-    checks_times: Sequence[bool]  # for each side, whether its records must pass `check_event_time`
+    # Says for each side whether the compared value must equal the record's timestamp. See `check_event_time`.
+    checks_times: Sequence[bool]
 
     @property
     def shape(self) -> str:

@@ -43,7 +43,7 @@ class TablePlan:
     source: str  # the topic from which the input records are read
     repartition: str
     changelog: str
-    layout: ColumnLayout = UNEDITED  # see `ExecutionPlan.use_layouts`
+    layout: ColumnLayout = UNEDITED  # the order of the values in a stored row; set by `ExecutionPlan.use_layouts`
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,7 +82,7 @@ class InputPlan:
     source: str
     stored_label: str  # the original label of `step`, which stays the same after a rename
     tracked_topics: dict[str, bool] = field(default_factory=dict)
-    layout: ColumnLayout = UNEDITED  # see `ExecutionPlan.use_layouts`
+    layout: ColumnLayout = UNEDITED  # the order of the values in a stored row; set by `ExecutionPlan.use_layouts`
 
     @property
     def table_topics(self) -> list[str]:
@@ -98,7 +98,7 @@ class OperatorPlan:
     repartition: str
     changelog: str
     inputs: dict[int, InputPlan]
-    layout: ColumnLayout = UNEDITED  # see `ExecutionPlan.use_layouts`
+    layout: ColumnLayout = UNEDITED  # the order of the values in a stored row; set by `ExecutionPlan.use_layouts`
 
     @property
     def awaited_topics(self) -> list[str]:
@@ -116,8 +116,9 @@ class ExecutionPlan:
         self.lifespans: Sequence[Lifespan] = ()
         self.sql_stages: set[str] = set()  # names of the stages that SQL queries added
         self.sql_texts: dict[str, list[str]] = {}  # by stage name: the `Translation.texts` of its SQL query
-        # In these output topics, each task writes to its own partition if there are as many partitions as tasks. Each
-        # partition then stays in time order, even if some tasks are further ahead than others.
+        # The partitions of these output topics should stay in time order, even if some tasks are ahead of others. So
+        # each task writes to its own partition. This applies only if the topic has as many partitions as there are
+        # tasks.
         self.ordered_outputs: list[str] = []
         self.faust_changelogs: dict[str, FaustChangelog] = {}  # by topic
         self.stored_names: Mapping[str, str] = {}  # maps each renamed step's current name to its stored name

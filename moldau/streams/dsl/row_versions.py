@@ -57,10 +57,12 @@ _OTHERS = (FilterNode, MapNode, StatelessNode, AsyncNode, MergeNode, KeyedRowsNo
 class Backdating(Enum):
     """Says whether the oldest known row of a key is also valid before its own timestamp."""
 
-    NONE = 0  # Not backdated. Used for an aggregation's input, so that past totals do not include future rows.
-    PLAIN = 1  # Backdated.
-    # Backdated, with a flag that says so. Used before rows get new keys. If two rows then have the same key at the same
-    # time, the row without the flag wins.
+    # The row is valid only from its timestamp on. An aggregation's input uses this mode, so that past totals do not
+    # include future rows.
+    NONE = 0
+    PLAIN = 1  # The row is also valid before its timestamp.
+    # Like PLAIN, but the row is flagged as backdated. This mode is used before rows get new keys. If two rows then have
+    # the same key at the same time, the row without the flag wins.
     MARKED = 2
 
 

@@ -75,8 +75,8 @@ class SelectNode(StatelessNode):
     computed: Mapping[str, Expr]
     extends: bool
     text: str
-    # Describes how the fields in `passed` were decoded, if the input's class does not show that. It is part of the
-    # fingerprint that detects edits to the program.
+    # This text goes into the fingerprint that detects edits to the program. It describes how the fields in `passed`
+    # were decoded. It is needed only if the input's class does not show the decoding.
     declared: str = ""
 
     def fields_read(self, given: ValueType, result: ValueType, later: list[str] | None, /) -> list[str] | None:

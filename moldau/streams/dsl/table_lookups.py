@@ -55,7 +55,8 @@ class GlobalTable:
     """
 
     source: TableSource
-    read: Callable[[], Step] | None = None  # adds a step that stores the topic's rows, for a join with a table
+    # A join with another table calls this function. It adds a step that stores the topic's rows.
+    read: Callable[[], Step] | None = None
 
 
 @dataclass(frozen=True, eq=False)

@@ -38,9 +38,10 @@ REVISE_FOR = timedelta(hours=24)
 REVISE_BYTES = 64 << 20
 HISTORY = timedelta(hours=24)
 HISTORY_ROWS = 1_000_000
-SNAPSHOT_WAIT = timedelta(seconds=30)  # how long to wait for a snapshot's missing rows from idle partitions
+# Rows of a snapshot may still be missing when the partitions become idle. This is how long to wait for them.
+SNAPSHOT_WAIT = timedelta(seconds=30)
 
-# A phrase for error messages that names the results without event time.
+# Error messages use this phrase to say which results have no event time.
 TIMELESS = "the results of a table without windows, or of an outer join with ttl=None,"
 
 # The valid names of apps and steps. They are restricted, because they become part of topic names.
@@ -71,10 +72,14 @@ class Step:
     has_event_time: bool = True  # if true, a retraction also has the timestamp of the record that it retracts
     becomes_final: bool = False  # whether records can no longer be retracted once the watermark has passed them
     is_table: bool = False  # whether each record replaces the row with the same key
-    follows_table: bool = False  # whether the records derive from table rows by stateless steps; keys may repeat
+    # True if only stateless steps lie between a table and this step. Several records may then have the same key.
+    follows_table: bool = False
     is_rekeyed: bool = False  # whether the keys may have changed since the last stateful step
-    table_source: TableSource | None = None  # for a table that is read from a topic: the options that lookups need
-    memory: Step | None = None  # for a lookup whose input can be updated: the step that can store its results
+    # The options that lookups in this table need. They are set only if the table is read from a topic.
+    table_source: TableSource | None = None
+    # This extra step can store a lookup's results, so that they can be retracted later. It is set only if the lookup's
+    # input can be updated.
+    memory: Step | None = None
 
     @property
     def label(self) -> str:
@@ -183,7 +188,7 @@ class Grouping:
     revise_bytes: int = REVISE_BYTES
     is_keyed: bool = True  # `Step.is_keyed` of the input
     early_ms: int | None = None  # the interval between early results of an open window; 0 means every update
-    ttl_ms: int | None = None  # without windows: how long a row lives after its last update
+    ttl_ms: int | None = None  # A row expires this long after its last update. This applies only without windows.
     emits_each: bool = False  # whether to emit a result per record instead of per commit
     has_nulls: bool = False  # whether null forms a group, instead of being dropped
     has_initial_row: bool = False  # whether `group_all` has a result row before the first record

@@ -109,7 +109,7 @@ class ColumnEdit:
         become None, and added cells are appended.
         """
         old, stored, wanted = self._old.layout, self._stored_cells(), self._new.layout.cells
-        # The entry "" keeps the cell UPDATED, which belongs to no column.
+        # The cell UPDATED belongs to no column, so its column name is empty. Add the entry "" to keep that cell.
         names, cells = {**self.kept, "": ""}, list[str | None]()
         for cell in stored:
             column, separator, part = (cell or "").partition("\0")
@@ -118,7 +118,8 @@ class ColumnEdit:
         cells += [cell for cell in wanted if cell not in cells]
         shapes = old.earlier_shapes
         if (shape := self._old.shape) != self._new.shape:
-            if isinstance(self._stage, TablePlan):  # remove the suffix, which the changelog stores separately
+            # A table's shape ends with a suffix that the changelog stores separately. Remove that suffix.
+            if isinstance(self._stage, TablePlan):
                 shape = shape.removesuffix(self._new.shape.removeprefix(Aggregator(self._what).shape))
             shapes += (old.stored_shape(shape),)
         return ColumnLayout(tuple(cells), old.first_cells or stored, shapes)

@@ -118,7 +118,8 @@ class Comparison:
         self.outputs = {topic: change for topic in graph.sinks if (change := self._of_output(topic))}
         for log in () if self.stored.unfinished else self._existing.intersection(self.stored.retired, graph.plan.sent):
             root, *_, receiver = graph.plan.sent[log].path
-            # Windowed results expire, so they do not stay outdated.
+            # Mark the later steps as outdated, but not if they get windowed results. Those results expire by
+            # themselves.
             later = set() if root.has_event_time else graph.after([receiver])
             self.stages |= {step: _OUTDATED for step in graph.stages if step in later}
             self.outputs |= {topic: _OUTDATED for topic in graph.sinks if later.intersection(graph.table_sinks(topic))}
@@ -445,7 +446,7 @@ class Comparison:
             if stage.copied and stage.table not in self.stored.topics and topic in self._consumed:
                 return Difference(Severity.UNUSABLE, f"it is new, and would miss the earlier rows of {topic}")
         missed = [sent for sent in self.graph.remembered_inputs(stage.step) if self.has_read([sent])]
-        # The stage would get retractions of rows that it never had.
+        # A new stage cannot start empty if its input is a table. It would get retractions of rows that it never had.
         if tables := [sent for sent in missed if sent.is_table or (sent.is_updating and not sent.has_event_time)]:
             return Difference(Severity.UNUSABLE, f"it is new, and would miss the existing rows of {tables[0].label}")
         if missed and isinstance(stage.what, RowVersionsNode) and stage.what.table.label in self.stored.stages:

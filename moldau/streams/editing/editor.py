@@ -38,7 +38,8 @@ class ProgramEditor:
         self.graph = ProgramGraph(plan)
         self._prints = ProgramFingerprints(self.graph)
         self.manifest = program_manifest(self.graph, self._prints)
-        self._assumed: set[str] = set()  # the stages whose stored state had no fingerprints
+        # The stored state of these stages had no fingerprints, so it is only assumed to match the program.
+        self._assumed: set[str] = set()
 
     def compare(self, storage: ProgramStorage) -> Comparison:
         """Compare the program with its stored state. Update the plan so that renamed steps keep their old topics."""

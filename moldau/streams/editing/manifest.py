@@ -109,8 +109,8 @@ class Manifest(msgspec.Struct):
     rebuilds: int = 0
     unfinished: UnfinishedRebuild | None = None
     output_ids: dict[str, str] = {}  # topic ids, used to detect that an output was recreated
-    # Old Moldau releases ignore the manifest. These are the input offsets that such a release had committed when the
-    # manifest was written, by TOPIC-PARTITION. They are used to detect that an old release has run again since.
+    # Used to detect that an old Moldau release, which ignores the manifest, has run again. These are the input offsets
+    # that such a release had committed when the manifest was written. The keys are TOPIC-PARTITION.
     legacy_offsets: dict[str, int] | None = None
     declared: dict[str, list[str]] = {}  # the columns and types of SQL tables, by topic
     skipping: list[str] = []  # the topics in `declared` whose unreadable records are or were skipped
@@ -119,7 +119,8 @@ class Manifest(msgspec.Struct):
     # default for these rows.
     lacking: dict[str, dict[str, bool]] = {}
     sent: list[str] = []  # the changelogs that store emitted results, so that these can be retracted
-    partly_sent: list[str] = []  # the changelogs in `sent` that lack older results because they were added later
+    # These changelogs in `sent` were added to an existing program, so they lack its older results.
+    partly_sent: list[str] = []
     version: int = FINGERPRINT_VERSION
 
     def stored_name(self, name: str) -> str:

@@ -17,7 +17,8 @@ from moldau.streams.engine.frontiers import grouping_of
 
 Stage = TablePlan | JoinPlan | OperatorPlan
 
-ANY_TOPIC = "*"  # The placeholder topic of a step that picks its output topics at run time and does not declare them.
+# A step may pick its output topics at run time without declaring them. This placeholder stands for those topics.
+ANY_TOPIC = "*"
 
 
 class ProgramGraph:

@@ -34,8 +34,11 @@ class History:
     global_tables: Ranges = field(default_factory=dict)
     streams: Ranges = field(default_factory=dict)
     gapless: set[str] = field(default_factory=set)
-    grown: set[str] = field(default_factory=set)  # the topics of stored tables that may have gained partitions
-    expired: dict[tuple[Step, Partition], str] = field(default_factory=dict)  # describes each stream's expired offsets
+    # These topics of tables may have gained partitions. A key may then occur in several partitions, so the replay must
+    # skip its outdated records.
+    grown: set[str] = field(default_factory=set)
+    # Lists the stream partitions whose earlier records have expired. Each value is a text for the error message.
+    expired: dict[tuple[Step, Partition], str] = field(default_factory=dict)
 
     @property
     def size(self) -> int:

@@ -18,7 +18,7 @@ from moldau.streams.dsl.topology import REGISTRY_FORMATS
 from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.engine.error_handling import ErrorPolicy
 
-_SMALL_ID = b"\0\0"  # the first bytes of data that has an imported schema id
+_SMALL_ID = b"\0\0"  # An imported schema id is small, so data with such an id starts with these bytes.
 
 
 def output_headers(records: RecordColumns, policy: ErrorPolicy, value_type: ValueType) -> pl.Series | None:

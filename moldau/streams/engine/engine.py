@@ -94,8 +94,8 @@ class StreamEngine:
         self.join_tables = JoinTables(plan, partitions, TableContext(self.formats, self.memory, write, self._drop))
         self.partitions = partitions
         self.start_offsets: dict[Partition, int] = {}  # streams start at these offsets; tables ignore them
-        # For each task, the progress that was committed with its offset: the times up to which it has written all
-        # results.
+        # The times up to which each task has written all its results. They were committed together with the task's
+        # offset.
         self.stored_frontiers: dict[Partition, Frontiers] = {}
         self._tasks: dict[Partition, StreamTask] = {}
         self._flows: dict[Partition, dict[Step, Subtopology]] = {}  # each task's subtopologies, by first step

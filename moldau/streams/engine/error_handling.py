@@ -60,7 +60,7 @@ _INTERMEDIATE_HINT = (
 _CHANGES_HINT = '; the record is a change event, so read its topic with changes="debezium"'
 _CAPTURE_HINT = '; if the topic has change events, read it with changes="debezium"'
 _ERRORS = "__streams.errors."
-_EXAMPLES = RECENT_MAX // 2  # the most dropped records of one batch to keep as examples
+_EXAMPLES = RECENT_MAX // 2  # At most this many dropped records of a batch are kept as examples.
 _MESSAGE_MAX = 2000  # the maximum number of characters in an error header
 _BRIEF_MAX = 250  # the length of shortened error texts; long enough for a topic name
 
@@ -120,7 +120,8 @@ class ErrorPolicy:
     clock: EngineClock
     recent: RecentDrops
     origins: OriginMarker | None = None
-    has_intermediate_rows: bool = False  # true for an updating SQL query
+    # True for an updating SQL query. An error then gets a hint that an intermediate result may have caused it.
+    has_intermediate_rows: bool = False
 
     def remember(self, reason: str, place: tuple[str, int, int | None], message: str = "") -> None:
         """Keep the topic, partition and offset of a dropped record as an example."""
@@ -191,8 +192,8 @@ class DroppedRecords:
         self._counted = np.zeros(count, np.bool_)
         self._reported: set[int] = set()
         self._old_values: Places | None = None
-        # The indexes of retractions whose failures are ignored. The results that they retract are read from a store, so
-        # computing those results again does not have to succeed.
+        # Failures are ignored for the retractions at these indexes. The results to retract are read from a store, so
+        # they need not be computed again.
         self.replaced: set[int] = set()
 
     def mark_old_values(self, places: Places) -> None:

@@ -30,7 +30,8 @@ from moldau.streams.state.snapshot_file import PendingSnapshot
 logger = logging.getLogger("moldau.streams")
 
 LOOKUP_SHAPE = "versions by key"
-_PRUNED_AT_ONCE = 20_000  # a commit may prune as many row versions as it added, plus this number
+# Limits the pruning in one commit. A commit may delete as many row versions as it added, plus this number.
+_PRUNED_AT_ONCE = 20_000
 _LAST_MS = 1 << 61
 
 Partition = tuple[str, int]
@@ -86,7 +87,9 @@ class JoinTable:
         self._store = KeyedStore(context.memory, logged=False)
         self.rows = RowHistory(self._store)
         self._added = 0  # the number of records added since the last commit
-        self._watermark: int | None = None  # the lowest watermark that a join has reported since the last commit
+        # Decides which row versions can be deleted. It is the lowest watermark that the joins have reported since the
+        # last commit.
+        self._watermark: int | None = None
         self._warnings = LogLimiter(logger)
         self.shape = table_shape(joins[0])
 
@@ -100,7 +103,8 @@ class JoinTable:
             )
         for pairs, timestamps in log.timed_batches():
             self.put(pairs, timestamps)
-            if not self._is_copy:  # the internal topic already has tombstones for pruned versions
+            # An internal copy needs no pruning here, because its topic already has tombstones for the pruned versions.
+            if not self._is_copy:
                 self._prune()
             self._store.committed()
             self._context.memory.enforce()

@@ -26,7 +26,8 @@ _NOT_TEXT = re.compile("[\0-\x08\x0e-\x1f\ufffd]")
 _JAVA_NUMBERS = {8: "long", 4: "int", 2: "short"}
 _REGISTRY_HEADER = 5  # a zero byte and the schema's id
 _SHOWN_BYTES = 60
-_SAMPLES = 200  # batches to sample; many are needed, because only some keys may show leading zeros
+# The number of batches to sample. It is high, because a difference such as leading zeros may show in only a few keys.
+_SAMPLES = 200
 # Matches keys, or quoted parts of keys, that `key_type` would normalize.
 _SPELLING = re.compile(
     rb'(?:^|")(?:(?P<str>[^",][^"]* )|(?P<int>0\d+)|(?P<Decimal>-?\d+\.\d*0)'

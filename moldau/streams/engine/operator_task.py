@@ -56,7 +56,7 @@ from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.snapshot_file import PendingSnapshot
 
 _FIRST_PIECE = 4096  # the row limit for the first call in `in_pieces`
-_EXAMPLES = 5  # the most dropped records that one call keeps as examples
+_EXAMPLES = 5  # One call keeps at most this many dropped records as examples.
 _TABLE_JOINS = (TableJoinNode, MatchNode, TableLookupNode)
 
 
@@ -106,7 +106,7 @@ class OperatorTask:
         self._write = write
         self._fields = {index: sender.what.fields for index, sender in plan.inputs.items()}
         self._serdes = [ValueSerde(plan.inputs[index].step.value) for index in sorted(plan.inputs)]
-        self.offset = log.end  # the store includes at least the changelog's records before this offset
+        self.offset = log.end  # All changelog records before this offset are included in the store.
         try:
             self._kept = self._restore(log)  # the last checkpoint in the changelog
         except BaseException:
@@ -119,7 +119,9 @@ class OperatorTask:
         self._labels = [plan.inputs[index].stored_label for index in sorted(plan.inputs)]
         if stored.labels != self._labels and sorted(stored.labels) == sorted(self._labels):
             raise StateMismatch(plan.what.name, f"its inputs were in another order: {', '.join(stored.labels)}")
-        self.least_closing = UNKNOWN  # a lower bound for the upstream tasks' times, set by a rebuild
+        # A rebuild sets this time to make the operator emit its due results. Every upstream task is treated as having
+        # reached it.
+        self.least_closing = UNKNOWN
         self.watermark = stored.shown
         self.progress = TimeProgress(stored.shown, stored.shown)  # the input's progress at the last commit
         self._partitions = stored.partitions

@@ -69,7 +69,7 @@ class StreamTimeBroadcaster:
         """
         self._step_ms = step_ms
         self._topic = topic
-        self._source = source  # partition and partition count
+        self._source = source  # the number of the source partition, and the count of source partitions
         self._targets = targets
         self._groups = [group for group in groups if group.window is not None and not group.window.by_clock]
         self._write = write

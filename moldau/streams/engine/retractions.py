@@ -162,7 +162,7 @@ class SentResults:
         for origin, (row, change, time, is_same) in enumerate(zip(ids, *columns, strict=True)):
             indexes = by_origin[origin]
             if is_same and not indexes and not by_origin[origin - change]:
-                continue  # skip a metadata-only update that did not reach the receiver
+                continue  # Skip an update that changed only metadata and was dropped before the receiving step.
             if change > 0:
                 self.results.put(row, encode([records[index] for index in indexes if signs[index] > 0]), time)
             elif (stored := self.results.pop(row, time)) is not None:

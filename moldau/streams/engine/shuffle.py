@@ -199,7 +199,7 @@ class ShuffleWriter:
         if self._what.is_timed:
             rejections.future(frame.filter(is_future)[ORIGIN].to_numpy())
             return frame.filter(~is_future)
-        # Give such a row the stream time of the previous row, so that it does not advance the time.
+        # Give a future row the stream time of the previous row, so that it does not advance the time.
         known = pl.when(~is_future).then(pl.col(STREAM_TIME)).forward_fill()
         return frame.with_columns(known.fill_null(0 if self._sent is None else max(self._sent.shown, 0)))
 

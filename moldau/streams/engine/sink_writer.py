@@ -137,7 +137,9 @@ class SinkWriter:
             except Exception as error:  # noqa: BLE001 - the value cannot be encoded, or the broker will never accept it
                 rejections.fail(origin, error)
                 if is_table:
-                    with suppress(Unwritable, ValueError):  # an invalid key fails again, and was already reported
+                    # Delete the row, so that its old value does not stay in the table. If the key is invalid, this
+                    # write fails too, but that error was already reported.
+                    with suppress(Unwritable, ValueError):
                         write(topic, key, None, time, -1, None)
 
     def _writer(self, output: SinkNode | RouteNode) -> Callable[..., None]:

@@ -94,7 +94,8 @@ class StepRunner:
         self._formats = formats
         self._evaluator = Evaluator()
         self.sent: dict[Step, SentResults] = {}  # the results kept for later retraction, by receiving step
-        # The indexes of the retractions in the current batch whose earlier results are all stored in `sent`.
+        # The retractions at these indexes of the current batch may fail without harm, because all the results to
+        # retract are stored in `sent`.
         self._stored_origins: set[int] = set()
         # During a rebuild, this function selects the records that a step may process, and returns None if there are
         # none. While it is set, side effects are skipped.

@@ -38,7 +38,9 @@ class ClockMode(Enum):
     """Selects the records whose timestamps move a test's simulated clock forward. A real clock uses NONE."""
 
     NONE = 0
-    NEAR = 1  # only records that exceed the latest time by at most the stream's `ahead` option
+    # A record moves the clock only if it is near the latest time. The stream's `ahead` option sets the allowed
+    # distance.
+    NEAR = 1
     ALL = 2
 
 

@@ -116,7 +116,7 @@ class Subtopology:
         self.policy = policy
         self.runner = StepRunner(write, self._forward, formats)
         self.sinks = self.runner.sinks
-        self.frontier = Frontier()  # the time up to which the first step's results were written at the last commit
+        self.frontier = Frontier()  # At the last commit, the first step's results had been written up to this time.
         self._newest = UNKNOWN  # the highest stream time in the first step's output; not tracked for sources
         self._targets: dict[int, Target] = {}  # by the id of their step
         self._places: tuple[Timestamps, Timestamps]

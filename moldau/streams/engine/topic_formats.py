@@ -173,7 +173,7 @@ class TopicFormats:
         if source.key_format in JAVA_NUMBERS:
             return partial(java_number, source.key_format)
         read = self.payload_reader(source.topic, source.key_format)
-        # Change events may reorder their key's fields, because a table's primary key can be redefined.
+        # Do not require a fixed order of key fields for change events, because a table's primary key can be redefined.
         return read if source.changes or is_by_name else in_one_order(read)
 
     def payload_reader(self, topic: str, form: str, rows: RowFormat | None = None) -> PayloadReader:

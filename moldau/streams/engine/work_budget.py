@@ -11,7 +11,7 @@ WORK_S = 1.0  # the time that all operators together may work in one commit
 # The row limit per commit when memory is low. It is needed because uncommitted changes cannot spill to disk.
 _TIGHT_ROWS = 1 << 15
 _PIECE_S = 0.3
-_LARGEST_PIECE = 1 << 16  # rows
+_LARGEST_PIECE = 1 << 16  # the maximum number of rows in one piece of work
 _LARGEST_CALLING_PIECE = 4096  # a lower row limit for user functions, which may suddenly become slow
 
 

@@ -19,7 +19,8 @@ from moldau.streams.state.keyed_store import key_time, time_key
 
 DUPLICATE = "duplicate"  # the reason under which dropped duplicates are counted
 _ID, _EXPIRY = b"i", b"e"
-_EXPIRY_BYTES = 1 << 16  # the approximate size limit of one "e" entry
+# The ids that will expire are stored in lists (the "e" entries). This is the approximate size limit of one list.
+_EXPIRY_BYTES = 1 << 16
 
 
 class DeduplicationOperator:

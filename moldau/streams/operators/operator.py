@@ -76,9 +76,11 @@ class OperatorContext(Protocol):
     has_idleness: bool  # false if every input has `idle=None`
     plan: OperatorPlan
     input_offsets: InputOffsets
-    # The source offsets up to which all results have been emitted. If `advance` postpones work, it must set them.
+    # All results have been emitted up to these source offsets. If `advance` postpones work, it must set this attribute.
     output_offsets: Offsets
-    source_ends: Offsets  # end offsets of the `awaited_topics`, looked up after the latest fetch; empty until then
+    # The end offsets of the `awaited_topics`. They are looked up after each fetch, and are empty until that lookup is
+    # done.
+    source_ends: Offsets
 
     def values(self, input: int, frame: pl.DataFrame) -> list[Any]:
         """Decode the VALUE column of an input frame."""

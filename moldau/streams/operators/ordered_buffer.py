@@ -26,7 +26,7 @@ from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, TimeProgress, Tim
 from moldau.streams.operators.operator import InputProgress, OperatorContext, Sender
 from moldau.streams.state.row_queue import PEEK_BYTES, RowQueue
 
-_NAME = struct.Struct(">HIQ")  # input, partition, run
+_NAME = struct.Struct(">HIQ")  # encodes a queue's name from its input, partition and run number
 _LAST_RUN = 1 << 63
 _IDLE_KEEP_MS = int(REVISE_FOR.total_seconds() * 1000)
 

@@ -52,8 +52,11 @@ class ProcessOperator:
         self._ctx = CallContext(node, context.plan.step.value)
         self._is_tolerant = any(map(context.is_tolerant, context.plan.inputs))
         self._rows: OrderedRows | None = None
-        self._fence = (NEVER, b"")  # the last due timer that was loaded, if the store may have more
-        self._most = self._fired = 0  # how many timers may fire, and have fired, in this call of `_work`
+        # Keeps timers firing in order. Only a limited number of due timers is loaded from the store at once. If that
+        # limit is reached, this is the (time, key) of the last loaded timer. Later timers must wait for the next load.
+        self._fence = (NEVER, b"")
+        # One call of `_work` may fire `_most` timers. `_fired` counts the timers that it has fired.
+        self._most = self._fired = 0
         # Also limit the outputs of each call of `_work`, because later steps may run slow user functions on each
         # output.
         self._calls_functions = any(map(calls_functions, context.plan.step.next))

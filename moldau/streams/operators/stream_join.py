@@ -58,8 +58,10 @@ _ORDER = ("\0later", "\0earlier")  # the sequence numbers of a result's two inpu
 _OWN = {GROUP_KEY, KEY, TIME, STREAM_TIME, CHANGE, CODE, SEQUENCE, VALUE, *_PLACES}
 _QUEUED_ROWS = 1 << 14
 _SIDES = (LEFT, RIGHT)
-_SLICED_ROWS = 64  # With fewer rows than this, the time interval is searched in one step.
-_SLICE_SHIFTS = (12, 8, 4, 0)  # the search covers 1/4096 of the time interval, then 1/256, 1/16 and all of it
+# With at least this many rows, the search for partners covers the join's time interval in growing slices.
+_SLICED_ROWS = 64
+# The slices cover 1/4096 of the time interval, then 1/256, then 1/16, and finally all of it.
+_SLICE_SHIFTS = (12, 8, 4, 0)
 
 PairFilter = Callable[[int, int], bool]  # takes the sequence numbers of a row and its partner
 TimeRange = tuple[Numbers, Numbers]

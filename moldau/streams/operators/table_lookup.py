@@ -57,11 +57,12 @@ class TableLookupOperator:
         stored = context.store.get(_TIMES_KEY)
         self._times: dict[int, int] = msgspec.msgpack.decode(stored) if stored else {}
         self._updates: dict[Sender, list[pl.DataFrame]] = {}
-        # For each batch of waiting records: its record count, and the end offsets that the table must reach first. The
-        # offsets are empty if they are not known yet.
+        # Waiting records are joined only after the table has been read far enough. Each entry has a batch's record
+        # count, and the end offsets that the table must reach. The offsets are empty if they are not known yet.
         self._awaited: deque[tuple[int, Offsets]] = deque([(len(self._waiting), {})] if len(self._waiting) else [])
-        # Keys whose row was removed, with the end offsets at that moment. Lookups of these keys wait until the table
-        # has reached those offsets, because another upstream task may still deliver a replacement row.
+        # When a row is removed, another upstream task may still deliver a replacement. So lookups of its key must wait.
+        # Each entry has the end offsets at the time of a removal, and the removed keys. The wait ends when the table
+        # reaches those offsets.
         self._removed: deque[tuple[Offsets, set[bytes]]] = deque()
         self._unsorted = 0  # the number of records at the front of the queue that may be joined out of order
 

@@ -253,7 +253,7 @@ class ForeignKeyJoin(_Join):
         super().__init__(node, context)
         self._on = [to_polars(expr, node.sides[0].schema).alias(str(at)) for at, expr in enumerate(node.on)]
         self._fields = list(dict.fromkeys(name for expr in node.on for name in fields_of(expr)))
-        self._lefts: dict[bytes, Pair] = {}  # value and foreign key
+        self._lefts: dict[bytes, Pair] = {}  # Buffers the value and the foreign key of each changed left row.
         self._matches: dict[bytes, list[tuple[Match, bool]]] = defaultdict(list)
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:

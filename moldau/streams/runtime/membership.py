@@ -99,7 +99,8 @@ class GroupMembership:
         self._assigned: list[Partition] | None = None  # a new assignment that is not initialized yet
         self._owned: set[Partition] = set()  # the owned partitions; used only with cooperative rebalances
         self._joined_as = ""  # the member id of the last assignment
-        self._checked_as = ""  # the member id at the last `TaskAssignor.check`
+        # The member id for which `TaskAssignor.check` last ran. The check runs again when the id changes.
+        self._checked_as = ""
         self._rejected_s = 0.0  # when the group began to reject this process
         self.problem = ""  # why the group rejects this process
         self._renew_s = time.monotonic() + _RENEW_OFFSETS_S
@@ -109,7 +110,8 @@ class GroupMembership:
         self._is_lost = False
         self._restorer: StateRestorer | None = None
         self.open: set[Partition] = set()  # the partitions that have a task
-        self.owns_partitions = False  # whether this member is sure to own `open`; false during a rebalance
+        # True if this member is sure that it owns the partitions in `open`. It is false during a rebalance.
+        self.owns_partitions = False
         self._stored_offsets: dict[Partition, int] = {}  # the group's offsets, as last read or committed here
 
     @property
@@ -125,10 +127,10 @@ class GroupMembership:
     @property
     def member(self) -> str:
         """The member id, or "" if there is none. The threads that serve queries may read it too."""
-        # Older versions of confluent-kafka crash if the consumer is asked while another thread closes it.
+        # Do not call the consumer while another thread closes it. Older versions of confluent-kafka would crash.
         try:
             return "" if self._is_closing else self._consumer.memberid() or ""
-        except RuntimeError:  # it was closed after the check
+        except RuntimeError:  # the consumer was closed after the check of `_is_closing`
             return ""
 
     @property

@@ -40,7 +40,8 @@ class OutputPartitionWatch:
         counts: Callable[[Collection[str]], Mapping[str, int]],
         has_moved: Callable[[str, int], bool],
     ) -> None:
-        self._checked = dict.fromkeys(topics, 1)  # the partition count at the last sample
+        # Each topic's partition count at the last check. A topic is sampled again only if it has gained partitions.
+        self._checked = dict.fromkeys(topics, 1)
         self._counts = counts
         self._has_moved = has_moved
         self._due_s = -math.inf

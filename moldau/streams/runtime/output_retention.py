@@ -18,7 +18,8 @@ from moldau.core.base.options import MS_PER_DAY
 
 logger = logging.getLogger("moldau.streams")
 
-_RECENT_MS = 60_000  # results younger than this are not checked, which saves a request for the configs
+# Results younger than this are not checked against the retention time. That saves a request for the topic's configs.
+_RECENT_MS = 60_000
 _DEFAULT_RETENTION_MS = 7 * MS_PER_DAY
 _UNLIMITED = -1
 

@@ -31,7 +31,8 @@ logger = logging.getLogger("moldau.streams")
 
 _FILE_BYTES = 4096
 _INODE = "inode="
-_KEPT_S = 7 * 86_400  # the default of transactional.id.expiration.ms
+# An unused identity file is kept for this long. The value is the default of transactional.id.expiration.ms.
+_KEPT_S = 7 * 86_400
 
 
 class ProcessIdentity:

@@ -22,7 +22,8 @@ from moldau.worker.shutdown import ShutdownFlag
 
 logger = logging.getLogger("moldau.streams")
 
-_WARN_S = 3.0  # warn only after this delay, so that the normal recheck of an unknown schema id stays silent
+# Warn only after this delay. An unknown schema id is normally requested twice, and that wait should cause no warning.
+_WARN_S = 3.0
 _PAUSE_S = 0.05  # a short pause is enough, because the schema cache limits its own request rate
 
 

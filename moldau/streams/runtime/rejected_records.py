@@ -49,13 +49,16 @@ class RejectedRecords:
     """
 
     def __init__(self) -> None:
-        self.suspects: OrderedDict[int, str] = OrderedDict()  # the reason, by fingerprint
+        # The records of rejected batches, any of which may be invalid. Maps a record's fingerprint to the reason for
+        # the rejection.
+        self.suspects: OrderedDict[int, str] = OrderedDict()
         # The reason for each rejection, keyed by the result of `with_headers` and the timestamp.
         self.rejected: OrderedDict[tuple[int, int | None], str] = OrderedDict()
         self.findings = 0
         self.size_limited_topics: set[str] = set()  # the topics that have rejected a batch as too large
-        self.batch_settings: dict[str, int] = {}  # for the producers of this session
-        self.oversized = OversizedRecords((), lambda _: None, {})  # for this session
+        self.batch_settings: dict[str, int] = {}  # the batch settings for this session's producers
+        # Predicts which records of this session are too large for their topic.
+        self.oversized = OversizedRecords((), lambda _: None, {})
         self._last: KafkaError | None = None
         self._watched_commits = 0
 
@@ -73,7 +76,8 @@ class RejectedRecords:
         a transaction, and may be unnecessary: the broker may accept the records in smaller batches.
         """
         if settings != self.batch_settings:
-            self.suspects.clear()  # any invalid records will be rejected and found again
+            # Forgetting the suspects is safe, because the broker will reject an invalid record again.
+            self.suspects.clear()
         self.batch_settings = settings
 
     def committed(self) -> None:

@@ -43,19 +43,21 @@ _QUIET_READ_S = 0.1
 # An idle worker commits less often. The interval is its idle time multiplied by `_QUIET_SHARE`, but at most
 # `_QUIET_COMMIT_S`.
 _QUIET_SHARE, _QUIET_COMMIT_S = 0.2, 0.5
-ONCE_IDLE_S = 1.0  # with --once, stop after this much idle time; enough for repartitioned records to arrive
+# With --once, stop after this much idle time. The wait is long enough for repartitioned records to arrive.
+ONCE_IDLE_S = 1.0
 # Records are fed to the engine in slices, called pieces. This limit keeps a piece from delaying the commit.
 _PIECE_RECORDS = 1 << 16
 _TIGHT_RECORDS = 1 << 14  # the record limit per piece and per transaction when memory is low
 _SMALL_BUDGET_BYTES = 256 << 20
-# The fetch size for a small memory budget. Until the commit, an operator holds several decompressed copies of its
-# input.
+# The fetch size for a small memory budget. Fetches must be small then, because an operator holds several decompressed
+# copies of its input until the commit.
 _SMALL_FETCH_BYTES = 1 << 20
-_PIECE_S = 0.3  # the target duration of a piece that runs user functions; several times as long as a commit
+# A piece that runs user functions should take about this long. That is several times the duration of a commit.
+_PIECE_S = 0.3
 # The number of records per piece if user functions run. The upper limit is low, because a function may suddenly become
 # slow.
 _FIRST_PIECE, _LARGEST_PIECE = 1, 4096
-_SLOW_PIECE_S = 1.0  # a piece that took longer may have made its transaction time out
+_SLOW_PIECE_S = 1.0  # If a piece took longer than this, it may have caused a transaction timeout.
 _STALE_GENERATION = (ErrorCode.ILLEGAL_GENERATION, ErrorCode.REBALANCE_IN_PROGRESS)
 _GENERATION_TRIES = 4
 
@@ -95,13 +97,15 @@ class WorkerSession:
             else BulkReader(connection)
         )
         self._parts: deque[FetchedPartition] = deque()  # records that were fetched, but not yet passed to the engine
-        self._rest: RecordColumns | None = None  # the unfed records of the first entry in `_parts`
+        # The records of the first entry in `_parts` that the engine has not received yet.
+        self._rest: RecordColumns | None = None
         self._piece: dict[Partition, int] = {}  # by partition: how many records to pass to the engine at once
         self._has_functions = False
         self._engine: StreamEngine
         self._barrier: TableBarrier
         self._global_tables: GlobalTableReader
-        self._waiting: dict[Partition, int] = {}  # next offsets of the partitions that are not ready
+        # The engine is not ready for these partitions yet. Each maps to the offset at which reading will resume.
+        self._waiting: dict[Partition, int] = {}
         self._fed = False
         self._checked_interruptions = 0
         self.committed: dict[Partition, int] = {}  # the offsets of the last commit
@@ -115,7 +119,9 @@ class WorkerSession:
         self.written: Counter[str] = Counter()  # by topic
         self._written_before: Counter[str] = Counter()  # the records that earlier sessions wrote
         self.has_run = False  # true once the session has committed or has found nothing to do
-        self._processed: dict[Partition, int] = {}  # like `committed`, but also updated by empty commits
+        # How far each partition has been processed. Unlike `committed`, this also advances when a commit has nothing to
+        # write.
+        self._processed: dict[Partition, int] = {}
         self.slow_until: dict[Partition, int] = {}  # feed records one at a time up to these offsets
 
     def inherit(self, earlier: WorkerSession) -> None:
@@ -229,7 +235,9 @@ class WorkerSession:
                     raise  # the log was truncated, e.g. by a backup restore; the state may reflect lost records
                 else:
                     logger.warning("%s-%d ends before offset %d; reading it from its start", *key, gone.offset)
-                    self._engine.start_offsets[key] = 0  # reset the start, or new records would be skipped
+                    # Reset the start offset too. Otherwise the engine would skip new records below the old start
+                    # offset.
+                    self._engine.start_offsets[key] = 0
                 self._reader.seek({key: first})
         if self._parts and self._check_history():
             self._feed()

@@ -47,7 +47,8 @@ class FirstStart:
         roots = [(topic, root) for topic, roots in plan.sources.items() for root in roots]
         self._streams = {topic for topic, root in roots if not root.is_table}
         self._tables = {topic for topic, root in roots if root.is_table} | set(plan.table_sources)
-        self._starts: dict[PartitionKey, int] | None = None  # resolved once, however often the commit is retried
+        # The start offsets. They are looked up only once, so that a retried commit uses the same offsets.
+        self._starts: dict[PartitionKey, int] | None = None
         self._is_done = self._timestamp == EARLIEST or not self._streams
 
     def commit(self, cluster: Admin) -> None:
@@ -95,6 +96,7 @@ class FirstStart:
         except KafkaException as error:
             if error.args[0].code() not in _HAS_MEMBERS:
                 raise
-            if not cluster.committed(app):  # existing offsets mean that another process has committed them
+            # If the group has offsets, another process has already committed them, and there is no error.
+            if not cluster.committed(app):
                 reason = f"{SETTING} cannot be applied while group {app} has members that started without it"
                 raise KafkaError(ErrorCode.REBALANCE_IN_PROGRESS, reason) from None

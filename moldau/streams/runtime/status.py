@@ -107,7 +107,7 @@ class ProgramStatus:
         """Return the status of this process alone."""
         worker, session = self._worker, self._worker.session
         if session is not None and self._described.internal_topics != worker.plan.internal_topics:
-            # The internal topics' names change once a step is recognized as renamed.
+            # Describe the plan again, because its internal topics get other names once a step is recognized as renamed.
             self._described = described(worker.plan)
         problem = worker.problem
         errors = [*filter(None, [problem]), *worker.recent_drops.errors()]

@@ -15,9 +15,11 @@ logger = logging.getLogger("moldau.streams")
 
 SETTING = "transaction.timeout.ms"
 DEFAULT_MS = 10_000
-_LONGEST_MS = 240_000  # less than max.poll.interval.ms, because the group is not polled during the work
+# The longest transaction timeout. It is below max.poll.interval.ms, because the consumer is not polled during the work.
+_LONGEST_MS = 240_000
 _FACTOR = 4
-_OVERRUNS = 2  # the number of timeouts before an increase; a single timeout may be due to a paused process
+# The timeout is increased after this many transactions have exceeded it. A single case may be due to a paused process.
+_OVERRUNS = 2
 _QUICK_COMMITS = 300  # return to the default after this many quick commits in a row
 
 
@@ -31,7 +33,7 @@ class TransactionTimeout:
         self._is_fixed = SETTING in settings
         self.ms = int(str(settings.get(SETTING, DEFAULT_MS)))
         self._now_s = now_s
-        self._worked_s = 0.0  # since the last commit
+        self._worked_s = 0.0  # the time spent on work since the last commit
         self._overruns = 0
         self._quick_commits = 0
 

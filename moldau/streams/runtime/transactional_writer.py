@@ -30,10 +30,11 @@ logger = logging.getLogger("moldau.streams")
 
 _REQUEST_TIMEOUT_S = 30.0
 _OFFSETS_S = DEFAULT_MS / 1000  # the timeout for sending offsets, equal to the default transaction timeout
-_GRACE_S = 1.0  # lets the client's own, more informative timeout fire first
+_GRACE_S = 1.0  # Wait this much longer than the client's own timeout, because the client's error is more informative.
 _LINGER_MS = 1000
 _DELIVERY_TIMEOUTS = (SETTING, "message.timeout.ms", "delivery.timeout.ms")
-_REPEATABLE_BYTES = 32 << 20  # a larger transaction is not kept for `repeat_transaction`
+# A transaction's records are kept in memory for `repeat_transaction`, but only up to this size.
+_REPEATABLE_BYTES = 32 << 20
 _WRITE_BYTES = 250  # the estimated memory per kept record, in addition to its key and value
 
 
@@ -62,7 +63,7 @@ class TransactionalWriter:
         self._refusals = refusals
         self._timeout = timeout
         self._tracer = tracer
-        self._span: Span | None = None  # covers the work of the next commit
+        self._span: Span | None = None  # the tracing span that covers the work of the next commit
         self._producer, self._producer_timeout_ms = self._new_producer(), timeout.ms
         self._writes: list[Iterable[tuple[Any, ...]]] = []  # the open transaction's records; iterable only once
         self.in_transaction = False

@@ -56,7 +56,7 @@ logger = logging.getLogger("moldau.streams")
 
 _FIRST_WAIT_S, _LONGEST_WAIT_S = 0.2, 10.0
 _DIAGNOSIS_S = 2.0  # the timeout of diagnostic requests; short, because they delay the next attempt
-_MISSING_INPUT_S = 1.0  # between checks for an input topic that does not exist yet
+_MISSING_INPUT_S = 1.0  # the interval between checks for an input topic that does not exist yet
 _ONCE_TRIES = 7  # consecutive failures (about 12 seconds) before a `once` run gives up
 
 
@@ -89,7 +89,7 @@ class StreamWorker(WorkerContext):
         self._warns_of_late = not once and not any(isinstance(step.what, LateNode) for step in plan.steps)
         self._budget = WorkBudget()
         self._user_loop = UserLoop(plan.lifespans)
-        self.engine: StreamEngine | None = None  # the current one, for queries
+        self.engine: StreamEngine | None = None  # the current engine, which queries read
         self.session: WorkerSession | None = None
         self.recent_drops = RecentDrops()
         self.retried_error: PipelineError | None = None  # the last session's error; cleared by the next commit
@@ -236,7 +236,9 @@ class StreamWorker(WorkerContext):
 
         def committed(session: WorkerSession) -> None:
             backoff.succeeded()
-            if session.has_run:  # a commit proves that the error is gone only if some work preceded it
+            # Clear the error only if the session has already run. A commit without any work before it does not prove
+            # that the error is gone.
+            if session.has_run:
                 self.retried_error = None
             self._retention.check(session.writer.take_timestamps(), time.time_ns() // 1_000_000)
             self._warn_of_late(session.dropped.get(LATE, 0))

@@ -15,7 +15,8 @@ class Changes(IntEnum):
     """What can happen to a row after it was emitted."""
 
     NONE = 0
-    CORRECTIONS = 1  # window results, which change only if an idle partition let a window close too early
+    # The rows are window results. Such a row changes only if its window closed too early because a partition was idle.
+    CORRECTIONS = 1
     UPDATES = 2
 
 

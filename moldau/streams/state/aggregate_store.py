@@ -34,7 +34,7 @@ class AggregateView:
         self._empty = empty
         self._windows = windows
         self.retired: dict[int, None] = {}  # hidden windows that are waiting to be deleted, oldest first
-        # A cache: (`_windows`, its sorted start times).
+        # Caches the sorted start times of the windows, together with the `_windows` dict that they were computed from.
         self._sorted: tuple[dict[int, LayeredFrame], list[int]] | None = None
 
     def __contains__(self, window: int) -> bool:
@@ -141,7 +141,7 @@ class AggregateStore(AggregateView):
         self.view = AggregateView(aggregator, self._empty, {})
         self.memory_bytes = 0
         self._budget = budget
-        self._is_changed = False  # since the last commit
+        self._is_changed = False  # whether the store has changed since the last commit
         self._disk: DiskStore | None = None
         self._dropped: list[SpilledRows] = []  # rows of removed windows that still have to be deleted from disk
         if budget is not None:
@@ -152,7 +152,8 @@ class AggregateStore(AggregateView):
         changed = []
         begun = []
         updated = {}
-        # Separate the rows of new windows first. They are merged in one call below, so splitting them would waste time.
+        # Set the rows of new windows aside first. They are all merged in one call below, so splitting them by window
+        # would waste time.
         if parts.height >= ROWS_MIN:
             is_later = parts[WINDOW].to_numpy() > max(self._windows, default=UNKNOWN)
             if is_later.any():

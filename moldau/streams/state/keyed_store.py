@@ -62,7 +62,8 @@ class KeyedStore:
 
     def __init__(self, budget: MemoryBudget | None = None, *, logged: bool = True) -> None:
         self._map = OrderedMap(budget, logged=logged)
-        self._is_plain = True  # no value is split over several records, and no key expires
+        # Enables a fast path. It is true as long as no value is split over several records and no key expires.
+        self._is_plain = True
         self.view = KeyedView(self._map)
 
     def get(self, key: bytes) -> bytes | None:

@@ -50,14 +50,15 @@ class OrderedMap:
         self._values: dict[bytes, bytes | None] = {}
         self._sorted: SortedKeys | None = None  # the sorted live keys of `_values`; built by the first range scan
         self._before: dict[bytes, _Stored] = {}
-        self._taken: dict[bytes, _Stored] = {}  # holds the entries of `_before` from `take_changes` until the commit
+        # The old values of the changes that `take_changes` has returned. Queries see these values until the commit.
+        self._taken: dict[bytes, _Stored] = {}
         self._queried: SortedKeys | None = None
-        # A query sorts the keys without holding the lock. For each such query, this lists the key changes that were
-        # committed during the sort.
+        # A query sorts the keys without holding the lock, so it can miss key changes that are committed meanwhile. This
+        # collects those changes for each such query.
         self._missed: dict[object, list[_KeyChange]] = {}
         self._disk: DiskStore | None = None
-        # Maps the start of a range to a later key at which a disk scan can begin. The disk entries between the two keys
-        # are outdated, because they were changed or deleted in `_values`.
+        # Lets disk scans skip outdated entries. It maps the start of a range to a later key at which the scan can
+        # begin. All disk entries between the two keys were changed or deleted in `_values`.
         self._skips: dict[bytes, bytes] = {}
         self.get: Callable[[bytes], bytes | None] = self._values.get
         if budget is not None:

@@ -40,19 +40,23 @@ from moldau.streams.state.keyed_store import KeyedStore, key_time, time_key
 from moldau.worker.user_code import describe_failure
 
 S = TypeVar("S")
-_Paths = Counter[tuple[tuple[str, ...], bool]]  # counts the values in a state, by path and by whether they are None
+# Counts the values in a state. Each key is a value's path, and whether the value is None.
+_Paths = Counter[tuple[tuple[str, ...], bool]]
 
 NEVER = 1 << 62
 EVENT_TIMERS, WALL_TIMERS, EXPIRIES = _INDEXES = b"t", b"w", b"x"
 _STATE, _AFTER_STATES = b"s", b"t"
-_PATCHED = b"\xc1"  # no msgpack value starts with it
+# Marks a state that is stored with a patch, which restores its exact Python types. No msgpack value starts with this
+# byte.
+_PATCHED = b"\xc1"
 
 
 class KeyState(msgspec.Struct, Generic[S], array_like=True, gc=False):
     """The user's state and the timers of one key. It is never part of a cycle, so GC tracking is disabled."""
 
     state: S | None = None
-    timers: dict[str, tuple[int, int]] = {}  # by name: the stream time at which the timer fires, and the requested time
+    # Maps each timer's name to two times: the stream time at which it fires, and the time that was requested.
+    timers: dict[str, tuple[int, int]] = {}
     wall_timers: dict[str, int] = {}
     expires: int = NEVER
     # The times under which this key is listed in the timer and expiry indexes.
@@ -90,7 +94,8 @@ class ProcessorStates:
         self._types = ExactTypes(name, [kind, *value_types])
         self._plain_types = ExactTypes(name, [kind, *value_types], is_for_migration=True)
         self._migrations = migrate or {}
-        # A state that contains none of these field names skips the costly migration check.
+        # The names of the fields that have migrations. The costly migration check runs only for a state that contains
+        # such a name.
         self._migrated_names = [re.split(r"[.*?\]]", path)[-1].encode() for path in self._migrations]
         self._encode = msgspec.msgpack.Encoder(enc_hook=_write_custom).encode
         kind = decodable(kind)

@@ -38,9 +38,9 @@ class QueuePosition(msgspec.Struct, array_like=True):
     end_row: int = 0
     first_chunk: int = 0
     end_chunk: int = 0
-    skipped: int = 0  # consumed rows of the first chunk
-    # One (row, time) pair for each group of appended rows that were out of order. `time` is their lowest stream time.
-    # The pair is removed once the queue has been consumed up to `row`.
+    skipped: int = 0  # the number of rows that were consumed from the first chunk
+    # Used to find the earliest stream time in the queue. If an appended frame has out-of-order rows, a pair is added:
+    # the frame's end row, and the lowest stream time of those rows. The pair is removed once the frame is consumed.
     dips: list[tuple[int, int]] = []
 
 

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 _SETTING = "message.max.bytes"
-_RESERVED_BYTES = 1000  # for the rest of the changelog record
+_RESERVED_BYTES = 1000  # A value must leave this much room for the rest of its changelog record.
 
 
 @dataclass(frozen=True, slots=True)

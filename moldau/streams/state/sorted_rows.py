@@ -53,7 +53,7 @@ class ChunkInfo(msgspec.Struct, array_like=True):
     last_time: int
     level: int = 0
     taken: int = 0
-    closed_ms: int = 0  # see `SortedRows.closed_since`
+    closed_ms: int = 0  # when `SortedRows.closed_since` first marked the chunk as closed; 0 if it is open
 
 
 _decode_info = msgspec.msgpack.Decoder(ChunkInfo).decode
@@ -326,7 +326,8 @@ def _matches(
     starts = np.searchsorted(codes, wanted)
     asked = np.flatnonzero(codes.take(starts, mode="clip") == wanted)
     starts, stops = starts[asked], np.searchsorted(codes, wanted[asked], "right")
-    if (stops - starts).sum() > 4 * len(asked) + len(codes):  # With many rows per code, narrow by time first.
+    # If many rows have the same code, first narrow each range by time, so that fewer rows have to be listed.
+    if (stops - starts).sum() > 4 * len(asked) + len(codes):
         starts = _bisected(times, earliest[asked], starts, stops)
         stops = _bisected(times, latest[asked] + 1, starts, stops)
     counts = stops - starts

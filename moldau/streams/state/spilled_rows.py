@@ -21,10 +21,11 @@ from moldau.streams.state.formats.internal_formats import ChangelogFormat
 from moldau.streams.state.keyed_store import key_prefix, key_time, prefix_end, time_key
 
 DELETED = "\0deleted"  # An optional column that is true in deletion markers, which hide older rows.
-ORDER = "\0order"  # see `group_order`
+ORDER = "\0order"  # This column has the bytes by which a row's group is sorted on disk. See `group_order`.
 
 _ROW, _WINDOW, _END = b"r", b"w", b"x"
-_FIRST_SLICE, _LARGEST_SLICE = 64, 1 << 14  # rows
+# Rows are handled in slices. These are the first and the largest number of rows per slice.
+_FIRST_SLICE, _LARGEST_SLICE = 64, 1 << 14
 _LENGTH = struct.Struct(">I")
 
 

@@ -115,9 +115,11 @@ class _Description:
         self._parameters: list[tuple[str, str]] = []  # pairs of ("function(position)", parameter name)
         self._open_variables: set[tuple[Holder, ...]] = set()
         self._packages: set[str] = set()
-        self._numbers: dict[int, tuple[int, object]] = {}  # the object is kept so that its id is not reused
+        # Maps an object's id() to its reference number and the object. Keeping the object prevents the reuse of its id.
+        self._numbers: dict[int, tuple[int, object]] = {}
         self._pending = deque[tuple[str, Callable[[], str]]]()
-        # The class members whose names have not occurred in the described code so far, as (owner, name, value).
+        # Most class members are described only if the code uses their name. Until then, a member waits here as (owner,
+        # name, value).
         self._members: list[tuple[str, str, UsedValue]] = []
         self._argument_types: set[type] = set()
         self._open_collections: set[int] = set()
@@ -331,7 +333,8 @@ class _Description:
         return parts if is_ordered else sorted(parts)
 
     def _unordered(self, values: Iterable[object]) -> list[str]:
-        # Sort before describing too, so that references are always numbered in the same order.
+        # Describing a value numbers the objects that it refers to. Sort the values first, so that these numbers are
+        # always the same.
         return sorted(self.value(value) for value in sorted(values, key=_sort_key))
 
     def _class(self, used: UsedValue, label: str) -> str:

@@ -19,8 +19,8 @@ from types import EllipsisType
 from typing import Any
 from uuid import UUID
 
-# A value before this time cannot have come from this process's clock. The hour is a margin, because a program may read
-# the clock before this module is imported.
+# Used to recognize values that this process has read from the clock: they are all later than this time. The hour is a
+# margin, because a program may read the clock before this module is imported.
 _EARLIEST_START = time.time() - 3600
 _SCALARS: tuple[Any, ...] = (int, float, complex, str, bytes, bytearray)
 

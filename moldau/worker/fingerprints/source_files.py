@@ -43,13 +43,13 @@ class Trait(Flag):
     """Facts about a variable that decide how its value affects the hash that detects code edits."""
 
     NONE = 0
-    REASSIGNED = auto()  # a function reassigns it while the program runs
+    REASSIGNED = auto()  # a function reassigns the variable while the program runs
     MUTATED = auto()
     PER_PROCESS = auto()  # computed from the clock, randomness or the process's identity
     LOCATED = auto()  # derived from a file system location, such as `__file__`
     MODULE_NAME = auto()
-    FROM_SET = auto()  # its order depends on the hash seed
-    LITERAL_DICT = auto()  # its order was chosen by the author
+    FROM_SET = auto()  # the value comes from a set, so its order depends on the hash seed
+    LITERAL_DICT = auto()  # the value is a dict literal, so its order was chosen by the author
 
 
 class Variable(NamedTuple):

@@ -72,7 +72,7 @@ def outer_value(function: FunctionType, name: str, holder: Holder | None = None)
     if name in function.__code__.co_freevars:
         try:
             value = (function.__closure__ or ())[function.__code__.co_freevars.index(name)].cell_contents
-        except ValueError:  # not assigned yet
+        except ValueError:  # the closure's variable is not assigned yet
             value = UNDEFINED
     elif name.startswith("__") and name.endswith("__"):  # ignore `__name__` and the like, which vary by deployment
         value = UNDEFINED

@@ -44,7 +44,8 @@ class _AvroExample:
     def __init__(self, now_ms: int) -> None:
         self._now = timestamp_text(now_ms)
         self._budget = ExampleBudget()
-        self._open: set[int] = set()  # the records that are being filled
+        # Used to detect recursion. It holds the id() of each record type whose example is being built.
+        self._open: set[int] = set()
 
     def value(self, type_: AvroType, name: str) -> Any:
         """Return an example value of a type. The field's `name` determines the text of a string."""

@@ -37,7 +37,8 @@ from moldau.serialization.schemas.errors import SchemaError, excerpt
 from moldau.serialization.schemas.values import ReadOptions, TypedReader, UnionValue
 
 _INLINE_BRANCHES_MAX: Final = 4
-_INLINE_FIELDS_MAX: Final = 500  # the limit on inlined fields, summed over all records of a schema
+# Limits the size of the generated code. At most this many fields of a schema are decoded by inline code.
+_INLINE_FIELDS_MAX: Final = 500
 _OTHER_SCHEMA: Final = "it is damaged, or was written with another schema"
 
 # In the generated source, `d` is the data and `p` is the position. `s[0]` is how many more zero-byte array items may be

@@ -62,7 +62,8 @@ class _JsonSchemaComparison:
         self._found: dict[tuple[int, frozenset[int]], list[SchemaDifference]] = {}
         self._cost = 0
         self._sameness = SchemaEquivalence()
-        # Caches the schemas that the comparison builds. Results are cached by id(), so each must be built only once.
+        # Caches the schemas that the comparison builds. Comparison results are cached by a schema's id(), so a schema
+        # that was built again would not find its results.
         self._made: dict[tuple[int, str], dict[str, Any]] = {}
         self._marks: dict[int, tuple[Discriminators, Discriminators]] = {}
 
@@ -151,7 +152,7 @@ class _JsonSchemaComparison:
             reduced = {name: value for name, value in node.schema.items() if name not in keys}
             reduced[constraints.APPLIED] = True
             self._made[id(node.schema), purpose] = reduced
-            # The original must live as long as its id() is used as a key.
+            # Keep the original schema alive. Its id() is a cache key, and Python could otherwise reuse that id.
             self._made[id(reduced), "kept"] = node.schema
         return node.at(reduced)
 
@@ -324,8 +325,9 @@ class _ReaderConstraints:
     def _has_same(self, key: str) -> bool:
         """Return whether the writer satisfies the reader's keyword `key`, or another check covers it."""
         if key == "unevaluatedItems":
-            # In the simple case, `unevaluatedItems` just describes the items after the listed ones, and `_items` checks
-            # it. Otherwise its meaning depends on the whole schema, which has changed, so report a difference.
+            # In the simple case, `unevaluatedItems` describes only the items after the listed items. `_items` checks
+            # that case. In other cases, the keyword's meaning depends on the whole schema. That schema has changed, so
+            # report a difference.
             return not self.part.ref_hides_siblings and constraints.has_plain_tail(self._schema)
         if key == "contains":
             return self._contains_holds()

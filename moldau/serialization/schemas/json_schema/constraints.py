@@ -16,7 +16,8 @@ from moldau.serialization.schemas.json_schema.patterns import compiled
 ALL_TYPES: Final = frozenset(("null", "boolean", "integer", "fraction", "string", "array", "object"))
 _NUMBERS: Final = frozenset(("integer", "fraction"))
 _APPLICATORS: Final = ("$ref", "$dynamicRef", "$recursiveRef", "allOf", "anyOf", "oneOf", "if", "dependentSchemas")
-# This internal keyword marks the copy of a schema from which `$ref`, `allOf` or an alternative was removed.
+# The comparison makes copies of schemas without `$ref`, `allOf` or an alternative. This internal keyword marks such a
+# copy, to show that the original also applied other schemas.
 APPLIED: Final = "$applied"
 # The keywords for the minimum and maximum size of each type.
 SIZES: Final = {

@@ -46,7 +46,8 @@ class _ProtobufExample:
     def __init__(self, now_ms: int) -> None:
         self._now = timestamp_text(now_ms)
         self._budget = ExampleBudget()
-        self._open: set[str] = set()  # the messages that are being filled
+        # Used to detect recursion. It holds the name of each message type whose example is being built.
+        self._open: set[str] = set()
 
     def message(self, descriptor: Any, name: str) -> Any:
         full_name = descriptor.full_name

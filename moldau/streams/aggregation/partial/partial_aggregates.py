@@ -64,7 +64,8 @@ OnFailure = Callable[[Sequence[Any], Exception], None]  # called with the key va
 
 _SINGLE = "\0single"
 _MEMBERS = "\0members"  # the row numbers of a group
-_HUGE_SUM = 1 << 56  # 128 sums of this size overflow 64 bits
+# An integer sum above this limit is likely to overflow when it is merged. Just 128 such sums exceed 64 bits.
+_HUGE_SUM = 1 << 56
 _NOTHING = np.empty(0, np.uint32)
 
 

@@ -12,7 +12,8 @@ from moldau.streams.aggregation.partial.partial_aggregates import NO_WINDOW, UPD
 from moldau.streams.engine.stream_time import UNKNOWN
 from moldau.streams.state.aggregate_store import AggregateStore
 
-_ROWS_PER_MS = 100  # a million rows are scanned at most every ten seconds
+# Sets the pause between scans for expired rows. After a scan of a million rows, the pause is ten seconds.
+_ROWS_PER_MS = 100
 _DELETES_MAX = 200_000  # the maximum number of rows that one commit's scan deletes
 
 

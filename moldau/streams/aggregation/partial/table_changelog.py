@@ -42,7 +42,7 @@ class TableChangelog:
         retracts: bool,
         write_many: BulkWriter | None = None,
     ) -> None:
-        self.offset = 0  # the state includes at least the records before this offset
+        self.offset = 0  # All changelog records before this offset are included in the state.
         self._aggregator = aggregator
         self._topic, self._partition = place
         self._write = write

@@ -68,7 +68,7 @@ class TablePartition:
         # results were already emitted are closed.
         self.least_closing = UNKNOWN
         self.owns_total = False  # whether this partition holds the single row of a `group_all`
-        self.times = SourceTimes()  # used if the input is repartitioned
+        self.times = SourceTimes()  # Tracks the time of each source partition, if the input is repartitioned.
         self._advanced = advanced
         self._once = once
         self._budget = budget

@@ -24,7 +24,8 @@ from moldau.streams.engine.work_budget import WorkBudget
 from moldau.streams.state.closed_windows import ClosedWindow, ClosedWindows
 
 _PIECE_ROWS = 1 << 17
-_WHOLE_ROWS = 1 << 17  # An in-memory window up to this size closes in one step, so its groups need no sorting.
+# A window with at most this many rows is closed in one step if it is in memory. That avoids sorting its groups.
+_WHOLE_ROWS = 1 << 17
 
 
 class TableWindows:

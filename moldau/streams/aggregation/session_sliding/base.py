@@ -69,9 +69,12 @@ logger = logging.getLogger("moldau.streams")
 
 ENTRY_BYTES = 100  # an entry's overhead besides its key and partial aggregates
 _BUFFERED_ROWS = 1 << 18
-_BUFFERED_VALUES = 1 << 15  # replaces `_BUFFERED_ROWS` if an aggregate keeps a Python object per row
-_ROUNDS_AT_ONCE = 32  # the maximum number of records per key in one step with emit="record", which is slow
-_KEY_TYPES = (FieldType.STR, FieldType.INT, FieldType.BYTES)  # types whose group value can be decoded from the key
+# Some aggregates keep a Python object per row. They buffer at most this many rows, instead of `_BUFFERED_ROWS`.
+_BUFFERED_VALUES = 1 << 15
+# Emitting a result per record (emit="record") is slow. So one step takes at most this many records of each key.
+_ROUNDS_AT_ONCE = 32
+# A group value of these types can be decoded from the key, so it need not be stored separately.
+_KEY_TYPES = (FieldType.STR, FieldType.INT, FieldType.BYTES)
 
 # The items are the key, encoded group values, start, end, partial aggregates, change kind and headers.
 WindowResult = tuple[bytes, bytes, int, int, bytes, ChangeKind, bytes | None]
@@ -105,10 +108,10 @@ class DynamicWindows(ABC):
     """
 
     _END_OFFSET: int
-    _final_delay_ms = 0  # how long after closing a window can still be changed by on-time records
-    _backdated_ms = 0  # how far a result's timestamp precedes its window's last millisecond
+    _final_delay_ms = 0  # After a window has closed, records that are not late can still change it for this long.
+    _backdated_ms = 0  # A result's timestamp is this much earlier than the last millisecond of its window.
     _prepares_singly = False  # whether `_prepare` itself gives an early result for each record
-    _entry_life_ms = 0  # how long after its timestamp an entry is still needed by a window
+    _entry_life_ms = 0  # Windows need an entry for this long after the entry's timestamp.
 
     def __init__(self, node: DynamicWindowNode, context: OperatorContext) -> None:
         self._what = what = node.aggregation
@@ -214,7 +217,8 @@ class DynamicWindows(ABC):
         until = max(until, retention.horizon)
         if self._close_timers.first() <= until:
             self._context.in_pieces(partial(self._close_due, until, passed, now_ms))
-            if (unclosed := self._close_timers.first()) <= until:  # the commit's time or memory is used up
+            # If windows are still due, this commit ran out of time or memory before it could close them.
+            if (unclosed := self._close_timers.first()) <= until:
                 passed, until, time = min(passed, unclosed - 1), unclosed - 1, held_back(time, FUTURE)
         self._emit_due(now_ms)
         steps = len(retention.revisable)

@@ -30,7 +30,8 @@ from moldau.streams.dsl.topology import AggregationNode
 from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.state.keyed_store import KeyedStore, prefix_end, time_key
 
-_INLINE_BYTES = 4096  # a session with more bytes of values is long
+# A session counts as long once its collected values exceed this size. They are then stored as separate entries.
+_INLINE_BYTES = 4096
 _MOVED_AT_ONCE = 1 << 14
 _VALUES, _CLOSED = b"v", b"x"
 _ID_BYTES = 12

@@ -74,7 +74,8 @@ class Sessions(DynamicWindows):
         # next record is added.
         self._prepares_singly = self._group.emits_each and not (self._long.is_used or self._what.calls_functions)
         self._defers_timelines = self._group.early_ms is None and not self._long.is_used
-        self._deferred: dict[bytes, WindowResult] = {}  # by key: open sessions of new keys, not stored yet
+        # Holds the open session of each new key until that session is stored in a timeline.
+        self._deferred: dict[bytes, WindowResult] = {}
         self._deferred_closed: list[WindowResult] = []
 
     def _is_expired(self, times: Timestamps) -> Mask:
@@ -245,7 +246,8 @@ class Sessions(DynamicWindows):
         lines = iter(self._timelines.load([key for key in keys if key not in deferred]))
         for key in keys:
             if (result := deferred.get(key)) is not None:
-                if result[3] <= until:  # Otherwise this is a stale timer of a deleted session.
+                # If the session ends later, ignore the timer. It was left over from a deleted session.
+                if result[3] <= until:
                     self._results.append(deferred.pop(key))
                     self._deferred_closed.append(result)
                     yield result[3], ENTRY_BYTES + len(key) + len(result[4])
@@ -318,7 +320,9 @@ class Sessions(DynamicWindows):
         self._deferred, self._deferred_closed = {}, []
 
     def _delete(self, most: int) -> int:
-        self._create_timelines()  # Every commit calls `_delete` once it is known which sessions have expired.
+        # Store the deferred sessions now. Every commit calls `_delete`, and by then it is known which sessions have
+        # expired.
+        self._create_timelines()
         return super()._delete(most) + (self._long.delete(self._retention.horizon, most) if self._long.is_used else 0)
 
 

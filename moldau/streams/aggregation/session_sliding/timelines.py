@@ -77,7 +77,7 @@ class Timeline(msgspec.Struct, array_like=True, gc=False):
     """
 
     entries: list[Entry]
-    due: int = NEVER  # the end of the first open window; a close timer fires by this time
+    due: int = NEVER  # The end of the first open window. A timer for closing that window fires no later than this time.
     group: bytes = b""
     pages: list[int] = []
     changed: int = NEVER  # Windows that end at or after this time need a new early result.
@@ -101,7 +101,9 @@ class Timelines:
     def __init__(self, store: KeyedStore) -> None:
         self._store = store
         self._loaded: dict[bytes, tuple[Timeline, bytes | None]] = {}
-        self._unfolded: dict[bytes, bytes] = {}  # the stored pages that `unfold` has loaded into a timeline
+        # The stored bytes of each page that `unfold` has loaded. They are kept so that unchanged pages are not written
+        # again.
+        self._unfolded: dict[bytes, bytes] = {}
 
     def load(self, keys: Sequence[bytes]) -> list[Timeline]:
         loaded = self._loaded

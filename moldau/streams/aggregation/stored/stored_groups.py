@@ -27,7 +27,7 @@ from moldau.streams.state.keyed_store import KeyedStore, key_prefix, key_time, p
 from moldau.streams.state.size_limit import SizeLimit
 
 _GROUP, _MEMBER, _FINAL = b"g", b"m", b"f"
-_STATES = 3  # the place of the first state in a group's row
+_STATES = 3  # In a group's stored row, the states of the aggregates start at this index.
 
 OnFailure = Callable[[bytes, Exception], None]  # called with the group id when computing a result fails
 

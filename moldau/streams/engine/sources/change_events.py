@@ -221,7 +221,7 @@ class TableChanges:
                 except Broken as error:
                     reject(record.at, error)
                     messages += self._skipped(record)
-            if mark and mark.is_counted:  # report the count last, after the rows that it counts
+            if mark and mark.is_counted:  # Report the snapshot's row count only after the rows themselves.
                 messages.append(self._progress(run[-1], writer, mark, len(run)))
         return _converted(records, messages)
 

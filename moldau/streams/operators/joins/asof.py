@@ -53,8 +53,9 @@ _REVISE_MS = milliseconds(REVISE_FOR, "revise_for")
 
 class AsofState(msgspec.Struct):
     sequence: int = 0
-    final: int = UNKNOWN  # the latest time of a left row that can no longer be corrected
-    pruned: int = UNKNOWN  # the latest time of a right row whose predecessors were deleted
+    # Used to detect late rows. Some left rows can no longer be corrected, and this is the latest time among them.
+    final: int = UNKNOWN
+    pruned: int = UNKNOWN  # Used to detect expired rows. Right rows before this time may have been deleted.
     revisable_bytes: int = 0
 
 
@@ -85,7 +86,9 @@ class AsofJoin:
         self._queues = [RowQueue(context.store, name) for name in (b"0", b"1")]
         self._results = Results(context, node.combine)
         self._now_ms = 0
-        self._units: list[set[float]] = [set(), set()]  # the possible time units of each side's compared value
+        # Used to detect that the two sides compare times in different units. It holds the units that each side may be
+        # using.
+        self._units: list[set[float]] = [set(), set()]
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
         self._queues[sender.input].append(frame)
@@ -137,7 +140,9 @@ class AsofJoin:
         headers = frame[HEADERS].to_list() if HEADERS in frame.columns else [None] * frame.height
         rows = map(AsofRow, keys, self._results.encoded(side, values), times, stream_times, headers)
         dropped: dict[str, list[int]] = {}
-        changed: dict[bytes, bytes] = {}  # the sort positions where right rows have changed, each with its join key
+        # Collects the sort position and join key of each changed right row, so that the affected results can be
+        # corrected.
+        changed: dict[bytes, bytes] = {}
         for index, (row, order, sign) in enumerate(zip(rows, orders, signs(frame), strict=True)):
             if isinstance(order, BaseException):
                 if sign > 0:

@@ -72,8 +72,8 @@ class Fold(NamedTuple):
 
         The bounds of the spans must not decrease.
         """
-        suffixes: list[Any] = [None]  # the states of the last 0, 1, 2... terms before `middle`
-        middle, end, rest = 0, 0, None  # `rest` is the state from `middle` to `end`
+        suffixes: list[Any] = [None]  # `suffixes[n]` is the merged state of the last n terms before `middle`.
+        middle, end, rest = 0, 0, None  # `rest` is the merged state of the terms from `middle` to `end`.
         for start, stop in spans:
             if stop - start <= 1:
                 yield terms[start] if stop > start else None

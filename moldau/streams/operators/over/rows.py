@@ -43,7 +43,8 @@ class Row(msgspec.Struct, array_like=True, gc=False):
     stored_position: int | float | str | None  # `position`, stored as text if it needs more than 64 bits
     terms: list[Any]
     totals: Sequence[Any] = ()
-    ranks: tuple[int, int, int] = (0, 0, 0)  # row number, rank and dense rank; valid only with a cumulative function
+    # The row number, rank and dense rank. They are valid only if the step has a cumulative function.
+    ranks: tuple[int, int, int] = (0, 0, 0)
     results: bytes | None = None  # a JSON array; None unless the row was emitted
     revision: int = 0
 

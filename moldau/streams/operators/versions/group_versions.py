@@ -41,13 +41,14 @@ from moldau.streams.state.keyed_store import key_prefix, key_time, prefix_end, t
 from moldau.streams.state.row_timelines import BEGINNING, FOREVER, Span
 
 _PENDING, _APPLIED, _ORDER, _NUMBERS = b"P", b"A", b"O", b"N"
-_PLACE_BYTES = 17  # time + order
+_PLACE_BYTES = 17  # the size of `time + order` at the end of a store key
 _SCHEMA = {GROUP_KEY: pl.Binary, KEY: pl.Binary, VALUE: pl.Binary, TIME: pl.Int64, CHANGE: pl.Int8}
 
 _encode = msgspec.msgpack.encode
 _decode = msgspec.msgpack.decode
 
-Change = tuple[bytes, list[bytes]]  # time + order, and the decoded entry
+# A change consists of the `time + order` part of its store key, and its decoded value.
+Change = tuple[bytes, list[bytes]]
 
 
 class GroupVersions(VersionsOperator):
@@ -147,7 +148,7 @@ class GroupVersions(VersionsOperator):
     def _prune(self) -> None:
         """Delete applied changes that exceed the history's age or row limit. They can then no longer be undone."""
         most = max(self._applied - self._saved[1], 0) + PRUNED_AT_ONCE
-        # Keep the changes after the first pending change, because they may have to be undone.
+        # Prune only up to the first pending change. Later changes may have to be undone when that change is applied.
         prunable = self._store.range(_ORDER, _ORDER + time_key(self._pending_time()))
         for entry, group in islice(prunable, most):
             if key_time(entry[1:]) >= self._horizon.time and self._applied <= self._options.history_rows:

@@ -24,11 +24,12 @@ from moldau.streams.state.row_timelines import FOREVER, Span, differences, spans
 
 Priority = tuple[int, int]  # the lowest wins
 
-_SHARED_PIECE_MAX = 1 << 15  # rows
+_SHARED_PIECE_MAX = 1 << 15  # Batches are enlarged if many rows share a key, but only up to this many rows.
 
 
 class KeyedVersions(VersionsOperator):
-    _read_rows = 0  # how many extra rows the last `_take` had to read because they share a key
+    # Used to size the next batch. It counts the extra rows that the last `_take` read because they share a key.
+    _read_rows = 0
 
     def _take_piece(self, most: int) -> int:
         # Use larger batches if many rows share a key, because every batch has to read all of those rows again.

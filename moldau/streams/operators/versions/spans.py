@@ -36,7 +36,8 @@ logger = logging.getLogger("moldau.streams")
 
 UNTIL, OWNER, RANK, INPUT = "\0until", "\0owner", "\0rank", "\0input"
 BACKDATED, ACTUAL = b"\0", b"\1"
-PRUNED_AT_ONCE = 20_000  # A commit prunes at most as many versions as it adds, plus this number.
+# Limits the pruning in one commit. A commit may delete as many versions as it adds, plus this number.
+PRUNED_AT_ONCE = 20_000
 
 _SCHEMA = {KEY: pl.Binary, TIME: pl.Int64, UNTIL: pl.Int64, CHANGE: pl.Int8, OWNER: pl.Binary, RANK: pl.Binary}
 _INSERT, _DELETE = int(ChangeKind.INSERT), int(ChangeKind.DELETE)
@@ -143,7 +144,8 @@ class VersionsOperator(ABC):
         self._queue = RowQueue(context.store, b"")
         stored = context.store.get(_HORIZON)
         self._horizon = msgspec.msgpack.decode(stored, type=prepared(Horizon)) if stored else Horizon()
-        self._latest_time = UNKNOWN  # the latest input timestamp since the horizon last moved
+        # Used to compute the next `Horizon`. It is the highest input timestamp since the horizon last moved.
+        self._latest_time = UNKNOWN
         self._warning = HistoryWarning(node.name, node.history_rows)
 
     @abstractmethod

@@ -78,7 +78,9 @@ class ClusterStorage:
         self._lock = GroupLock(plan.app, next(iter(plan.sources)), connection, cluster, stopping, wait_s)
         self._is_exclusive = False
         self._may_checkpoint = True
-        self._has_searched = False  # whether the internal topics were searched for unrecorded producer ids
+        # A producer id may be missing from the manifest topic. The internal topics are then searched for such ids, but
+        # only once.
+        self._has_searched = False
         self.replaced: Collection[str] = ()
         self._writer: TransactionalWriter | None = None
         self._uncommitted: list[Write] = []

@@ -44,7 +44,7 @@ class ManifestTopic:
     def __init__(self, app: str, connection: Connection, cluster: Admin) -> None:
         self.name = manifest_topic(app)
         self.right = RequiredAcl("read,write,create", TOPIC, self.name, f"{app}-")
-        self.routes: set[str] = set()  # as of the last `read`
+        self.routes: set[str] = set()  # The output topics that the program has chosen at run time. `read` loads them.
         self.producers: set[int] = set()
         self._own_ids = re.compile(rf"{re.escape(app)}-(rebuild|[0-9a-f-]{{36}})")
         self._connection = connection

@@ -118,7 +118,7 @@ class QueriedTable(NamedTuple):
     has_nulls: bool = False  # whether null is a valid group key
     hides_key: bool = False  # if true, KEY_COLUMN is returned only for a query that has a `start`
     keep_ms: int | None = None  # how long windows are kept, counted back from the newest window
-    has_number_keys: bool = False  # its record keys are compared as numbers by default
+    has_number_keys: bool = False  # whether the table's record keys are compared as numbers by default
 
     @property
     def has_record_keys(self) -> bool:

@@ -262,7 +262,8 @@ class WholeTableView(TableView):
             raise ValueError(f"first must be a number up to {MAX_ROWS}, not {query.first}")
         (engine, table), peers = self._running(), self._peers()
         query, count = self.resolved(table, query), engine.partitions[table.topic]
-        # Only strings and integers have a single encoding, from which the partition can be computed.
+        # Compute the key's partition only if the key consists of strings and integers. Other types have several
+        # encodings, which may hash to different partitions.
         is_exact = table.is_by_key and query.key and all(isinstance(part, str | int) for part in query.key)
         key = table.record_key(query.key) if is_exact else b""
         wanted = {partition_of(key, count)} if key else set(range(count))

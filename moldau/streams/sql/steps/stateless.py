@@ -63,7 +63,8 @@ class _ItemRows:
 
     __name__ = "unnest"
     keeps_fields = True  # tells `column_origin` that the other fields pass through unchanged
-    python_functions = ()  # it calls no user function, so its results need not be stored for retractions
+    # This object calls no user function. Its results can be computed again for a retraction, and need not be stored.
+    python_functions = ()
 
     def __call__(self, value: Any) -> list[Any]:
         *others, items = msgspec.structs.astuple(value)

@@ -26,7 +26,7 @@ from moldau.streams.sql.topics.value_readers import INT64, integer_range, is_jso
 from moldau.streams.sql.values.types import INTEGERS, TIMESTAMPTZ, field_type, precision_and_scale
 
 _TIMESTAMPS = ("timestamp", TIMESTAMPTZ)
-# The SQL types that are parsed from their JSON text, each with the type of its JSON value.
+# These SQL types are parsed from the text of a JSON value. Each maps to the type that the JSON value has.
 _FROM_TEXT: dict[str, Any] = {"decimal": float, "date": str, "uuid": str}
 _EPOCH_MS = range(-62_135_596_800_000, 253_402_300_800_000)  # the years 1 to 9999
 _ENVELOPE = ("schema", "payload")  # the fields of the envelope that Kafka Connect's JsonConverter may add

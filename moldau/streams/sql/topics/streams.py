@@ -27,7 +27,7 @@ from moldau.streams.sql.topics.value_writers import Target
 from moldau.streams.sql.translation import Translation
 from moldau.streams.sql.values.types import sql_type
 
-# SQL steps can use these types without conversion, in addition to the types with `is_exact`.
+# SQL steps can use a field without conversion if its type is listed here or has `is_exact` set.
 _CARRIED = (FieldType.DATETIME, FieldType.DATE, FieldType.UUID)
 
 

@@ -86,8 +86,9 @@ class DeclaredTable:
             self.time_column = self._time_column(*statement.options["timestamp"])
         required = [declaration.name for declaration in declarations if declaration.is_required]
         form = self._take_format()
-        # For change events and for columns from the registry, the reader need not guess whether a string in a JSON
-        # column is JSON text. With the registry, a string field always becomes a TEXT column.
+        # A string in a JSON column may be either JSON text or a plain string. The reader need not guess for change
+        # events. It also need not guess for columns from the registry, where a string field always becomes a TEXT
+        # column.
         has_decoded_json = "changes" in self.options or not statement.columns
         self.rows = SqlRows(
             "Row",

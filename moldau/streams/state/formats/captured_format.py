@@ -37,7 +37,7 @@ class RowChange(msgspec.Struct, array_like=True, tag=0):
     origin: EventOrigin
     row: bytes | None
     unchanged: list[str]
-    is_initial: bool  # from the table's first snapshot
+    is_initial: bool  # whether the row comes from the table's first snapshot
 
 
 class SnapshotProgress(msgspec.Struct, array_like=True, tag=1):

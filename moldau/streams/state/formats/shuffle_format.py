@@ -28,7 +28,9 @@ class ShuffleProgress(msgspec.Struct, array_like=True, tag=2, omit_defaults=True
     partition: int
     partitions: int
     progress: tuple[int, int, bool, bool]
-    offsets: list[tuple[str, int, int]] = []  # (topic, partition, offset) of the sources that a lookup waits for
+    # A lookup waits until its table's sources have been read far enough. These are their (topic, partition, offset)
+    # values.
+    offsets: list[tuple[str, int, int]] = []
 
 
 class OperatorCheckpoint(msgspec.Struct):
@@ -42,7 +44,8 @@ class OperatorCheckpoint(msgspec.Struct):
     partitions: dict[int, int] = {}  # the partition count of each input
     senders: list[tuple[int, int, int]] = []  # (input, partition, watermark) of each sender
     labels: list[str] = []  # the label of each input
-    relayed: dict[str, bytes | None] | msgspec.UnsetType = msgspec.UNSET  # see `TableRelay`
+    # The progress of `TableRelay`: for each receiving operator, the key of the next stored row to send.
+    relayed: dict[str, bytes | None] | msgspec.UnsetType = msgspec.UNSET
 
 
 encode = msgspec.msgpack.encode
