@@ -17,6 +17,7 @@ _MODULES = {
 
 
 def __getattr__(name: str) -> object:
+    """Import a public name of the package when it is first used."""
     import importlib
 
     module = _MODULES.get(name)

@@ -64,6 +64,7 @@ class OmissionWarnings:
         self._by_target: Counter[str] = Counter()
 
     def warn(self, target: str, fields: Iterable[str]) -> None:
+        """Warn once about each log field that a sink's target cannot store."""
         for field in fields:
             if (target, field) in self._warned or self._is_exhausted(target):
                 continue

@@ -83,6 +83,7 @@ class _PathPrefix:
         self._root = root
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Strip the console's path prefix from a request, if the reverse proxy has not done so."""
         if self._root and scope["type"] == "http":
             path = scope["path"]
             if path == self._root or path.startswith(f"{self._root}/"):

@@ -57,6 +57,7 @@ def list_transactions(
 
 
 def _list_hanging(connection: Connection, output: str, older_ms: int) -> None:
+    """Print the hanging transactions, each with its partition, start offset and producer."""
     rows = [
         {
             "at": f"{hanging.partition[0]}:{hanging.partition[1]}:{hanging.start_offset}",

@@ -187,6 +187,7 @@ def _verified(paths: Iterable[str], files: OsFiles) -> list[verify_repair.Partit
 
 
 def _checked_row(report: verify_repair.PartitionReport) -> dict[str, Any]:
+    """Return the output row for a partition whose log files were verified."""
     return {
         "partition": os.path.basename(report.path),
         "path": report.path,

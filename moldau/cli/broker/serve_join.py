@@ -98,6 +98,7 @@ class JoiningNode:
     def __init__(
         self, connection: Connection, own: Mapping[str, str], warn: Callable[[str], None], inform: Callable[[str], None]
     ) -> None:
+        """Prepare to add this broker to a cluster. `own` has the settings that the user has given."""
         if BROKER not in own.get("process.roles", BROKER):
             raise CliError("--join adds a broker", code=Exit.USAGE, hint="see `moldau cluster join --controller`")
         self._connection = connection

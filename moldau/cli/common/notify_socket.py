@@ -17,6 +17,7 @@ class NotifyListener:
     """A context manager that listens at `address`, the value for the subprocess's NOTIFY_SOCKET variable."""
 
     def __enter__(self) -> Self:
+        """Open the socket on which a child process reports its readiness, as it would to systemd."""
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         self._folder: tempfile.TemporaryDirectory[str] | None = None
         if has_abstract_addresses():

@@ -65,6 +65,7 @@ class ClientErrorPrinter:
         self._shown_s: dict[int, float] = {}
 
     def __call__(self, error: Any) -> None:
+        """Print a Kafka client's error as a warning, at most once a minute for each error code."""
         now_s = self._now_s()
         if now_s >= self._shown_s.get(error.code(), -REPEAT_AFTER_S) + REPEAT_AFTER_S:
             self._shown_s[error.code()] = now_s

@@ -125,6 +125,7 @@ class ShutdownGuard:
         self._over = threading.Event()
 
     def __enter__(self) -> Self:
+        """Install handlers for the stop signals, and start the thread that enforces a prompt shutdown."""
         self._reader, self._writer = os.pipe()
         os.set_blocking(self._writer, False)
         self._thread = threading.Thread(target=self._watch, name="ending", daemon=True)
@@ -167,6 +168,7 @@ class ShutdownGuard:
                 return
 
     def _end_now(self) -> None:
+        """Print the exit message, if there is one, and end the interrupted command at once."""
         if word := self.exit_message():
             os.write(_STANDARD_ERROR, f"{word}\n".encode())
         self._end(_INTERRUPTED)

@@ -45,6 +45,7 @@ class BenchResult:
     latencies: LatencyHistogram = field(default_factory=LatencyHistogram)
 
     def row(self) -> dict[str, Any]:
+        """Return the benchmark's throughput and latencies as an output row."""
         seconds = max(self.seconds, 1e-9)
         row: dict[str, Any] = {
             "records": self.records,

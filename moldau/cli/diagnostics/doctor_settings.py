@@ -78,6 +78,7 @@ def settings_results(static: Mapping[int, Mapping[str, str]], hiding: Collection
 
 
 def _missing_listeners(static: Mapping[int, Mapping[str, str]]) -> Iterator[CheckResult]:
+    """Yield a warning for each listener that some brokers have and other brokers lack."""
     from moldau.core.server.config.shared_settings import broker_listeners
 
     listeners = {node: broker_listeners(settings) for node, settings in sorted(static.items())}

@@ -82,6 +82,7 @@ class HealthExporter:
             yield from (_sample(node, int(health.state is state), state=state) for state in Health)
 
     def _problems(self) -> Iterator[Sample]:
+        """Yield a metric sample for each unhealthy component of the pipeline, with the reason."""
         for node, health in self._parts:
             if health.is_problem:
                 yield _sample(node, 1, text=health.reason + (_last_error(node) if self._with_errors else ""))

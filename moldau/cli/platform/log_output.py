@@ -39,6 +39,7 @@ class LogOutput:
     """
 
     def __init__(self, names: Sequence[str], *, is_brief: bool = False) -> None:
+        """Start the thread that prints the output of the named child processes."""
         self._is_brief = is_brief
         self._width = max(map(len, names))
         self._lines: deque[str] = deque()

@@ -161,6 +161,7 @@ class PlatformRun:
             await asyncio.sleep(_SAMPLE_S)
 
     def _addresses(self) -> str:
+        """Return the addresses of the web console and the broker as one line of text."""
         addresses = self._supervisor.platform.addresses()
         labels = {"console": "console", "bootstrap": "broker"}
         return ", ".join(f"{label} {addresses[name]}" for name, label in labels.items() if name in addresses)
@@ -178,6 +179,7 @@ class PlatformRun:
             await asyncio.sleep(_SAMPLE_S)
 
     def _close_output(self, work: asyncio.Task[None]) -> None:
+        """Show the final status of `moldau up`, and close its output."""
         has_failed = work.done() and not work.cancelled() and work.exception() is not None
         if self._supervisor.parts:
             self._output.announce("finished" if self._once and not (has_failed or work.cancelled()) else "stopped")

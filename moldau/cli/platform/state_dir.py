@@ -55,6 +55,7 @@ class StateDirectory:
         self._is_failing = False
 
     def __enter__(self) -> Self:
+        """Create and lock the state directory of `moldau up`, and delete the previous run's status files."""
         try:
             self._create()
             self._lock = os.open(self.path / "up.lock", os.O_RDWR | os.O_CREAT, 0o600)

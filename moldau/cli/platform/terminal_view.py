@@ -112,6 +112,7 @@ def status_rows(supervisor: PlatformSupervisor, graph: PipelineGraph) -> Iterato
 
 
 def _part_row(part: SupervisedPart, node: PipelineNode | None) -> StatusRow:
+    """Return the status table's row for one child process of `moldau up`."""
     is_running = part.state is PartState.RUNNING
     error = part.error if part.state in (PartState.RESTARTING, PartState.STARTING) else _latest_error(node)
     state = node.shown_state if is_running and node is not None and not part.spec.once else part.state

@@ -36,6 +36,7 @@ class PlatformWatcher:
     """
 
     def __init__(self, supervisor: PlatformSupervisor, file: Path, load: Callable[[], WiredPlatform]) -> None:
+        """Start tracking file changes for `moldau up --watch`. `load` reads the platform file again."""
         self._supervisor = supervisor
         self._file = str(file)
         self._load = load

@@ -42,6 +42,7 @@ class QuickstartBroker:
     """
 
     def __init__(self, data_dir: Path) -> None:
+        """Start the quickstart's broker process, and wait until it is ready."""
         self._data_dir = data_dir
         self._log_path = data_dir / LOG_NAME
         self._process: PartProcess | None = None

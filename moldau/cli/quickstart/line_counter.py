@@ -69,6 +69,7 @@ class LineCounter:
             member.join(max(0.0, deadline - time.monotonic()))
 
     def _member(self, number: int) -> None:
+        """Run one line-counting consumer, and keep the first failure for the main thread."""
         try:
             self._count_until_stopped(number)
         except BaseException as error:  # noqa: BLE001 - re-raised in the main thread

@@ -40,6 +40,7 @@ class QuickstartSource(FileSource):
         super().start(positions)
 
     def poll(self, wait_s: float) -> SourceBatch | None:
+        """Read the next batch of log lines, and count them as not yet committed."""
         batch = super().poll(wait_s)
         if batch is not None and batch.records:
             self._uncommitted[batch.records[0].key] += len(batch.records)
@@ -47,6 +48,7 @@ class QuickstartSource(FileSource):
         return batch
 
     def committed(self, positions: Positions) -> None:
+        """Add the newly committed lines to the line count of each file."""
         del positions
         self.counts.update(self._uncommitted)
         self._uncommitted.clear()
@@ -67,6 +69,7 @@ class QuickstartSource(FileSource):
         return [os.path.join(folder, "") for folder in _decoded(self.excluded)]
 
     def _records(self, piece: LineBlock, key: str, texts: Sequence[str], now_ms: int) -> list[SourceRecord]:
+        """Return a record for each log line, with the line's file position in a header."""
         del texts, now_ms
         topic, generation = self.topic, piece.generation
         return [

@@ -32,6 +32,7 @@ class LiveView:
     """Shows a pipeline on the terminal until `close`. `has_moved` means that the default port was in use."""
 
     def __init__(self, pipeline: LogPipeline, *, has_moved: bool) -> None:
+        """Start the quickstart's terminal display. `has_moved` means that the default port was in use."""
         self._pipeline = pipeline
         self._has_moved = has_moved
         self._activation = activation_command()
@@ -97,6 +98,7 @@ def _source_table(counts: LineCounts, most_rows: int, width: int) -> Table:
 
 
 def _source_row(counts: LineCounts, source: str) -> dict[str, str]:
+    """Return a table row with a log's line counts by severity, for its latest minute and in total."""
     minute = max(counts.minutes[source])
     in_minute, in_all = counts.minutes[source][minute], counts.totals[source]
     return {

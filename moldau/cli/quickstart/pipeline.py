@@ -59,6 +59,7 @@ class LogPipeline:
     """
 
     def __init__(self, address: str, topic: str, data_dir: Path, paths: Sequence[str], *, once: bool) -> None:
+        """Create the quickstart's topic, and set up the file connector and the line counter."""
         self.address = address
         self.topic = topic
         self._connection = connection = Connection.build(address, address)
@@ -217,6 +218,7 @@ class LogPipeline:
         return positions
 
     def _save(self) -> None:
+        """Save the line counts, so that the next run of the quickstart can continue from them."""
         with self.lock:
             content = self.counts.encode(*self._ids)
         OsFiles().write_file(str(self._state_path), content)
@@ -228,6 +230,7 @@ class LogPipeline:
             return self.counts.offsets_before(ends)
 
     def _ends(self) -> dict[int, int]:
+        """Return the end offset of each partition of the topic."""
         (topic,) = self._cluster.topics([self.topic])
         offsets = self._cluster.required_offsets(topic.keys, latest=True)
         return {partition: end for (_, partition), end in offsets.items()}

@@ -65,6 +65,10 @@ class OutputDecoder:
         detect: bool = False,
         timeout_s: float = 0.0,
     ) -> None:
+        """Set up the decoding of keys and values for `moldau consume`.
+
+        With `detect`, data that has a schema id is decoded even if no format is given.
+        """
         self._check = check
         self._formats = [format_named(name) if name else None for name in (key_format, value_format)]
         self._timeout_s = timeout_s
@@ -87,6 +91,7 @@ class OutputDecoder:
             message(f"{self._failures} keys or values were not decoded")
 
     def __call__(self, record: Any) -> None:
+        """Decode a consumed record's key and value in place. Report data that cannot be decoded."""
         for form, data, put, is_key in (
             (self._formats[0], record.key(), record.set_key, True),
             (self._formats[1], record.value(), record.set_value, False),

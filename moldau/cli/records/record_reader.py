@@ -60,6 +60,7 @@ class CliConsumer:
         group: str | None,
         partitions: Sequence[int],
     ) -> None:
+        """Validate and store the options of `moldau consume`."""
         self._start = _parsed(start)
         if group is not None:
             _check_group_use(group, self._start, partitions)
@@ -217,6 +218,7 @@ class CliConsumer:
         self._continue_with(consumer)
 
     def _continue_with(self, consumer: Consumer) -> None:
+        """Close the current Kafka consumer, and continue reading with its replacement."""
         self._consumer.close()  # commits the stored offsets
         self._consumer = consumer
         self._assign()
@@ -275,6 +277,7 @@ class CliConsumer:
         return {}
 
     def _assign(self) -> None:
+        """Subscribe to the topics, or assign their partitions directly if there is no consumer group."""
         if self._group is None:
             keys = (self._open or ()) if self._stop else self._nexts
             self._consumer.assign([TopicPartition(*key, self._nexts[key]) for key in keys])

@@ -91,6 +91,7 @@ class InputLineParser:
     """
 
     def __init__(self, shape: ProduceOptions, topic: str = "", origins: OriginMarker | None = None) -> None:
+        """Prepare to parse the input lines of `moldau produce` into records for `topic`."""
         if shape.key_separator == "":
             raise CliError("--key-separator is empty", code=Exit.USAGE, hint="-K : splits lines at their first colon")
         self._key = shape.key.encode() if shape.key is not None else None
@@ -137,6 +138,7 @@ class InputLineParser:
         self.records(lines)
 
     def _from_formatted_line(self, line: bytes) -> ParsedRecord:
+        """Parse an input line into a record, and encode its key and value in the chosen formats."""
         key, value, headers, _ = self._from_line(line)
         if value is not None and not line.strip():
             raise InvalidLine("is empty")
@@ -196,6 +198,7 @@ class CliProducer:
     """Produces records to one topic. `records` and `bytes` (of values) count what was queued."""
 
     def __init__(self, connection: Connection, topic: str, shape: ProduceOptions) -> None:
+        """Set up the producer of `moldau produce`. `shape` has the command's options."""
         self.records = 0
         self.bytes = 0
         self.check: Callable[[], None] = lambda: None  # called while waiting for the cluster; may raise to stop

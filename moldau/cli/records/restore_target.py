@@ -104,6 +104,10 @@ class RestoreTarget:
     def __init__(
         self, connection: Connection, topic: str, first: RecordOrigin, *, existed: bool, is_automatic: bool
     ) -> None:
+        """Prepare the topic into which a backup is restored, and warn if it differs from the backup.
+
+        `is_automatic` means that the broker has just created the topic with default settings.
+        """
         self._topic = topic
         self._timeout_s = connection.timeout_s
         self._cluster = Admin(connection)

@@ -312,6 +312,7 @@ def _login(connection: Connection, flags: Mapping[str, Any]) -> LoginFile | None
 
 
 def _save(connection: Connection, login: LoginFile, description: TenantDescription) -> None:
+    """Save the login file of a tenant's administrator. On failure, tell the user to try again."""
     try:
         login.save(connection, description.tenant)
     except BaseException:

@@ -187,6 +187,7 @@ class _ProgressBar:
         self._due_s = time.monotonic() + (0 if self._is_terminal else _PRINT_S)
 
     def __call__(self, progress: Progress) -> None:
+        """Show how many rows `moldau connect verify` has compared, if an update is due."""
         if time.monotonic() < self._due_s:
             return
         self._due_s = time.monotonic() + (_REDRAW_S if self._is_terminal else _PRINT_S)

@@ -199,6 +199,7 @@ class _ProgressPrinter:
         self._due_s = time.monotonic() + PROGRESS_EVERY_S
 
     def __call__(self, progress: Progress) -> None:
+        """Print a projection's progress, at most once every few seconds."""
         if time.monotonic() < self._due_s or progress.done >= progress.total:
             return
         self._due_s = time.monotonic() + PROGRESS_EVERY_S

@@ -156,6 +156,7 @@ def parked(connection: Connection, topic: str, name: str, output: str) -> None:
 
 
 def _row(entry: Parked) -> dict[str, Any]:
+    """Return the output row for an event that a subscription has parked after a failure."""
     row = msgspec.structs.asdict(entry)
     when = datetime.fromtimestamp(row.pop("time_ms") / 1000, UTC).isoformat(timespec="seconds")
     return {**row, "time": when.replace("+00:00", "Z")}

@@ -56,6 +56,7 @@ class LineEditor:
     """
 
     def __init__(self, complete: Callable[[str, str, str], list[str]]) -> None:
+        """Set up the SQL shell's history and tab completion, if readline is available."""
         self._complete = complete
         self._matches: list[str] = []
         self._history = History()

@@ -298,6 +298,7 @@ class BulkReader:
                     yield part.partition, record
 
     def _retry_later(self) -> None:
+        """Mark the known partition leaders as stale, and schedule another attempt to fetch."""
         self._stale = True
         self.interruptions += 1
         self._retry_at = time.monotonic() + _RETRY_S

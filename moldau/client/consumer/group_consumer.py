@@ -36,6 +36,7 @@ class GroupConsumer(Consumer):
     """
 
     def __init__(self, settings: dict[str, Any]) -> None:
+        """Create a Kafka consumer that finishes pending rebalances before it closes."""
         super().__init__(settings)
         self._is_static = bool(settings.get("group.instance.id"))
         self._is_incremental = rebalances_incrementally(settings)

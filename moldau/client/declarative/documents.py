@@ -128,6 +128,7 @@ class DocumentTable:
     """One table of a document. Reading a key consumes it, and `end` rejects the keys that are left."""
 
     def __init__(self, content: Any, where: str) -> None:
+        """Wrap a mapping from a file for `moldau apply`. `where` names the mapping in error messages."""
         if content is None:
             content = {}
         if not isinstance(content, dict):

@@ -127,6 +127,7 @@ class Ledger:
         self._read(self.topic)
 
     def _read(self, topic: str) -> None:
+        """Load the topic that lists the resources created by `moldau apply`."""
         with BulkReader(self._connection) as reader:
             for _, record in reader.whole_topic(topic, READ_S):
                 self._take(record.key, record.value)

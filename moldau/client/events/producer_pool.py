@@ -35,6 +35,7 @@ class ProducerPool:
     def __init__(
         self, connection: Connection, topic: AsyncTopic, *, admit: Admit | None = None, size: int = PRODUCERS_MAX
     ) -> None:
+        """Create an empty pool for at most `size` transactional producers."""
         timeout = str(connection.settings.get(TIMEOUT_SETTING, TIMEOUT_MS))
         if not timeout.isdecimal() or not 0 < int(timeout) < 1 << 31:
             raise ValueError(f"{TIMEOUT_SETTING} must be a positive number of milliseconds, not {timeout!r}")
@@ -85,6 +86,7 @@ class ProducerPool:
         return TransactionalProducer(self._connection, self._topic, name, self._timeout_ms, admit=self._admit)
 
     def _ended(self, task: asyncio.Task[Any]) -> None:
+        """Free a slot in the producer pool when a transaction's task has ended."""
         self._running.discard(task)
         self._slots.release()
         if not task.cancelled():

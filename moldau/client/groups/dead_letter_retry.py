@@ -85,6 +85,10 @@ class DeadLetterRetry(ExitStack):
         dry_run: bool,
         overwrite: bool,
     ) -> None:
+        """Prepare to send a share group's failed records back to their original topics.
+
+        `prefix` is the name prefix of the group's tenant. `overwrite` allows writes to compacted topics.
+        """
         super().__init__()
         self.skipped = 0  # records that are not dead letters of this group
         self.missed = 0  # dead letters that were deleted before any run read them
@@ -285,6 +289,7 @@ class DeadLetterRetry(ExitStack):
             raise self._stop(letter, f"cannot be read from {key[0]}-{key[1]}: {error}") from error
 
     def _original_records(self, *, read_committed: bool) -> OriginalRecords:
+        """Return the cached reader that looks up the original records of dead letters."""
         if read_committed not in self._originals:
             reader = BulkReader(
                 self._connection, read_committed=read_committed, partition_max_bytes=_FETCH_BYTES, max_wait_ms=10

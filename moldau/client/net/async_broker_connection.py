@@ -136,6 +136,7 @@ class AsyncBrokerConnection(asyncio.Protocol):
         self._fail(f"the connection to {self._state.peer} was closed")
 
     def _fail(self, why: str) -> None:
+        """Abort the broker connection, and fail all pending requests with Unreachable."""
         self.closed = True
         if self._timer is not None:
             self._timer.cancel()

@@ -119,6 +119,7 @@ class RenewedClient(Generic[T]):
             return self._client
 
     def _replace(self) -> None:
+        """Replace the Kafka client after its TLS certificates have changed. On failure, keep the old client."""
         watch = TlsWatch(self._settings, clock=self._clock)
         try:
             client = self._create()
@@ -141,6 +142,7 @@ class TlsErrorLog:
         self.has_failed = False  # set after a TLS error; the caller may reset it
 
     def __call__(self, error: KafkaError) -> None:
+        """Log a Kafka client's TLS error, at most once a minute. Ignore other errors."""
         if error.code() != KafkaError._SSL:
             return
         self.has_failed = True

@@ -35,6 +35,7 @@ class LastReportFile:
         self._path = Path(directory, f"{port}.json") if directory and port else None
 
     def read(self, kind: type[R]) -> R | None:
+        """Return the last status report that a process has saved, or None if there is no readable report."""
         if self._path is None:
             return None
         try:
@@ -43,6 +44,7 @@ class LastReportFile:
             return None
 
     def write(self, report: msgspec.Struct) -> None:
+        """Save this process's status report to its file, if a file is configured."""
         if self._path is None:
             return
         temporary = self._path.with_suffix(".tmp")

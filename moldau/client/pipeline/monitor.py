@@ -58,6 +58,8 @@ class PipelineSampler:
         timeout_s: float = TIMEOUT_S,
         now: Callable[[], float] = time.monotonic,
     ) -> None:
+        """Set up status polling for a pipeline's connectors, stream programs, projections and subscriptions."""
+
         def pollers(addresses: _Addresses, kind: type[R]) -> list[PartPoller[R]]:
             listed = map(PartAddress._make, addresses.items()) if isinstance(addresses, Mapping) else addresses
             return [PartPoller(address, kind, settings, timeout_s, status_dir) for address in listed]

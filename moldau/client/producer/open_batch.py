@@ -35,6 +35,7 @@ class _Varints(dict[int, bytes]):
     """A bounded cache of zigzag varint encodings, by number."""
 
     def __missing__(self, number: int) -> bytes:
+        """Encode a number as a zigzag varint, and cache the result."""
         if len(self) >= _CACHED_VARINTS_MAX:
             self.clear()
         written = self[number] = zigzag(number)

@@ -251,6 +251,7 @@ class CaptureSource(SourceConnector):
     )
 
     def __init__(self, name: str, settings: Mapping[str, str]) -> None:
+        """Parse the capture connector's settings, and report their problems together in one BadSettings."""
         self._given = settings
         self._problems: dict[str, str] = {}
         declared = self._declared(settings)

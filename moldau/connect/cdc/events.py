@@ -125,6 +125,7 @@ class TableEvents:
         return Schema("struct", name=self._name(last), fields={field.name: field.schema for field in fields})
 
     def _field(self, at: int, column: Column, schema: Schema) -> Field:
+        """Describe how the column at index `at` appears as a field in change events."""
         name = adjusted(column.name, self._connector.field_adjustment, is_field=True)
         has_own_zero = column.zero is not None and not schema.optional and schema.default is None
         return Field(name, at, schema, None, column.zero if has_own_zero else stand_in(schema))
@@ -188,6 +189,7 @@ class TableEvents:
         return any(before[field.at] != after[field.at] for field in self.key_fields)
 
     def delete(self, row: Row, source: Source, *headers: tuple[str, bytes]) -> list[SourceRecord]:
+        """Return the change event for a deleted row, followed by a tombstone if tombstones are enabled."""
         if "d" in self._skipped:
             return []
         record = self._record("d", self.key(row), row, None, source, *headers)

@@ -242,6 +242,7 @@ class IncrementalSnapshot:
         return table in self._state.blocking or table in whole
 
     def _queue_blocking(self, scan: TableScan) -> None:
+        """Queue a table for a blocking snapshot, which pauses streaming while the table is read."""
         self._history.repeats(scan.table, is_repeated=scan.is_repeated)
         self._history.awaits(scan.table, is_awaited=True)
         if scan.table not in self._state.blocking:

@@ -36,6 +36,7 @@ class TransactionMetadata:
         self.id = ""
 
     def begin(self, transaction_id: str, time_ms: int) -> SourceRecord:
+        """Start counting the events of a database transaction, and return its BEGIN record."""
         self.id, self._total = transaction_id, 0
         self._counts.clear()
         return self._record("BEGIN", None, None, time_ms)

@@ -148,6 +148,7 @@ class AssignedTasks:
         self._context.changed.set()
 
     def _start(self, task_id: TaskId, stored: StoredConnector) -> None:
+        """Start a connector task that the Connect cluster has assigned to this worker."""
         assert stored.shares is not None
 
         def is_still_assigned() -> bool:

@@ -151,6 +151,7 @@ class ConfigState:
             self.group = msgspec.convert(value.get("group", ""), str)
 
     def _set_target(self, name: str, value: dict[str, Any] | None) -> None:
+        """Apply a record of the config topic that sets a connector's target state, such as PAUSED."""
         if value is None:
             self._targets.pop(name, None)
         else:
@@ -240,6 +241,7 @@ def level_record(name: str, level: str) -> TopicRecord:
 
 
 def assignment_record(assignment: Mapping[TaskId, str], group: str = "") -> TopicRecord:
+    """Return the config topic's record that lists the tasks assigned to each Connect worker."""
     members: dict[str, list[TaskId]] = {}
     for task, member in sorted(assignment.items()):
         members.setdefault(member, []).append(task)

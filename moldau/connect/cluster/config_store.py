@@ -193,6 +193,7 @@ def _decided(change: _Change, state: ConfigState) -> Sequence[TopicRecord]:
 
 
 def _finish(changes: Sequence[_Change], error: BaseException | None) -> None:
+    """Mark the pending writes to the config topic as done. `error` is None if they succeeded."""
     for change in changes:
         if not change.is_done:
             change.error, change.is_done = error, True

@@ -111,6 +111,7 @@ class ClusterMember:
                         log_levels.set_level(name, level)
 
     def _run(self) -> None:
+        """Keep this worker's tasks up to date with the Connect cluster until the worker stops."""
         while True:
             self._context.changed.clear()
             is_closing = self.tasks.stops_all

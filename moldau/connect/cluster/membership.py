@@ -180,6 +180,7 @@ class Membership:
         return frozenset(member.client_id for member in group.members if member.client_id.startswith(self._prefix))
 
     def _run(self) -> None:
+        """Keep this worker in the Connect cluster's group, and rejoin after errors."""
         while not self._stops.is_set():
             try:
                 self._stay_in_group()

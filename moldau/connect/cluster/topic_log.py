@@ -125,6 +125,7 @@ class TopicLog(Generic[S]):
         return [(self.name, number) for number in range(reader.partitions(self.name))]
 
     def _run(self) -> None:
+        """Follow the compacted topic until this reader is closed, and retry after errors."""
         while not self._stops.is_set():
             try:
                 self._read()

@@ -20,6 +20,7 @@ class BinaryDataConverter(ByteArrayConverter):
     """Passes bytes through, and gives other values, such as heartbeats, to another converter."""
 
     def __init__(self, settings: Mapping[str, str]) -> None:
+        """Create the optional delegate converter, which encodes the values that are not bytes."""
         own = {name: text for name, text in settings.items() if not name.startswith(_PREFIX)}
         name = parse_settings({_DELEGATE.name: _DELEGATE}, own, type(self).__name__)[_DELEGATE.name]
         if name is None and len(own) < len(settings):

@@ -41,12 +41,14 @@ def _filler(schema: Schema, optionals: bool, structs: dict[int, Filler | None]) 
 
 
 def _filled_fields(value: Any, fields: dict[str, Filler]) -> Any:
+    """Return a struct with the schema's defaults filled in for its null or missing fields."""
     if not isinstance(value, dict):
         return value
     return value | {name: filled for name, fill in fields.items() if (filled := fill(value.get(name))) is not None}
 
 
 def _filled_items(value: Any, fill: Filler) -> Any:
+    """Return a map or list with the schema's defaults filled into its items."""
     if isinstance(value, dict):
         return {key: fill(item) for key, item in value.items()}
     return list(map(fill, value)) if isinstance(value, list | tuple) else value

@@ -44,6 +44,10 @@ class FileGenerations:
     """
 
     def __init__(self, files: LogFiles, most: int, history: ReadHistory) -> None:
+        """Load the stored read positions of log files, keeping at most `most` generations of each log.
+
+        A generation is a file's content since its creation or last truncation.
+        """
         self.positions: dict[str, FilePosition] = {}
         self.by_key: dict[str, dict[str, None]] = {}  # each log's generations, the most recently read last
         self._forgotten: list[tuple[str, str]] = []  # (key, generation)

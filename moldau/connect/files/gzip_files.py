@@ -100,6 +100,7 @@ class _GzipReader:
     """Reads the uncompressed content of one open gzip file at any offset."""
 
     def __init__(self, files: LogFiles, handle: int, path: str) -> None:
+        """Prepare to read the uncompressed content of an open gzip file."""
         self._files = files
         self._handle = handle
         self._path = path

@@ -151,6 +151,7 @@ class MultilineAssembler(Assembler):
         return [self._release(held.generation) for held in others if self.has_ended(held)]
 
     def _release(self, generation: str) -> LineBlock:
+        """Remove and return the lines of a file that were held back to form a multiline event."""
         held = super()._release(generation)
         self._held_by_key[held.key].remove(generation)
         if not self._held_by_key[held.key]:

@@ -68,6 +68,11 @@ class SplitValues(list[Any]):
         as_json: bool = False,
         are_lines: bool = False,
     ) -> None:
+        """Hold a batch's values after the oversized values were split into pieces.
+
+        `whole` has the values before the split. `most` is the size limit in bytes. `own` names the fields that the
+        source connector adds.
+        """
         super().__init__(values)
         self.whole = whole
         self.long_lines: Mapping[int, Hashable] = {}

@@ -30,6 +30,7 @@ class LastEntries:
     """
 
     def __init__(self, cursors: Iterable[str] = ()) -> None:
+        """Load the last entry that was read from each series of systemd journal files."""
         # Maps a sequence id to the boot id, monotonic time and cursor of its last entry.
         self._entries: dict[str, tuple[str, int, str]] = {}
         for cursor in cursors:
@@ -75,6 +76,7 @@ class RuntimeMarks:
     """
 
     def __init__(self, stored: str = "") -> None:
+        """Parse the stored marks that tell which journald entries were already read from the runtime journal."""
         self._marks: dict[str, _Mark] = {}
         for text in filter(None, stored.split(",")):
             name, boot, monotonic, entry_hash, *_ = *text.split(":"), ""

@@ -34,6 +34,7 @@ class Journalctl:
     """A journalctl process that reads one open journal file. Failures raise JournalError."""
 
     def __init__(self, descriptor: int, arguments: Sequence[str], most_bytes: int) -> None:
+        """Start a journalctl process that prints the entries of one open journal file as JSON."""
         self.has_ended = False
         self._most_bytes = most_bytes
         self._pending = bytearray()  # the bytes of the current entry so far

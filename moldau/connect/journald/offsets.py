@@ -55,6 +55,7 @@ class JournalOffset:
     """The read positions in all files of a journal. The constructor raises ValueError if `stored` is invalid."""
 
     def __init__(self, stored: Position | None = None) -> None:
+        """Parse a stored source offset into the read positions of systemd journal files."""
         stored = stored or {}
         self.cursor = str(stored.get("cursor") or "") or None
         self.last = LastEntries([self.cursor or "", *str(stored.get("last") or "").split(",")])

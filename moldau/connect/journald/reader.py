@@ -57,6 +57,7 @@ class JournalReader:
     report_loss: Callable[[int, str], None]
 
     def __post_init__(self) -> None:
+        """Create the state for reading systemd journal files with journalctl."""
         # Avoids verifying a file's stored offset twice. It maps the file's id to its inode at the time of the
         # verification.
         self._verified: dict[str, int] = {}

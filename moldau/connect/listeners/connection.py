@@ -59,6 +59,7 @@ class Connection:
     """
 
     def __init__(self, accepted: socket.socket, sender: str, budget: ReceiveBudget, timeout_s: float) -> None:
+        """Wrap the accepted socket of a log sender for non-blocking reads and writes."""
         accepted.setblocking(False)
         with suppress(OSError):  # The sender may already have reset the connection.
             accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)

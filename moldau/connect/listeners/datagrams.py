@@ -25,6 +25,7 @@ class DatagramReader:
     """Reads datagrams in batches from a non-blocking UDP socket."""
 
     def __init__(self, bound: socket.socket, buffer_bytes: int) -> None:
+        """Set a UDP socket's receive buffer size, and allocate the buffers for reading datagrams."""
         with suppress(OSError):  # If the size exceeds the system's limit, Linux reduces it, but macOS raises an error.
             bound.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, buffer_bytes)
         self.socket = bound

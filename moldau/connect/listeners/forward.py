@@ -60,6 +60,7 @@ class ForwardSource(ListenerSource):
         return {"shared.key": "it must not be empty"} if self.shared_key and not self.shared_key.value else {}
 
     def _handlers(self) -> Handlers:
+        """Create the connection handlers for Fluentd's Forward protocol."""
         counters = EventCounters(self.name, self.counts)
         values = EventValues(self, self.counts, counters, self.queue_bytes)
         # Allow only half of the queue's size, because a joined line may grow when it is escaped or parsed.
@@ -81,6 +82,7 @@ class _ForwardProtocol:
     _last_commit: asyncio.Event | None = None
 
     async def serve(self, server: Server, connection: Connection) -> None:
+        """Receive the events of a Fluentd Forward connection, after a handshake if a shared key is set."""
         stream = StreamSplitter(_PING_BYTES)
         try:
             if self.shared_key is not None and not await _shake_hands(connection, stream, self.shared_key):

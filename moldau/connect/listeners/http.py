@@ -43,6 +43,7 @@ class _Events(BodyFormat):
             raise Rejected(415, f"the Content-Type must be {known}")
 
     def items_of(self, request: Request, body: bytes) -> Items:
+        """Decode the log events in the body of an HTTP request."""
         if request.media_type not in _MESSAGE_PACK:
             body = _as_utf8(body, request.charset)
         return self.values.collect(self._items(request, body.removeprefix(_BYTE_ORDER_MARK)), self.records_bytes)

@@ -34,6 +34,7 @@ class HttpListenerSource(ListenerSource):
     )
 
     def _format(self) -> BodyFormat:
+        """Create the object that decodes this listener's HTTP request bodies into log events."""
         values = EventValues(self, self.counts, EventCounters(self.name, self.counts), self.queue_bytes)
         records_bytes = self.queue_bytes + _RECORDS_PER_REQUEST_BYTE * self.request_bytes
         return self.body_format(values, self._own_fields, self.request_bytes, records_bytes)

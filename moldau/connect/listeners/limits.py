@@ -41,6 +41,7 @@ class ValueBudget:
         self._left = self._most
 
     def spend(self, values: int) -> None:
+        """Count decoded values against the limit that bounds their memory. Raise TooLarge above the limit."""
         self._left -= values
         if self._left < 0:
             raise TooLarge(f"the data has more than {self._most} values; send less at once, or raise {self._setting}")

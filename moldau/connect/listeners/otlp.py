@@ -63,6 +63,7 @@ class _OtlpLogs(BodyFormat):
             raise Rejected(415, f"the Content-Type must be {_PROTOBUF} or {_JSON}")
 
     def items_of(self, request: Request, body: bytes) -> Items:
+        """Decode the log records of an OTLP export request, from JSON or Protobuf."""
         is_json, budget = request.media_type == _JSON, ValueBudget(self.request_bytes, "request.max.bytes")
         export = otlp_json.request_of(body, budget) if is_json else from_protobuf(ExportRequest, body, budget)
         events = _Events(self.values, self.own_fields(request.sender), is_json=is_json)
@@ -76,6 +77,7 @@ class _OtlpLogs(BodyFormat):
         return _PROTOBUF, partial_success_protobuf(items.rejected, items.reason) if items.rejected else b""
 
     def failure(self, request: Request, why: str, /) -> tuple[str, bytes]:
+        """Return the content type and the body of an OTLP error response."""
         if request.media_type == _JSON:
             return _JSON, msgspec.json.encode({"message": why})
         return _PROTOBUF, status_protobuf(why)

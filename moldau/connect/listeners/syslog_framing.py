@@ -82,6 +82,7 @@ class SyslogFramer:
         return skipped
 
     def _lines(self, text: bytes) -> list[bytes]:
+        """Split received bytes into one syslog message per line, and truncate oversized messages."""
         lines = (text.replace(b"\r\n", b"\n") if b"\r" in text else text).split(b"\n")
         if not lines[-1]:
             lines.pop()

@@ -59,6 +59,7 @@ class SyslogValues:
         self._counts = counts
 
     def values(self, messages: Sequence[bytes], own: Mapping[str, Any], received_ms: int) -> list[dict[str, Any]]:
+        """Parse syslog messages into record values. `own` has the fields that the listener adds."""
         if (rows := self.rows(messages, own)) is not None:
             return list(map(msgspec.structs.asdict, rows))
         return [self.value(message, own, received_ms) for message in messages]
@@ -70,6 +71,7 @@ class SyslogValues:
         return [_ENCODE(self.value(message, own, received_ms)) for message in messages]
 
     def value(self, message: bytes, own: Mapping[str, Any], received_ms: int) -> dict[str, Any]:
+        """Parse a syslog message into a record value. `own` has the fields that the listener adds."""
         text = message.decode(errors="backslashreplace")
         self._times.repeated_hours.line = own, received_ms, None
         header = self._syslog.parse(text) or self._without_header(text)

@@ -145,6 +145,7 @@ class Expression:
             raise BadSettings({self._setting: f"invalid regular expression: {error}"}) from None
 
     def _python_reading(self) -> _Reading:
+        """Compile the user's regular expression or grok pattern with Python's syntax."""
         if not self.is_grok:
             pattern = Pattern(self._setting, self._source, self._timeout_ms, re.DOTALL)
             return _Reading(pattern, pattern.match, lambda match: match.groupdict())
@@ -153,6 +154,7 @@ class Expression:
         return self._searching(expansion, 0)
 
     def _onigmo_reading(self) -> _Reading:
+        """Compile the user's pattern with the regex syntax of Onigmo, as Logstash and Fluent Bit do."""
         expansion = Expansion(self._setting, self._bare_source, self._known, is_onigmo=True)
         # In Logstash a dot always matches a line feed; in Fluent Bit only after (?m).
         return self._searching(expansion, re.MULTILINE | (re.DOTALL if self.is_grok else 0))
@@ -168,6 +170,7 @@ class ExpressionParser:
     """Parses log records with the first of several patterns that matches."""
 
     def __init__(self, expressions: Sequence[Expression], common: CommonFields) -> None:
+        """Decide the order in which the user's patterns are tried on a log record."""
         self._common = common
         self._is_grok = expressions[0].is_grok
         if self._is_grok:

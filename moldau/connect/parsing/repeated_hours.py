@@ -99,6 +99,7 @@ class RepeatedHours:
         return time_ms
 
     def _report_guess(self, time_ms: int, own: Mapping[str, Any]) -> None:
+        """Count and report a log timestamp that is ambiguous because daylight saving time has ended."""
         self._guessed_line = self.line
         self.counts["ambiguous_times"] += 1
         if abs(time_ms - self._warned_ms) > _DAY_MS:

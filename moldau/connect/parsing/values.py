@@ -142,6 +142,7 @@ class DataParser(ValueParser):
         is_blank: Callable[[str], bool],
         counts: Counter[str],
     ) -> None:
+        """Create a parser for a data format such as CSV or JSON, in which blank lines are skipped."""
         super().__init__(parse, counts, spans_lines=True)
         self._fields = fields
         self._is_blank = is_blank
@@ -171,6 +172,7 @@ class CsvValueParser(DataParser):
     """Parses CSV rows, with the configured columns or with the header in a file's `first_lines`."""
 
     def __init__(self, form: CsvFormat, counts: Counter[str], first_lines: Sequence[str] = ()) -> None:
+        """Create a CSV parser, with the configured columns or with the header in a file's `first_lines`."""
         self.needs_header = form.has_header
         self.table = table = form.table(first_lines)
         self._form = form

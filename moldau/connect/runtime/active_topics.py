@@ -34,6 +34,7 @@ class ActiveTopicsFile:
     """
 
     def __init__(self, connector_file: Path) -> None:
+        """Load the file that lists the topics used by each connector. Ignore a missing or damaged file."""
         self._path = Path(f"{connector_file}.topics")
         self._warnings = LogLimiter(logger)
         try:

@@ -250,6 +250,7 @@ class WorkerTask:
         return True
 
     def _work(self) -> None:
+        """Run the connector task, restarting it after failures. At the end, report skipped records."""
         try:
             self._run_with_restarts()
         finally:
@@ -310,6 +311,7 @@ def _with_notes(text: str, error: BaseException) -> str:
 
 
 def _own_summary(error: BaseException) -> str:
+    """Return a one-line description of an exception, without its notes."""
     from confluent_kafka import KafkaException
 
     if isinstance(error, KafkaException):

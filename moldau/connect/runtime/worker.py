@@ -237,6 +237,7 @@ class ConnectWorker:
             self._store_topics()
 
     def _store_topics(self, deleted: str | None = None) -> None:
+        """Save the active topics of each connector. `deleted` names a connector whose topics are forgotten."""
         if self._topics_file is not None:
             with self._storing_topics:
                 topics = {name: running.topics for name, running in self.connectors.items()}

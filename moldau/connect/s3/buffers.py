@@ -147,6 +147,7 @@ class PartitionBuffer:
         self.due_s = math.inf
 
     def add(self, piece: Piece) -> None:
+        """Buffer encoded records for the S3 file to which they belong."""
         file = self._file_for(piece)
         for part, chunk in piece.chunks.items():
             file.chunks[part].append(chunk.content)

@@ -198,6 +198,7 @@ class PartitionCommits:
         return staged
 
     def _upload(self, key: str, content: bytes, tags: Mapping[str, str]) -> StagedObject:
+        """Upload a file to the bucket's staging folder. `key` is the name that it gets when it is committed."""
         # Use the same name in each attempt, so that a retry leaves no orphaned object.
         name = f"{self.record.epoch}-{uuid.uuid5(uuid.UUID(self.record.token), key).hex}"
         self._bucket.put(f"{self._staging}/{name}", content, tags)

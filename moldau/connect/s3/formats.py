@@ -68,6 +68,7 @@ class _Concatenated(FileFormat):
         self.extension = extension + ".gz" * self._is_gzip
 
     def file(self, shape: Any, chunks: Sequence[bytes]) -> bytes:
+        """Join chunks of encoded records into a file's content, compressed with gzip if configured."""
         del shape
         content = b"".join(chunks)
         return gzip.compress(content, self._level, mtime=0) if self._is_gzip else content
@@ -79,6 +80,7 @@ class JsonLines(_Concatenated):
         self._numeric = settings.decimals == "NUMERIC"
 
     def chunk(self, values: Sequence[Any], schema: Schema | None) -> Chunk:
+        """Encode record values as JSON lines."""
         if schema is not None:
             return Chunk(None, b"".join(to_json(value, self._numeric, schema) + b"\n" for value in values))
         values = list(values)  # Pass a list, because `encode_lines` leaks memory with other kinds of sequence.
@@ -96,6 +98,7 @@ class Bytes(_Concatenated):
         self._separator = separator.encode(errors="replace")
 
     def chunk(self, values: Sequence[Any], schema: Schema | None) -> Chunk:
+        """Encode record values as raw bytes, each followed by the separator."""
         del schema
         if not {bytes, str, type(None)}.issuperset(map(type, values)):
             raise ValueError("ByteArrayFormat writes only bytes and text; use ByteArrayConverter or StringConverter")

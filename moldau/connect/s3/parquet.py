@@ -81,6 +81,7 @@ class Parquet(FileFormat):
         return Chunk(column_types.inferred(values), pickle.dumps(values))
 
     def joined(self, first: Any, second: Any) -> Any:
+        """Return a Parquet type that can hold values of both types. Raise Mixed if there is none."""
         if isinstance(first, ColumnType) and isinstance(second, ColumnType):
             return column_types.joined(first, second)
         if type(first) is not type(second) or first != second:

@@ -84,11 +84,13 @@ class S3Sink(S3Settings, BatchingSink, FingerprintingSink):
         return JsonLines(self) if name == "JsonFormat" else Bytes(self)
 
     def open(self, partitions: Sequence[TopicPartition]) -> Offsets:
+        """Claim the assigned partitions in the bucket, and return their stored offsets."""
         for place, commits in zip(partitions, self._by_partition.map(self._claim, partitions), strict=True):
             self._writers[place] = PartitionWriter(place, commits, self, self._paths, self._formats)
         return {place: offset for place in partitions if (offset := self._writers[place].stored) is not None}
 
     def stored_fingerprints(self) -> Mapping[TopicPartition, str]:
+        """Return the fingerprint of each partition's last committed record, where the bucket has one."""
         return {
             place: fingerprint for place, writer in self._writers.items() if (fingerprint := writer.commits.fingerprint)
         }

@@ -53,6 +53,7 @@ class PartitionWriter:
     formats: Mapping[str, FileFormat]
 
     def __post_init__(self) -> None:
+        """Start buffering a partition's records at the offset that is committed in the bucket."""
         self._tags = dict(tag.split(":", 1) for tag in self.settings.tags) if self.settings.tagging else None
         self._closed: deque[Commit] = deque()
         # `_offset` is the offset after the last buffered record.
@@ -166,6 +167,7 @@ class PartitionWriter:
         return min(due)
 
     def close_files(self) -> None:
+        """Turn the buffered records into files, and queue those files for a commit to the bucket."""
         if self.buffer.records:
             files = self.buffer.files(self._tags)
             self.buffer = PartitionBuffer(self.formats)

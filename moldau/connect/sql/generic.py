@@ -94,6 +94,7 @@ class GenericDatabase(Database):
         super().create(name, {**columns, **texts}, keys)
 
     def own_type(self, column: TypeEngine[Any]) -> TypeEngine[Any]:
+        """Return the type that this database uses for a new column of the given generic type."""
         if type(column) is sa.Numeric and self._engine.dialect.name not in ("postgresql", "sqlite"):
             # Give an explicit scale, because a plain NUMERIC stores only integers in these databases.
             return sa.Numeric(38, 10 if column.scale is None else column.scale)
@@ -104,6 +105,7 @@ class GenericDatabase(Database):
         return {"protocol": "1", "table": ".".join(filter(None, parts))}
 
     def former_partitions(self, name: TableName) -> list[Partition]:
+        """Return the source partitions under which Confluent's older JDBC sources stored the table's offset."""
         # The JDBC drivers of Oracle and Db2 omit the catalog, and report names in upper case.
         short = f"{name.schema or self.default_schema}.{name.table}"
         names: list[Partition] = [{"protocol": "1", "table": table} for table in (short, short.upper())]
@@ -113,6 +115,7 @@ class GenericDatabase(Database):
         return sa.column(column, table.columns[column])
 
     def field(self, column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema | list[Schema], Sequence[Any]]:
+        """Convert a column's values for Connect records, and return their schema and the converted values."""
         if is_read_as_text(column):
             values = [None if value is None else _text(value) for value in values]
         elif kind_of(column) is ColumnKind.FLOAT:

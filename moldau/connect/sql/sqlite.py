@@ -141,6 +141,7 @@ class SQLite(Database):
         return round(at.timestamp() * 1000) if latest is None else latest  # the JDBC driver stores milliseconds
 
     def now(self, table: SqlTable, time: Column, column: TypeEngine[Any], delay_ms: int) -> str:
+        """Return the time up to which rows are safe to poll: SQLite's current time minus `delay_ms`."""
         del table, time, column
         row = self.driver.execute("SELECT strftime('%Y-%m-%d %H:%M:%S', 'now', ?)", (f"-{delay_ms / 1000} seconds",))
         return str(row.fetchone()[0])
@@ -218,6 +219,7 @@ class SQLite(Database):
         self.driver.cursor().executemany(statement, _stored(table, columns, rows))
 
     def fitted(self, table: SqlTable, column: str, values: Sequence[Any]) -> Sequence[Any]:
+        """Convert values for a SQLite column. Raise ValueError if the column would not store a value exactly."""
         values = super().fitted(table, column, values)
         require_sqlite_keeps(table.kinds[column], values)
         return values

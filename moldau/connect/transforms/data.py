@@ -107,6 +107,7 @@ class ReadsStructs(Transform):
     )
 
     def __init__(self, settings: Mapping[str, str], *, on_key: bool = False) -> None:
+        """Set up how this transform replaces null fields with their schema's defaults."""
         super().__init__(settings, on_key=on_key)
         self._replaces_captured_nulls = self.replaces_nulls and "replace.null.with.default" in settings
         self.read_struct = StructReader(self.replaces_nulls, in_captured_rows=self._replaces_captured_nulls).read
@@ -131,6 +132,7 @@ class DataTransform(Transform):
     def with_schema(self, data: Any, schema: Schema) -> tuple[Any, Schema]: ...
 
     def apply(self, record: Record) -> Record:
+        """Transform the record's key or value, together with its schema if it has one."""
         data, schema = (record.key, record.key_schema) if self.on_key else (record.value, record.value_schema)
         if data is None and self.skips_null:
             return record
@@ -142,6 +144,7 @@ class DataTransform(Transform):
         return record
 
     def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords | None:
+        """Transform a whole batch of schemaless records that share one key."""
         function, skips = self.without_schema, self.skips_null
         if self.on_key:
             key = None if records.key is None and skips else function(records.key)

@@ -94,6 +94,10 @@ class LineDecisions:
         return decide
 
     def _apply_to_first(self, key: Hashable, apply: Apply, record: Record) -> Outcome:
+        """Transform the first record of a split log line.
+
+        Remember the resulting topics for the line's later records.
+        """
         # Store an empty result first. If the step raises, the line's other pieces are then dropped.
         _remember(self._topics, key, [])
         outcome = apply(record)

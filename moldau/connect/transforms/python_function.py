@@ -51,6 +51,7 @@ class FunctionTransform(MasksCopies):
     """
 
     def __init__(self, function: Callable[[Record], Any], settings: Mapping[str, str]) -> None:
+        """Wrap a user's Python function as a transform."""
         unknown = {name: text for name, text in settings.items() if name not in declared(MasksCopies)}
         _check(function, unknown, Transform)
         super().__init__(settings)

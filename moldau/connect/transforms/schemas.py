@@ -31,6 +31,7 @@ class SchemaCache(Generic[T]):
         self._known: dict[Hashable, tuple[Schema | None, T]] = {}  # holds the schema, so that its id is not reused
 
     def get(self, schema: Schema | None, *more: Hashable) -> T:
+        """Return the cached result for this schema object and these arguments, deriving it on first use."""
         key = (id(schema), more) if more else id(schema)
         known = self._known.get(key)
         if known is None:

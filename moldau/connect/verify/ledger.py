@@ -23,6 +23,10 @@ class Ledger:
     """
 
     def __init__(self, memory_bytes: int = _MEMORY_BYTES) -> None:
+        """Create an empty tally of the rows that differ between a source table and its target table.
+
+        The tally moves to a temporary file when it reaches `memory_bytes`.
+        """
         self._memory_bytes = memory_bytes
         self._balances: dict[tuple[bytes, int], int] = {}
         self._bytes = 0

@@ -54,6 +54,7 @@ class MySqlReader(TableReader):
     """Reads a MySQL table for a comparison. `name` is the table's quoted name."""
 
     def __init__(self, query: Query, name: str) -> None:
+        """Read a MySQL table's columns, primary key and estimated size, to prepare a comparison of its rows."""
         described = _rows(query, f"SHOW FULL COLUMNS FROM {name}")
         columns = {column: _column(column, declared, collation) for column, declared, collation, *_ in described}
         key = [row[4] for row in _rows(query, f"SHOW INDEX FROM {name}") if row[2] == "PRIMARY"]
@@ -171,6 +172,7 @@ class MySqlSourceDatabase:
     errors: tuple[type[Exception], ...] = (pymysql.MySQLError,)
 
     def __init__(self, settings: BinlogSettings) -> None:
+        """Connect to the MySQL source database whose tables are to be compared with a sink's tables."""
         self._settings = settings
         self._server = Server(settings)
         try:

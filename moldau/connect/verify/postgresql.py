@@ -92,6 +92,7 @@ class PostgresReader(TableReader):
     """Reads a PostgreSQL table for a comparison. `name` is its quoted name, and `relation` is its FROM clause item."""
 
     def __init__(self, query: Query, name: str, relation: str) -> None:
+        """Read a PostgreSQL table's columns, key and estimated size, to prepare a comparison of its rows."""
         columns, key = {}, {}
         for column, quoted, type_name, declared, collation, place in list(query(_COLUMNS.format(literal(name)))):
             form, text_sql = _TYPES.get(type_name, (Form.OTHER, _PLAIN))
@@ -211,6 +212,7 @@ class PostgresSourceDatabase:
     errors: tuple[type[Exception], ...] = (psycopg.Error,)
 
     def __init__(self, settings: PostgresSettings) -> None:
+        """Connect to the PostgreSQL source database whose tables are to be compared with a sink's tables."""
         self._settings = settings
         self._session = _SourceSession(settings)
         try:

@@ -50,6 +50,7 @@ class TableReport:
 
     @property
     def result(self) -> Result:
+        """The overall verdict of comparing a target table with its source tables."""
         if self.differences or self.is_absent:
             return Result.DIFFERENT
         if self.problems or self.unchecked:

@@ -34,6 +34,7 @@ _SHORTCUTS = {
 
 class SqliteReader(TableReader):
     def __init__(self, target: SqliteTarget, table: SqlTable) -> None:
+        """Read a SQLite table's columns, primary key and size, to prepare a comparison of its rows."""
         database, name = target.database, target.database.quote(table.name)
         columns = {column: _column(database.quote(column), kind) for column, kind in table.kinds.items()}
         table_name = self.string(table.name.table)
@@ -128,6 +129,7 @@ def _stored_text(kind: ColumnKind, value: Any) -> str | None:
 
 class SqliteTarget(TargetDatabase):
     def __init__(self, database: Database) -> None:
+        """Make the SQLite connection read-only, and register the functions that format values for comparison."""
         super().__init__(database)
         database.execute("PRAGMA query_only = ON")
         for kind in ColumnKind:

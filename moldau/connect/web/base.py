@@ -193,6 +193,7 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
         self._is_started = True
 
     def put(self, records: Sequence[SinkRecord]) -> None:
+        """Encode the records, and queue them for the sink's next HTTP requests."""
         if not self._queue:
             self._linger_until_s = time.monotonic() + self.linger_ms / 1000
         for item in self._items(records):
@@ -287,6 +288,7 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
             self._response.add_done_callback(lambda _: self.endpoint.close())
 
     def _reset(self) -> None:
+        """Clear the HTTP sink's queue, its current request and its retry state."""
         self._queue: deque[Item] = deque()
         self._queued_bytes = 0
         self._linger_until_s = 0.0

@@ -235,6 +235,7 @@ class JsonLogs(LogEncoding):
     has_camel_case = True
 
     def scalar(self, value: float | bytes, *, is_id: bool = False) -> Any:
+        """Return a 64-bit number or bytes in the form that OTLP's JSON encoding needs."""
         if isinstance(value, bytes):
             return value.hex() if is_id else base64.b64encode(value).decode()
         if isinstance(value, int):
@@ -250,6 +251,7 @@ class JsonLogs(LogEncoding):
         return b'{"resourceLogs":[%b]}' % b",".join(form % (*group, b",".join(logs)) for group, logs in groups)
 
     def rejection(self, body: bytes) -> Rejection:
+        """Read the number of rejected log records, and the reason, from an OTLP response in JSON."""
         try:
             partial = msgspec.json.decode(body)["partialSuccess"]
             return Rejection(int(partial.get("rejectedLogRecords") or 0), str(partial.get("errorMessage") or ""))
@@ -274,6 +276,7 @@ class ProtobufLogs(LogEncoding):
         self._has_event_name = "event_name" in LogRecord.DESCRIPTOR.fields_by_name
 
     def message(self, kind: str, fields: dict[str, Any]) -> bytes:
+        """Encode an OTLP message of the given kind as Protobuf."""
         try:
             # opentelemetry 1.28 does not know `event_name`, so append that field to the encoded message by hand.
             event = None if self._has_event_name else fields.pop("event_name", None)
@@ -294,6 +297,7 @@ class ProtobufLogs(LogEncoding):
         return b"".join(parts)
 
     def rejection(self, body: bytes) -> Rejection:
+        """Read the number of rejected log records, and the reason, from an OTLP response in Protobuf."""
         try:
             partial = self._response.FromString(body).partial_success
         except Exception:  # noqa: BLE001 - protobuf's DecodeError, which is imported only with the extra

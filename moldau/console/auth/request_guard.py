@@ -40,6 +40,7 @@ class RequestGuard:
         self._hosts = _LOCAL | {_name(public)} - {""}
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Reject unknown hosts and cross-site requests, and add security headers to each response."""
         if scope["type"] != "http":
             await self._app(scope, receive, send)
             return

@@ -27,6 +27,7 @@ class _Counters:
         self._by_view: dict[str, RecordCounter] = {}  # the most recently used last
 
     def of(self, view: str) -> RecordCounter:
+        """Return the record counter of a console page. Only the most recently used counters are kept."""
         counter = self._by_view.pop(view) if view in self._by_view else RecordCounter(waits=False)
         self._by_view[view] = counter
         if len(self._by_view) > _VIEWS_MAX:

@@ -43,6 +43,7 @@ class _Tier:
         self._points = points
 
     def add(self, now_s: float, values: Sequence[float]) -> None:
+        """Add a sample to the time series, keeping the largest values of each time step."""
         # Merge values that fall into the current step. Allow one second of tolerance, because a poll may come slightly
         # early.
         if self.times and now_s - self.times[-1] < self._step_s - 1:

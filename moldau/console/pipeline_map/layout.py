@@ -120,6 +120,7 @@ class _Block(NamedTuple):
         return _Extent(above, self.height - above)
 
     def boxes(self, x: int, y: int) -> Iterator[tuple[str, Box]]:
+        """Arrange this block's diagram nodes in a grid at (x, y), and yield each node with its box."""
         for number, member in enumerate(self.members):
             row, column = divmod(number, self.columns)
             left = x + self.padding + column * (self.member_width + self.padding)
@@ -137,6 +138,7 @@ def layout(widths: Mapping[str, int], edges: Iterable[EdgeKey]) -> tuple[Drawing
 
 @lru_cache(maxsize=16)  # every refresh of a page asks for the same layout
 def _layout(nodes: tuple[tuple[str, int], ...], edges: tuple[EdgeKey, ...]) -> tuple[Drawing, ...]:
+    """Lay out each connected component of the pipeline graph, and return the drawings, widest first."""
     widths = dict(nodes)
     parts = components(widths, edges)
     part_of = {node: number for number, part in enumerate(parts) for node in part}

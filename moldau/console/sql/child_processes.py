@@ -68,6 +68,7 @@ class ChildProcesses:
         return self._starter.submit(_Child, self._command).result()
 
     def _start_spare(self) -> None:
+        """Start an idle process for the next SQL query, unless there already is one."""
         with self._lock:
             if self._spare is None:
                 expiry = Timer(SPARE_S, self._end_spare)
@@ -76,6 +77,7 @@ class ChildProcesses:
                 expiry.start()
 
     def _take_spare(self) -> _Child | None:
+        """Take the idle process that was started for the next SQL query, or return None if none is alive."""
         with self._lock:
             if self._spare is None:
                 return None

@@ -22,6 +22,7 @@ class RestartBackoff(Backoff):
     """Computes the delays between restarts. The delay returns to `first_s` once a process has run for `stable_s`."""
 
     def __init__(self, first_s: float, longest_s: float, stable_s: float, *, jitter: bool = False) -> None:
+        """Set up the delays between restarts. The delay returns to `first_s` after a process has run for `stable_s`."""
         super().__init__(first_s, longest_s)
         self._stable_s = stable_s
         if not jitter:

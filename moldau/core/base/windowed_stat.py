@@ -16,6 +16,7 @@ class WindowedStat:
         self._before = (0, 0.0)  # the count and sum of the previous window
 
     def add(self, value: float, now_ms: int) -> None:
+        """Add a sample to the metric's current time window."""
         self._turn(now_ms)
         self._count += 1
         self._sum += value

@@ -308,6 +308,7 @@ class CoordinatorRuntime(Generic[S]):
             self.run(slot.index, decide)
 
     def _retry(self, slot: _ShardSlot[S], reason: str) -> None:
+        """Log that a coordinator shard failed to load, and schedule another attempt."""
         log.error("%s %d cannot be loaded, trying again: %s", self._name, slot.index, reason)
         slot.loading, slot.batches = None, None
         slot.retry_at_ms = self._clock.monotonic_ms() + LOAD_RETRY_MS
@@ -442,6 +443,7 @@ class CoordinatorRuntime(Generic[S]):
 
     @staticmethod
     def _reply_all(replies: list[tuple[Pending[Any], Any]], error: ErrorCode) -> None:
+        """Complete the requests that waited for a log append. If the append failed, they get an error."""
         refusal = APPEND_ERRORS.get(error, error)
         for waiter, answer in replies:
             waiter.complete(answer if error is ErrorCode.NONE else refusal)

@@ -139,6 +139,7 @@ class PartialFrame:
     __slots__ = ("_buffer", "_charged", "_needed", "_pool", "_seen", "_seen_ms", "filled")
 
     def __init__(self, pool: ReceivePool, start: memoryview) -> None:
+        """Allocate a buffer for a partly received frame. `start` has the bytes received so far."""
         self._pool = pool
         self.filled = len(start)
         self._needed = SIZE.size
@@ -280,6 +281,7 @@ class UnhandledBytes:
             self._pool.charge(len(rest))
 
     def take_backlog(self) -> bytes | memoryview:
+        """Take the connection's received but unhandled bytes, and release their share of the memory budget."""
         backlog, self.backlog = self.backlog, b""
         if backlog:
             self._pool.give_back(len(backlog))

@@ -227,6 +227,7 @@ class SendQueue:
         return self._duplicate
 
     def _unwatch(self) -> None:
+        """Stop waiting for the socket to become writable."""
         if self._waits_for == "socket":
             self._loop.remove_writer(self._watchable_socket().fileno())
             self._waits_for = ""

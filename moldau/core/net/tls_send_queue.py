@@ -60,6 +60,7 @@ class TlsSendQueue(SendQueue):
         on_drained: Callable[[], None],
         on_broken: Callable[[], None],
     ) -> None:
+        """Create a socket's send queue for TLS. Data is encrypted in pieces of limited size."""
         super().__init__(loop, descriptor, cold_reads, budget, on_drained, on_broken)
         self._encryptor = encryptor
         self._piece_in_flight = False  # an encrypted piece is not fully sent yet
@@ -97,6 +98,7 @@ class TlsSendQueue(SendQueue):
         super().close()
 
     def _append(self, chunks: list[Chunk]) -> None:
+        """Queue chunks for the TLS connection, and start sending unless the queue is blocked."""
         self._count(chunks)
         if not self._waits_for:
             self._send_waiting()

@@ -364,6 +364,7 @@ class TlsAcceptor(asyncio.Protocol):
         self._take = take
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Take an accepted socket away from asyncio's transport, so that the TLS transport can own it."""
         assert isinstance(transport, asyncio.Transport) or hasattr(transport, "abort")
         taken: socket.socket | None = None
         try:

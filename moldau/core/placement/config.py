@@ -144,6 +144,7 @@ class BalancerConfig:
     )
 
     def tolerances(self, *, evens_out: bool = True) -> Tolerances:
+        """Return the balancer's limits for disk usage and for imbalance between brokers."""
         return Tolerances(
             self.disk_percent_max / 100,
             self.replica_tolerance,

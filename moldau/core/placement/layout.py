@@ -21,6 +21,7 @@ class Layout:
     """The placement of all replicas while a plan is being made."""
 
     def __init__(self, brokers: Sequence[Broker], partitions: Sequence[Partition], tolerances: Tolerances) -> None:
+        """Build the model of replica placement and broker load on which partition moves are planned."""
         self.partitions = partitions
         self.tolerances = tolerances
         self.brokers = {broker.id: broker for broker in brokers}

@@ -35,6 +35,7 @@ class _Pass:
     """One pass that moves a topic's replicas from the brokers with the most to those with the fewest."""
 
     def __init__(self, layout: Layout, topic: str) -> None:
+        """Collect a topic's movable replicas, to even out the topic's replica count across brokers."""
         self._layout = layout
         self._counts = layout.topic_counts[topic]
         self._initial = dict(self._counts)

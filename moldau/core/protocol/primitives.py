@@ -53,6 +53,7 @@ class TextCache(dict[str, bytes]):
     LONGEST = 64
 
     def __init__(self, *, compact: bool, errors: str = "strict") -> None:
+        """Create a cache of strings that are encoded for the Kafka protocol, with their length prefix."""
         super().__init__()
         self.compact = compact
         self.errors = errors

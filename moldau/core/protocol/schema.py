@@ -118,6 +118,7 @@ class FieldSpec:
         struct: type[Any] | None = None,
         **more: Unpack[FieldOptions],
     ) -> None:
+        """Declare a field of a Kafka protocol message, with its type and the versions that include it."""
         self.name = ""
         self.type = type_name
         self.versions = parse_versions(versions)

@@ -58,6 +58,7 @@ class QuorumDriver(QuorumReplica):
         config: QuorumConfig,
         nodes: QuorumNodes | None = None,
     ):
+        """Set up request handling, fetching and voter changes for this node's replica of the metadata log."""
         super().__init__(metadata_log, directory, host, me, config, nodes)
         self._request_handler = QuorumRequestHandler(self)
         self._fetcher = QuorumFetcher(self)
@@ -204,6 +205,7 @@ class QuorumDriver(QuorumReplica):
         self._request_handler.complete_delayed_fetches()
 
     def on_synced(self) -> None:
+        """Advance the Raft state after the metadata log has been synced to disk."""
         self.raft.synced(self.log.synced_offset)
         if self.raft.role is RaftRole.FOLLOWER:
             self.adopt_leader_watermark(self._leader_watermark)

@@ -51,6 +51,7 @@ class QuorumReplica(ABC):
         config: QuorumConfig,
         nodes: QuorumNodes | None = None,
     ):
+        """Set up the log, snapshots, voters and Raft state of this node's replica of the metadata log."""
         self.host = host
         self.config = config
         self.nodes = nodes or QuorumNodes()

@@ -33,6 +33,7 @@ class MoveThrottle:
         return min(max(self._receiving.rate // PIECES_PER_SECOND, PIECE_BYTES_MIN), PIECE_BYTES_MAX)
 
     def set_rate(self, rate: int) -> None:
+        """Set the rate limit for the balancer's replica moves to and from this broker."""
         if rate != self._rate:
             self._rate = self._sending.rate = self._receiving.rate = rate
             self._add_traffic()

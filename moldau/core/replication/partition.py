@@ -85,6 +85,7 @@ class Partition(LocalReplica):
         gates: ValidationQueues | None = None,
         refused: RejectedBatches | None = None,
     ) -> None:
+        """Create the leader replica of a partition, and listen to the events of its log."""
         super().__init__(partition_log, leader_epoch, internal=internal)
         # The log itself, or the wrapper that checks conditional appends.
         self.appends: PartitionLog | ConditionalLog = partition_log
@@ -383,6 +384,7 @@ class Partition(LocalReplica):
             self._advance(written)
 
     def on_synced(self) -> None:
+        """Advance the partition's high watermark, if possible, after its log has been synced to disk."""
         if self.in_sync is not None:
             self.advance()
         elif self.synced_only:

@@ -47,6 +47,10 @@ class PartProcess(ChildProcess):
     """
 
     def __init__(self, spec: PartSpec, on_lines: Callable[[list[str]], None], locks: Sequence[int]) -> None:
+        """Create a child process of `moldau up`, such as a broker or a service.
+
+        `on_lines` receives the process's output. The process inherits the file locks in `locks`.
+        """
         self.spec = spec
         self.checked: CheckResult | None = None  # the latest check result
         self.is_ready = False

@@ -50,6 +50,7 @@ class SupervisedPart(ProcessSupervisor):
         note: Callable[[str], None],
         may_restart: Callable[[SupervisedPart], Awaitable[None]],
     ) -> None:
+        """Prepare to restart a child process of `moldau up` when it ends. `spawn` creates the replacement."""
         delays_s = config.restart_delay_ms / 1000, config.restart_delay_max_ms / 1000
         super().__init__(RestartBackoff(*delays_s, _STABLE_S, jitter=True))
         self.spec = process.spec
@@ -142,6 +143,7 @@ class SupervisedPart(ProcessSupervisor):
         return True
 
     async def _prepare_restart(self, delay_s: float) -> None:
+        """Wait for the restart delay and for the process's dependencies, then create a new process."""
         await super()._prepare_restart(delay_s)
         await self._may_restart(self)
         self.restarts += 1

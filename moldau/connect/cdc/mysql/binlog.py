@@ -89,6 +89,10 @@ class Binlog:
     """
 
     def __init__(self, settings: BinlogSettings, server: Server, place: Place, *, is_probe: bool = False) -> None:
+        """Connect to MySQL, and request the binlog from the position `place`.
+
+        With `is_probe`, the connection serves only a lookup, and stops at the end of the binlog.
+        """
         self._is_probe = is_probe
         self.trail = Trail(server.id)
         self._settings = settings

@@ -44,6 +44,7 @@ class Parent:
     def __init__(
         self, keys: ForeignKeys, name: TableId, table: Table | None, readers: Sequence[Reader], *, is_versioned: bool
     ) -> None:
+        """Find the child tables to which a delete or an update in the table `name` can cascade."""
         self._name = name
         self._readers = readers
         self._by_delete = keys.reached(name, None)

@@ -39,6 +39,7 @@ class ForeignKeys:
     """
 
     def __init__(self, keys: Collection[ForeignKey], hidden: Collection[TableId]) -> None:
+        """Index foreign keys by parent table. `hidden` lists the parent tables that the user may not see."""
         self.tables = {table for key in keys for table in (key.child, key.parent)}
         self._by_parent: dict[TableId, list[ForeignKey]] = {}
         for key in keys:

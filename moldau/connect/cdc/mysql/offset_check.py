@@ -51,6 +51,7 @@ class ServerHistory:
     """Keeps the fingerprint of the connector's binlog position, and checks it before the binlog is read from there."""
 
     def __init__(self, settings: BinlogSettings, server: Server, position: Position | None) -> None:
+        """Load the binlog fingerprint from the stored offset, so that a different binlog can be detected."""
         self._settings = settings
         self._server = server
         self._place: Place | None = None  # the binlog position that the fingerprint describes

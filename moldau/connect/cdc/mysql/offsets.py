@@ -45,6 +45,7 @@ class Place(NamedTuple):
 
     @property
     def position(self) -> dict[str, Scalar]:
+        """Return this binlog position as the source offset that Connect stores."""
         inside = {"event": self.event, "row": self.row} if self.event else {}
         gtids = {} if self.gtids is None else {"gtids": self.gtids}
         return {"file": self.file, "pos": self.pos, **gtids, **inside, _SERVER: self.server_id}
@@ -83,6 +84,7 @@ class GtidSet:
     """
 
     def __init__(self, text: str) -> None:
+        """Parse a GTID set in the notation of MySQL or MariaDB."""
         self._intervals: dict[str, list[list[int]]] = {}
         self._last: dict[str, str] = {}
         parts = [part for part in text.split(",") if part]

@@ -83,6 +83,7 @@ def schema_change(
 
 
 def _table(table: Table) -> dict[str, Any]:
+    """Describe a table for a Debezium schema change event."""
     return {
         "defaultCharsetName": table.charset,
         "primaryKeyColumnNames": list(table.key),

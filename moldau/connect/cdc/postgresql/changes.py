@@ -62,6 +62,7 @@ class ChangeDecoder:
     def __init__(
         self, context: TableContext, place: StreamPlace, position: Position | None, announce: Announce
     ) -> None:
+        """Prepare to decode PostgreSQL's replication stream into change records, starting at `place`."""
         self._announce = announce
         self._context = context
         self._settings = settings = context.settings
@@ -344,6 +345,7 @@ class ChangeDecoder:
                 self._described[oid], self._tables[oid] = streamed.relation, None
 
     def _source(self, table: TableId, lsn: int) -> dict[str, object]:
+        """Return the `source` field of a change event in the current transaction."""
         live = self._live
         provenance = Provenance(live.time_us, live.xid, self._previous_commit, "false", self._origin)
         return source_info(self._settings, table, provenance, lsn)

@@ -90,6 +90,10 @@ class PostgresChunks:
         return None if self._hides_streamed() else self.log_end()
 
     def last_key(self, scan: TableScan) -> Key | None:
+        """Return the table's greatest key, at which its incremental snapshot ends.
+
+        Return None if the table is empty.
+        """
         with self._scanning(scan) as (stored, order):
             descending = sql.SQL(", ").join(sql.SQL("{} DESC").format(sql.Identifier(name)) for name in order.columns)
             query = sql.SQL("SELECT {} FROM {} {} ORDER BY {} LIMIT 1").format(

@@ -32,6 +32,7 @@ class MessageEvents:
         self._topic = settings.topic("message")
 
     def record(self, message: LogicalMessage, source: Source, transaction: dict[str, Any] | None) -> SourceRecord:
+        """Convert a PostgreSQL logical decoding message to a record in Debezium's format."""
         content = {"prefix": message.prefix, "content": self._convert(message.content)}
         now_ms = time.time_ns() // 1_000_000
         value = {"op": "m", "ts_ms": now_ms, "source": source, "transaction": transaction, "message": content}

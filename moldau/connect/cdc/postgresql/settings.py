@@ -207,6 +207,7 @@ class PostgresSettings(CaptureSource):
     )
 
     def _declared(self, given: Mapping[str, str]) -> dict[str, str]:
+        """Return the connector settings to parse, and collect the driver's parameters for libpq."""
         settings = super()._declared(given)
         self.libpq_parameters = DriverParameters(settings, declared(type(self)), self._problems).for_postgresql()
         return settings

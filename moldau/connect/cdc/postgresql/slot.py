@@ -132,6 +132,7 @@ class SlotMonitor:
     def __init__(
         self, connections: Connections, settings: PostgresSettings, stream: Callable[[], ReplicationStream | None]
     ) -> None:
+        """Start the thread that measures the replication slot's lag and keeps the stream open."""
         self._connections = connections
         self._settings = settings
         self._stream = stream

@@ -49,6 +49,7 @@ class AvroConverter(RegistryConverter):
         self.keeps_types = self.meta_data
 
     def schema_text(self, schema: Schema, latest: CachedSchema | None) -> str:
+        """Convert a Connect schema to the Avro schema text to register."""
         del latest
         writer = AvroSchemaWriter(meta_data=self.meta_data, enhanced=self.enhanced, scrubs=self.scrubs)
         return json.dumps(writer.write(schema))
@@ -57,6 +58,7 @@ class AvroConverter(RegistryConverter):
         return _AvroValueMapper(scrubs=self.scrubs, replaces_nulls=self.replaces_nulls).mapper(schema)
 
     def connect_reader(self, written: CachedSchema, message_name: str) -> ConnectReader:
+        """Return the Connect schema and the value conversion for a registered Avro schema."""
         del message_name
         assert isinstance(written.parsed, AvroSchema)
         schemas = AvroSchemaReader(enhanced=self.enhanced)

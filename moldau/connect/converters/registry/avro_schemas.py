@@ -169,6 +169,7 @@ class AvroSchemaWriter:
         return {"type": "record", **_named(name), **({"doc": schema.doc} if schema.doc else {}), "fields": fields}
 
     def _field(self, name: str, schema: Schema) -> dict[str, Any]:
+        """Convert a field of a Connect struct to an Avro field definition."""
         field = {"name": name, "type": self.write(schema)}
         if schema.doc and schema.type != "struct":
             field["doc"] = schema.doc
@@ -286,6 +287,7 @@ class AvroSchemaReader:
         return Schema(narrow if type_.kind == "int" and narrow in ("int8", "int16") else _CONNECT_TYPES[type_.kind])
 
     def _record(self, record: AvroRecord) -> Schema:
+        """Convert an Avro record type to a Connect struct schema."""
         full = record.name.full
         if full not in self._records:
             # Store a struct without fields first. It is a placeholder wherever the record refers to itself.
@@ -295,6 +297,7 @@ class AvroSchemaReader:
         return self._records[full]
 
     def _field(self, field: AvroField) -> Schema:
+        """Return the Connect schema of an Avro field, with its documentation and default."""
         schema = self.read(field.type)
         if field.doc and schema.type != "struct":
             schema = structs.replace(schema, doc=field.doc)

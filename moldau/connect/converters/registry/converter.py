@@ -76,6 +76,7 @@ class RegistryConverter(Converter, ABC):
     )
 
     def __init__(self, settings: Mapping[str, str]) -> None:
+        """Validate the settings of a converter that uses a schema registry."""
         self._given = {name: value for name, value in settings.items() if is_serializer_setting(name)}
         self._is_told_schemas = _NO_EFFECT in settings
         own = {name: value for name, value in settings.items() if name not in self._given and name != _NO_EFFECT}
@@ -138,6 +139,7 @@ class RegistryConverter(Converter, ABC):
         raise TypeError("the subject depends on the topic: use for_topic")
 
     def with_schema_id(self, content: bytes | None, headers: Sequence[tuple[str, bytes | None]]) -> bytes | None:
+        """Return a record's key or value, with the schema id prepended if that id is in a header."""
         frame = wire_format.frame(content, headers, is_key=self.is_key) if headers and content is not None else None
         if frame is None:
             return content

@@ -50,6 +50,7 @@ class JsonSchemaConverter(RegistryConverter):
     )
 
     def schema_text(self, schema: Schema, latest: CachedSchema | None) -> str:
+        """Convert a Connect schema to the JSON Schema text to register."""
         # By default, follow the subject's latest version: once additional properties are allowed, forbidding them is an
         # incompatible change. In a new subject they are forbidden, so that adding a field later is a compatible change.
         is_open = latest is not None and _is_open(latest) if self.is_open is None else self.is_open
@@ -65,6 +66,7 @@ class JsonSchemaConverter(RegistryConverter):
         return _JsonValueMapper(mapping, self.replaces_nulls).mapper(schema)
 
     def connect_reader(self, written: CachedSchema, message_name: str) -> ConnectReader:
+        """Return the Connect schema and the value conversion for a registered JSON Schema."""
         del message_name
         assert isinstance(written.parsed, JsonSchema)
         schema = JsonSchemaReader().read(written.parsed.document.root)
@@ -99,6 +101,7 @@ class _JsonValueMapper(ValueMapper):
         return None
 
     def scalar(self, schema: Schema) -> Mapper | None:
+        """Return the function that checks a Connect scalar and converts it for JSON, if one is needed."""
         if schema.type not in ("decimal", "date", "time", "timestamp"):
             return super().scalar(schema)
         return chained(super().scalar(schema), partial(to_payload, numeric=self._mapping.numeric, schema=schema))
@@ -133,6 +136,7 @@ class _JsonValueReader:
         return from_payload(schema) if schema.type in ("bytes", "decimal", "time", "timestamp") else None
 
     def _struct(self, schema: Schema) -> Mapper | None:
+        """Return the function that converts JSON to a Connect struct or union, if one is needed."""
         if schema.name == json_schemas.UNION:
             return partial(_union, [(name, field, self.reader(field)) for name, field in schema.fields.items()])
         fields = [(name, read) for name, field in schema.fields.items() if (read := self.reader(field))]

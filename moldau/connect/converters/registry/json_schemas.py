@@ -195,6 +195,7 @@ class JsonSchemaReader:
         return Schema(_BY_CONNECT_TYPE.get(str(narrow)) or _BY_JSON_TYPE[kind])
 
     def _fields(self, node: SchemaNode) -> dict[str, Schema]:
+        """Return the Connect schemas of a JSON Schema's properties, by name."""
         required = node.schema.get("required", ())
         fields = {}
         for name, content in sorted(node.schema.get("properties", {}).items(), key=_index):

@@ -81,6 +81,7 @@ class ProtobufConverter(RegistryConverter):
         return convert if schema.type == "struct" else lambda value: {"value": convert(value)}
 
     def connect_reader(self, written: CachedSchema, message_name: str) -> ConnectReader:
+        """Return the Connect schema and the value conversion for a registered Protobuf message."""
         message = _message(written, message_name)
         if message is None:
             return ConnectReader(None, None)
@@ -130,6 +131,7 @@ class _ProtobufValueMapper(ValueMapper):
         return finished if unions or arrays else None
 
     def scalar(self, schema: Schema) -> Mapper | None:
+        """Return the function that checks a Connect scalar and converts it for Protobuf, if one is needed."""
         scale = schema.scale
         # Give the value the schema's scale, because Confluent's converter rejects any other scale.
         if schema.type == "decimal" and scale is not None:

@@ -283,6 +283,7 @@ class ProtobufSchemaReader:
         self._messages: dict[str, Schema] = {}
 
     def _struct(self, message: Any) -> Schema:
+        """Convert a Protobuf message descriptor to a Connect struct schema."""
         if message.full_name not in self._messages:
             name = message.full_name if self._mapping.enhanced else message.name
             # Store a struct without fields first. It is a placeholder wherever the message refers to itself.
@@ -308,6 +309,7 @@ class ProtobufSchemaReader:
         return fields
 
     def _field(self, field: Any, options: Mapping[str, str]) -> Schema:
+        """Return the Connect schema of a Protobuf field. A repeated field becomes an array or a map."""
         if not is_repeated(field):
             return structs.replace(self._type(field, options), optional=field.has_presence and not is_required(field))
         if field.message_type is not None and is_map_entry(field.message_type):
@@ -317,6 +319,7 @@ class ProtobufSchemaReader:
         return Schema("array", True, items=self._type(field, options))
 
     def _type(self, field: Any, options: Mapping[str, str]) -> Schema:
+        """Return the Connect schema of a single value of a Protobuf field."""
         message, enum = field.message_type, field.enum_type
         if enum is not None:
             name = enum.full_name if self._mapping.enhanced else enum.name

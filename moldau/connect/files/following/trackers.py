@@ -69,6 +69,7 @@ class TrackedFiles:
         return self.by_id.get(tracker.id) is tracker
 
     def add(self, tracker: TrackedFile, handle: int) -> None:
+        """Register a followed log file and its open handle."""
         self.by_id[tracker.id] = tracker
         self.by_key.setdefault(tracker.key, {})[tracker.id] = tracker
         self._keep(tracker.id, handle)

@@ -127,6 +127,7 @@ class CsvHeaders:
         return self.of(block).parser.table
 
     def forget(self, key: str, generation: str) -> None:
+        """Forget the CSV headers of one file (`generation`) of the log `key`."""
         self.by_generation.pop(generation, None)
         self._later.pop(generation, None)
         if self._newest.get(key) == generation:

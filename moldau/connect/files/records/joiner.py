@@ -107,6 +107,7 @@ class RecordJoiner:
     too_long: Callable[[str, bool], None]
 
     def __post_init__(self) -> None:
+        """Create the state for joining the lines of log files into records."""
         # The id of each overlong line that is not finished yet, by log and stream. The line's later pieces get the same
         # id.
         self._long_lines: dict[tuple[str, str | None], object] = {}

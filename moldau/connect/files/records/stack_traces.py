@@ -119,6 +119,7 @@ class StackTraces:
     """
 
     def __init__(self, languages: Sequence[str]) -> None:
+        """Build the state machine that recognizes the stack traces of these programming languages."""
         by_state: dict[str, list[tuple[str, str]]] = {TEXT: []}
         for language in sorted(languages, key=LANGUAGES.index):
             for states, pattern, after in _CONTINUATIONS[language]:

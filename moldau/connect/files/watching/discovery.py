@@ -44,6 +44,7 @@ class FileFinder:
     read_keys: Container[str] = ()
 
     def __post_init__(self) -> None:
+        """Create the state for finding the log files that the connector's settings select."""
         self.files = self.watched or self.files
         # Maps a path such as old/app.log to app.log, once a search has found rotated files of app.log in old/.
         self.olddirs: dict[str, str] = {}

@@ -36,6 +36,7 @@ class CallWatch:
         self._checks = 0
 
     def __exit__(self, _type: object, error: object, _traceback: object) -> None:
+        """Stop watching a call into the sink connector, and clear any report that the call hangs."""
         self.error = error or self.error
         with self._lock:
             self._checks = None

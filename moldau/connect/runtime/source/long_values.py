@@ -50,6 +50,7 @@ class LongValues:
     """Splits the oversized values of one batch. Create it before the transforms run, because they change values."""
 
     def __init__(self, split: SplitValues, chain: Chain) -> None:
+        """Remember the content of a batch's oversized values, so that they can be split after the transforms."""
         self._split = split
         self._chain = chain
         self._measure = split.measure

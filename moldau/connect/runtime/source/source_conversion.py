@@ -85,6 +85,7 @@ class SourceConversion:
     """Transforms and encodes a source task's records for its producer."""
 
     def __init__(self, config: ConnectorConfig, task: WorkerTask) -> None:
+        """Prepare to transform and encode the records of a source task."""
         self.worker_topics: Collection[str] = ()  # the worker's own topics, which transforms must not route to
         self._config = config
         self._counts = task.counts

@@ -470,6 +470,7 @@ class SourceTask:
         self._skip(what, value)
 
     def _count(self, topic: str, sent: int) -> None:
+        """Add sent records to the task's record count and active topics. Source offsets do not count."""
         if topic != self._offsets_topic:
             self._records += sent
             self._task.topics.add(topic)

@@ -23,6 +23,7 @@ class TopicSizeLimit:
     """
 
     def __init__(self, config: ConnectorConfig, connection: Connection) -> None:
+        """Find the largest record batch that both the source's topic and its producer accept."""
         self._topic = config.make_source().split_topic
         self._name = config.name
         self._connection = connection

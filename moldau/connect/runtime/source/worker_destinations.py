@@ -23,6 +23,7 @@ class WorkerDestinations(TopicRoutes, Destinations):
     """Answers a source's questions about the topics that its records reach, during one run of a task."""
 
     def __init__(self, chain: Chain, connection: Connection) -> None:
+        """Create the cache of metadata about the topics to which a source task's records are routed."""
         super().__init__(chain)
         self._connection = connection
         self._counts: dict[str, int] = {}
@@ -39,6 +40,7 @@ class WorkerDestinations(TopicRoutes, Destinations):
         return Admin(self._connection)
 
     def partition_counts(self, topics: Collection[str]) -> dict[str, int]:
+        """Return the partition count of each topic's destination after routing. Omit missing destinations."""
         routes = {topic: self.route(topic) for topic in topics}
         if unknown := {*routes.values()} - self._counts.keys() - self._absent:
             self._counts |= self._cluster.partition_counts(unknown)

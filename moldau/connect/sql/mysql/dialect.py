@@ -160,6 +160,7 @@ class MySQL(MySQLWrites):
         return {"protocol": "1", "table": f"{name.schema or self._database}.{name.table}"}
 
     def readable(self, table: SqlTable, column: str) -> sa.ColumnElement[Any]:
+        """Return the SQL expression that selects a column without losing precision."""
         # Adding 0e0 converts a FLOAT to a DOUBLE. The server would send only 6 digits of a FLOAT.
         if isinstance(table.columns[column], sa.REAL):
             return (self.column(column) + sa.literal_column("0e0")).label(f"moldau_{list(table.columns).index(column)}")
@@ -213,6 +214,7 @@ class MySQL(MySQLWrites):
         return column.between(sa.literal(datetime.min), self.time_operand(now, sa.DateTime()))
 
     def time_operand(self, value: Any, column: TypeEngine[Any]) -> sa.ColumnElement[Any]:
+        """Return a time as a SQL literal. A time with a zone is converted to UTC."""
         del column
         at: datetime = datetime.fromisoformat(value) if isinstance(value, str) else value
         return sa.literal(at.astimezone(UTC).replace(tzinfo=None) if at.tzinfo else at)

@@ -201,6 +201,7 @@ class MySQLWrites(Database):
         return " ".join(re.findall(r"CHECK \(.*|FOREIGN KEY \([^)]*", self._definition(name)))
 
     def own_type(self, column: TypeEngine[Any]) -> TypeEngine[Any]:
+        """Return the MySQL type for a new column of the given generic type."""
         if isinstance(column, sa.DateTime):
             return mysql.DATETIME(fsp=6)  # not TIMESTAMP, whose range ends in 2038
         if isinstance(column, sa.Time):
@@ -236,6 +237,7 @@ class MySQLWrites(Database):
         return self.own_type(column).compile(dialect=self._engine.dialect)
 
     def fitted(self, table: SqlTable, column: str, values: Sequence[Any]) -> Sequence[Any]:
+        """Convert values for a MySQL column. Raise ValueError if the column would not store a value exactly."""
         # Check here, because MySQL would silently replace NULL in a TIMESTAMP column with the current time.
         if column in table.traits.not_null and None in values:
             raise ValueError(f"the column {column} cannot be null")
@@ -284,6 +286,7 @@ class MySQLWrites(Database):
             self._delete_where(table, (" AND ".join(self._pairs(keys, row)) for row in rows))
 
     def delete_one(self, table: SqlTable, columns: Sequence[str], row: Sequence[Any]) -> bool:
+        """Delete one row that has exactly these values. Return whether there was such a row."""
         same = []
         for column, name, value in zip(columns, map(self.quote, columns), map(literal, row), strict=True):
             type_ = table.columns[column]

@@ -489,6 +489,7 @@ class PostgreSQL(Database):
         return next(iter(self.lookup_all(table, columns, keys, [key])), None)
 
     def lookup_all(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> Rows:
+        """Return these columns of the stored rows, in any order, for the keys in `rows`."""
         selected = [self.quote(name) + ("" if table.kinds[name] is ColumnKind.BYTES else "::text") for name in columns]
         select = f"SELECT {', '.join(selected)} FROM {self.quote(table.name)} WHERE ({', '.join(self._names(keys))}) IN"
         stored: list[Sequence[Any]] = []

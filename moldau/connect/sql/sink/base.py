@@ -257,6 +257,7 @@ class BaseSqlSink(FingerprintingSink):
                 self._database.close()
 
     def open(self, partitions: Sequence[TopicPartition]) -> Offsets:
+        """Take over the assigned partitions, and return their offsets from the target database."""
         self._limit_lock_waits(is_retry=False)
         self._writer.gone.open(partitions, self.origins)
         return self._offsets.open(partitions, self.topic_ids, self._check_restart)

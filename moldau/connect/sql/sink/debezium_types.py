@@ -246,6 +246,7 @@ def _micros(name: str, unit_ns: int, value: int) -> int:
 
 
 def _interval(name: str, meaning: str, unit_ns: int, value: int) -> str:
+    """Convert a Debezium time or duration to the text of a SQL interval."""
     if meaning not in ("time", "duration"):
         raise ValueError(f"the {name} {value} is not an interval")
     return f"{_micros(name, unit_ns, value)} microseconds"

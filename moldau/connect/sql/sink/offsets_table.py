@@ -81,6 +81,7 @@ class SinkOffsetsTable:
     """Reads and updates one connector's offsets. `known` has the offsets that this task last saw."""
 
     def __init__(self, database: Database, connector: str) -> None:
+        """Create or upgrade the database table in which a SQL sink stores its Kafka offsets."""
         self.known: dict[TopicPartition, int] = {}
         self.fingerprints: dict[TopicPartition, str] = {}  # the stored fingerprints that the last call of `open` read
         self._db = database
@@ -221,6 +222,7 @@ class SinkOffsetsTable:
         return {"last_record": text} if self._has_fingerprints else {}
 
     def close(self, partitions: Sequence[TopicPartition]) -> None:
+        """Forget the cached offsets of partitions that this task no longer owns."""
         for place in partitions:
             self.known.pop(place, None)
             self._reopened.discard(place)

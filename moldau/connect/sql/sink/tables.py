@@ -46,6 +46,7 @@ class NeedsDdl(Exception):
     """
 
     def __init__(self, what: Hashable, ddl: Callable[[], None]) -> None:
+        """Create an exception that asks the caller to run `ddl` outside the batch's transaction."""
         super().__init__(what)
         self.what = what
         self.ddl = ddl

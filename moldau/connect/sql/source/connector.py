@@ -46,6 +46,7 @@ class SqlSource(SqlSourceSettings, SourceConnector):
             self.divide_interval_s = max(interval_ms, _LEAST_DIVIDE_MS) / 1000
 
     def divide(self, tasks_max: int) -> Sequence[Mapping[str, str]]:
+        """Distribute the selected tables among at most `tasks_max` tasks, and return each task's share."""
         if tasks_max == 1 or self.query:
             return [{}]  # a single task finds its tables by itself
         self._database = self._database or self.open_database(writes=False)
@@ -74,6 +75,7 @@ class SqlSource(SqlSourceSettings, SourceConnector):
         return [f"the table {name} is not read: {self._unusable[name][1]}" for name in skipped]
 
     def _open(self) -> None:
+        """Connect to the source database, and reset the state of table polling."""
         self._database = self.open_database(writes=False)
         self._pollers: dict[TableName, TablePoller] = {}
         self._names: list[TableName] = []

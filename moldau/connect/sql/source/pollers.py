@@ -64,6 +64,7 @@ class TablePoller(ABC):
     is_waiting = False  # whether rows are held back until other transactions end
 
     def __init__(self, database: Database, table: SqlTable, topic: str, asked: PollerSettings) -> None:
+        """Prepare to poll the rows of one table or query for `topic`."""
         self._db = database
         self._from = relation(database, table)
         self._topic = topic
@@ -159,6 +160,7 @@ class TablePoller(ABC):
         return self._schemas[key]
 
     def _with_key(self, record: SourceRecord) -> SourceRecord:
+        """Return the record with a key that is built from its row's key columns."""
         assert record.value_schema is not None
         row, fields = record.value, record.value_schema.fields
         if len(self._key) == 1:
@@ -176,6 +178,7 @@ class BulkPoller(TablePoller):
     _batches: Iterator[SourceBatch] | None = None
 
     def read(self) -> SourceBatch | None:
+        """Return the next batch of a full table scan. Return None at the end; the next call starts a new scan."""
         if self._batches is None:
             self._batches = self._all()
         batch = next(self._batches, None)
@@ -184,6 +187,7 @@ class BulkPoller(TablePoller):
         return batch
 
     def _all(self) -> Iterator[SourceBatch]:
+        """Yield all rows of the table or query in batches, from one database snapshot."""
         with self._db.snapshot():
             self._refresh_columns()
             name, streamed = self._table.name, {"stream_results": True}
@@ -235,6 +239,7 @@ class IncrementingPoller(TablePoller):
         self._end: int | None = None
 
     def read(self) -> SourceBatch | None:
+        """Poll the table by its incrementing column, and return the next batch, if there is one."""
         if self._asked.once and self._end is None:
             self._end = self._top()
         elif self._end is not None and self._last is not None and self._last >= self._end and not self._ahead:
@@ -325,6 +330,7 @@ class IncrementingPoller(TablePoller):
         return self._batch([*late, *new], self._position()) if late or new else None
 
     def _position(self) -> Position:
+        """Return the source offset: the incrementing column's last value, and gaps that late commits may fill."""
         position: dict[str, int | str | None] = {"incrementing": self._last}
         if self._gaps:
             position["gaps"] = str(self._gaps)
@@ -485,6 +491,7 @@ class TimestampPoller(TablePoller):
         return self._batch(rows, self._position())
 
     def _position(self) -> Position:
+        """Return the source offset of a table that is polled by a timestamp column."""
         position: dict[str, Any] = {} if self._number is None else {"incrementing": self._last_number}
         position["timestamp"] = self._last.isoformat() if isinstance(self._last, datetime) else self._last
         if skipped := {start: after for start, after in self._skipped.items() if self._has_passed(start)}:

@@ -23,6 +23,7 @@ class ExtractChangedRecordState(Transform):
     unchanged_header = Setting("header.unchanged.name", str, "", doc="The header that lists the unchanged columns.")
 
     def apply(self, record: Record) -> Record:
+        """Add headers that list the changed and the unchanged columns of a change event."""
         if (envelope := envelope_of(record)) is None:
             return record
         changed: list[str] = []

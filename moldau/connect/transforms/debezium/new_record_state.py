@@ -46,6 +46,7 @@ class _Metadata(NamedTuple):
         return parent.fields.get(self.field) or envelope.fields.get(self.field)
 
     def is_in(self, envelope: dict[str, Any], schema: Schema | None) -> bool:
+        """Return whether this metadata field can be read from a Debezium change event."""
         if schema is not None:
             return self.schema_in(schema) is not None
         parent = envelope.get(self.parent) if self.parent else envelope
@@ -113,6 +114,10 @@ class ExtractNewRecordState(ReadsStructs):
         return StructReader(True, in_captured_rows=self._replaces_captured_nulls)
 
     def deletes_after(self, forms: Deletes) -> Deletes | None:
+        """Return how deletes are represented after change events are unwrapped, or None if that varies.
+
+        `forms` says whether deletes arrive as change events, as tombstones, or as both.
+        """
         if self._route_by:  # the result is unknown, because a delete may lack the routing column
             return None
         of_events = Deletes.EVENT in forms and self._deletes in ("none", "tombstone")

@@ -63,6 +63,7 @@ class ByLogicalTableRouter(Transform):
         self._envelope_schemas = SchemaCache(self._envelope_schema)
 
     def apply(self, record: Record) -> Record:
+        """Rename a change event's topic and schemas. If keys must stay unique, add the origin to the key."""
         topic = self._topics.rewrite(record.topic)
         if not topic:
             return record

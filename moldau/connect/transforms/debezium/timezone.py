@@ -47,12 +47,14 @@ class TimezoneConverter(Transform):
         self.named_columns = [name.removeprefix("after.") for names in self._rules.values() for name in names]
 
     def keeps_field(self, record: Record, name: str) -> bool:
+        """Return whether the time zone conversion leaves the column `name` of a change event unchanged."""
         if (envelope := envelope_of(record)) is None or record.value_schema is None:
             return True
         table = fields_of(envelope["source"]).get("table")
         return name not in self._conversions.get(record.value_schema, record.topic, table).get("after", ())
 
     def apply(self, record: Record) -> Record:
+        """Apply the configured time zone conversion to the time fields of a change event."""
         envelope = envelope_of(record)
         if envelope is None:
             return record
@@ -101,6 +103,7 @@ class TimezoneConverter(Transform):
         return self._zone.utcoffset(local) or timedelta()
 
     def _timestamp(self, moment: object) -> datetime:
+        """Interpret a timestamp as local time in the configured zone, and convert it to UTC."""
         if not isinstance(moment, datetime):  # a time outside Python's range arrives as text
             raise OverflowError
         return moment - self._offset(moment.astimezone(UTC).replace(tzinfo=None))
@@ -122,6 +125,7 @@ class TimezoneConverter(Transform):
 
 
 def _converted(name: str, convert: Callable[[Any], Any], value: Any) -> Any:
+    """Apply a time zone conversion to the value of the field `name`. Infinite times stay unchanged."""
     if value in _INFINITIES:
         return value
     try:

@@ -80,6 +80,7 @@ class Cast(ReadsStructs, DataTransform):
         self._schemas = SchemaCache(self._derive)
 
     def without_schema(self, data: Any) -> Any:
+        """Cast a schemaless key or value, or some of its fields, to the configured types."""
         if self._whole is not None:
             return self._cast(data, None, self._whole, "it")
         fields = fields_of(data).copy()
@@ -114,6 +115,7 @@ class Cast(ReadsStructs, DataTransform):
         return None
 
     def with_schema(self, data: Any, schema: Schema) -> tuple[Any, Schema]:
+        """Cast a key or value, or some of its fields, and return the result with its new schema."""
         if self._whole is not None:
             return self._cast(data, schema, self._whole, "it"), self._schemas.get(schema)
         fields = self.read_struct(data, schema)

@@ -90,6 +90,7 @@ class InsertField(ReadsStructs):
         self._schemas = SchemaCache(self._derive)
 
     def apply(self, record: Record) -> Record:
+        """Insert the configured fields, such as the topic or a fixed text, into the record's key or value."""
         data, schema = (record.key, record.key_schema) if self.on_key else (record.value, record.value_schema)
         if data is None:
             return record
@@ -104,6 +105,7 @@ class InsertField(ReadsStructs):
         return record
 
     def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords | None:
+        """Insert the configured fields into a whole batch of records that share one key."""
         if self.on_key:
             key = self.apply(Record(records.topic, None, records.key)).key
             return SameKeyRecords(records.topic, key, records.values)
@@ -147,6 +149,7 @@ class _RemovesFields(MasksCopies, ReadsStructs, DataTransform):
     """
 
     def _prepare_removal(self, names: Collection[str], mask: str | None = None) -> None:
+        """Set up the removal of these fields from log records, whose other fields may repeat the same values."""
         self._named = frozenset(names)
         self.removed_by_name = () if self.on_key else self._named
         copies = self.copies if self.removes_data and not self.on_key else "keep"
@@ -176,6 +179,7 @@ class _RemovesFields(MasksCopies, ReadsStructs, DataTransform):
         """Return the fields to remove from a batch of parsed log lines, or None if each line needs its own handling."""
 
     def apply(self, record: Record) -> Record:
+        """Mask or remove the configured fields. In a log record, first handle other occurrences of their values."""
         if self._removal.is_on and type(fields := parsed(record.value)) is dict and self._removal.applies_to(fields):
             record.value = self._without_log_fields(record, fields)
             if record.value_schema is not None and record.value.keys() != fields.keys():
@@ -360,6 +364,7 @@ class ReplaceField(_RemovesFields):
         return is_omitted or super().removes(name)
 
     def without_schema(self, data: Any) -> Any:
+        """Remove and rename the fields of a schemaless key or value."""
         fields = fields_of(data)
         included, renames = self._with_parts(fields)
         fields = {name: value for name, value in fields.items() if name in included} if included else fields.copy()
@@ -417,6 +422,7 @@ class ReplaceField(_RemovesFields):
         return self._removal.without_copies(record, fields, kept, removed)
 
     def _removed_names(self, fields: Collection[str]) -> Collection[str]:
+        """Return the field names that the `include` and `exclude` settings remove, including subfields."""
         parts = (name for name in self._parts(fields) if name not in self._wanted) if self._excluded else ()
         excluded = {*parts, *self._excluded.intersection(fields)}
         if not self._included:

@@ -77,6 +77,7 @@ class HeaderFrom(ReadsStructs):
         self._schemas = SchemaCache(self._derive)
 
     def apply(self, record: Record) -> Record:
+        """Copy or move the configured fields of the record's key or value into headers."""
         data, schema = (record.key, record.key_schema) if self.on_key else (record.value, record.value_schema)
         fields = self.read_struct(data, schema)
         sources, source_schema = self._objects.added_to(fields, schema)

@@ -61,11 +61,16 @@ class ExtractField(ReadsStructs, DataTransform):
         self._objects = LogObjects(self, [self._flat_name])
 
     def deletes_after(self, forms: Deletes) -> Deletes:
+        """Return how deletes are represented after the configured field is extracted.
+
+        `forms` says whether deletes arrive as change events, as tombstones, or as both.
+        """
         if self.on_key or self._path == ["payload"]:  # extracting `payload` only unwraps JSON that has a schema
             return forms
         return Deletes.TOMBSTONE if forms and self._path == ["after"] else forms & Deletes.TOMBSTONE
 
     def without_schema(self, data: Any) -> Any:
+        """Extract the configured field from a schemaless key or value."""
         if data is not None and self._is_flattened(data := fields_of(data)):
             return self._objects.added_to(data, None)[0].get(self._flat_name)
         for name in self._path:
@@ -75,6 +80,7 @@ class ExtractField(ReadsStructs, DataTransform):
         return data
 
     def with_schema(self, data: Any, schema: Schema) -> tuple[Any, Schema]:
+        """Extract the configured field from a key or value, and return it with its schema."""
         if data is not None and self._is_flattened(schema.fields):
             fields, extended = self._objects.added_to(self.read_struct(data, schema), schema)
             return fields.get(self._flat_name), field_schema(extended or schema, self._flat_name)
@@ -110,6 +116,7 @@ class HoistField(DataTransform):
         return {self._name: data}
 
     def with_schema(self, data: Any, schema: Schema) -> tuple[Any, Schema]:
+        """Wrap a key or value in a struct with one field, and return the struct with its schema."""
         if data is None and not schema.optional:
             raise TransformFailed("the key or value is null, although its schema is not optional")
         return {self._name: data}, self._schemas.get(schema)
@@ -197,6 +204,7 @@ class SetSchemaMetadata(ReadsStructs):
         self._inferred = SchemaFitter()
 
     def apply(self, record: Record) -> Record:
+        """Set the configured name and version on the schema of the record's key or value."""
         data, schema = (record.key, record.key_schema) if self.on_key else (record.value, record.value_schema)
         if schema is None:
             if data is None:
@@ -233,6 +241,7 @@ class ValueToKey(ReadsStructs):
         )
 
     def apply(self, record: Record) -> Record:
+        """Replace the record's key with the configured fields of its value."""
         fields, schema = self._objects.added_to(fields_of(record.value, record.value_schema), record.value_schema)
         record.key = key = {name: fields.get(name) for name in self._names}
         record.key_schema = schema and self._schemas.get(schema)

@@ -49,6 +49,7 @@ class TimestampConverter(ReadsStructs, DataTransform):
         self._schemas = SchemaCache(self._derive)
 
     def without_schema(self, data: Any) -> Any:
+        """Convert the time in a schemaless key or value to the configured target type."""
         if data is None or not self._name:
             return self._converted(parsed(data))
         fields = fields_of(data).copy()
@@ -58,6 +59,7 @@ class TimestampConverter(ReadsStructs, DataTransform):
         return fields
 
     def with_schema(self, data: Any, schema: Schema) -> tuple[Any, Schema]:
+        """Convert the time in a key or value to the target type, and return the result with its new schema."""
         names = [name for name in fields_named(self, schema.fields, self._name) if name in schema.fields]
         if not self._name:
             self._check(schema)

@@ -24,6 +24,7 @@ class LogTransform(Transform):
     prefixes: ClassVar[tuple[str, ...]] = ()  # settings with these prefixes are collected in `named`
 
     def __init__(self, settings: Mapping[str, str], *, on_key: bool = False) -> None:
+        """Separate a transform's user-named settings, such as `fields.NAME`, from its declared settings."""
         fixed = declared(type(self))
         self.named_fields: list[NamedField] = []
         self.named = {

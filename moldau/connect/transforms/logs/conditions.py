@@ -42,6 +42,7 @@ class Keep(LogTransform):
         self._test = self.expression("condition", is_test=True)
 
     def apply(self, record: Record) -> Record | None:
+        """Keep or drop a record, depending on the configured condition."""
         if bool(self._test(readable(record.value), record)) is not self.drops_when:
             return record
         self.counts["dropped"] += 1
@@ -86,6 +87,7 @@ class Route(LogTransform):
         self._topics: set[str] = set()
 
     def apply(self, record: Record) -> Outcome:
+        """Route or copy a record to the configured topic if the record meets the condition."""
         value = readable(record.value)
         if not self._test(value, record):
             return record

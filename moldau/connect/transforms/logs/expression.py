@@ -63,6 +63,7 @@ class _LogCompiler(ExpressionCompiler):
     _is_true = staticmethod(operations.is_true)
 
     def __init__(self, setting: str, source: str, timeout_ms: int, named_fields: list[NamedField]) -> None:
+        """Prepare to compile the expression `source` from a transform's setting."""
         super().__init__(source, lambda why: BadSettings({setting: why}))
         self._named_fields = named_fields
         self._setting = setting

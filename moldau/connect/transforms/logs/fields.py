@@ -82,6 +82,7 @@ class AddFields(LogTransform):
         self._fitter = SchemaFitter()
 
     def apply(self, record: Record) -> Record:
+        """Add the configured constant and computed fields to the record's value."""
         if record.value is not None:
             record.value = self._added(record.value, record)
             if record.value_schema is not None:
@@ -89,6 +90,7 @@ class AddFields(LogTransform):
         return record
 
     def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords:
+        """Add the configured fields to a whole batch of records that share one key."""
         shared = Record(records.topic, None, records.key)
         values = [None if value is None else self._added(value, shared) for value in records.values]
         return SameKeyRecords(records.topic, records.key, values)

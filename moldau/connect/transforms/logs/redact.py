@@ -143,6 +143,7 @@ class Redact(MasksCopies, LogTransform):
         self._fitter = SchemaFitter()
 
     def apply(self, record: Record) -> Record:
+        """Redact sensitive text in a record, and adapt its schemas to the result."""
         value, key = record.value, record.key
         with self._counting() as counts:
             is_suspect = bool(record.headers or self._redactor.suspects([value]))
@@ -158,6 +159,7 @@ class Redact(MasksCopies, LogTransform):
         return record
 
     def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords:
+        """Redact a whole batch of records that share one key. Raise ValueError if their keys then differ."""
         with undone_on_error(self, self._split_lines), self._counting() as counts:
             values, keys = self._values(records)
             if not keys:

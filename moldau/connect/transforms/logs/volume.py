@@ -101,6 +101,7 @@ class Sample(LogTransform):
         self._fitter = SchemaFitter()
 
     def apply(self, record: Record) -> Record | None:
+        """Return the record if sampling selects it, or None to drop it."""
         if (rate := self._rate_of(*self._facts(record.value, record))) is None:
             self.counts["dropped"] += 1
             return None
@@ -110,6 +111,7 @@ class Sample(LogTransform):
         return record
 
     def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords:
+        """Sample a whole batch of records that share one key, and return the selected records."""
         shared = Record(records.topic, None, records.key)
         # Evaluate all expressions before changing any state, because they may raise.
         facts = [self._facts(value, shared) for value in records.values]
@@ -220,11 +222,13 @@ class _Windowed(LogTransform):
         return record if facts is None or self._admits(*facts, record) else self._rejected(record)
 
     def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords | None:
+        """Deduplicate or throttle a whole batch of records that share one key."""
         shared = Record(records.topic, None, records.key)
         facts = [self._facts(value, shared) for value in records.values]
         return self.kept(records, [fact is None or self._admits(*fact, shared) for fact in facts])
 
     def _rejected(self, record: Record) -> Record | None:
+        """Count and drop a record that is a duplicate or exceeds the rate limit."""
         del record
         self.counts["dropped"] += 1
         return None
@@ -265,6 +269,7 @@ class Deduplicate(_Windowed):
     window_ms = Setting("window.ms", int, 60_000, least=1, doc="After this time, an equal record is kept again.")
 
     def _identity(self, data: Any, value: Any, record: Record) -> bytes | None:
+        """Return the hash by which duplicate records are recognized, or None if the record always passes."""
         if self.by is None:
             # The line has no time of its own, so `timestamp` is the time of reading. Ignore it, or equal lines would
             # differ.
@@ -313,6 +318,7 @@ class Throttle(_Windowed):
         return super().apply_same_key(records) if self.overflow_topic is None else None
 
     def _identity(self, data: Any, value: Any, record: Record) -> bytes:
+        """Return the hash that groups records for throttling. Each group has its own limit."""
         del data
         key = self._by(value, record)
         return b"" if key is None else _digest(key)
@@ -342,6 +348,7 @@ class Throttle(_Windowed):
         return number <= self._limit
 
     def _rejected(self, record: Record) -> Record | None:
+        """Send a record that exceeds the rate limit to the overflow topic. Without that topic, drop it."""
         if self.overflow_topic is None:
             return super()._rejected(record)
         self.counts["overflowed"] += 1

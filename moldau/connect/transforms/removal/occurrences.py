@@ -24,6 +24,7 @@ class SearchedText:
     """Searches a text and its unescaped forms, and reports matches by their positions in the original text."""
 
     def __init__(self, text: str) -> None:
+        """Prepare a text for searching, by also decoding its backslash escapes and percent-encoding."""
         self._forms = [TextForm(text)]
         for _ in range(MOST_LEVELS):
             if not self._decode(_BACKSLASHED):

@@ -168,6 +168,7 @@ class Documents:
         return msgspec.json.encode({action.kind: fields})
 
     def _index(self, record: SinkRecord, value: Mapping[str, Any]) -> str:
+        """Return the name of the Elasticsearch index for a record."""
         name = self._cached_name(record.topic)
         if self._is_dated:
             return name.replace("${timestamp}", self._settings.format_time(_time(record, value)).lower())

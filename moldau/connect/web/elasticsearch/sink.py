@@ -70,6 +70,7 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
         return super().open(partitions)
 
     def encode(self, record: SinkRecord, part: int) -> tuple[bytes, Action] | None:
+        """Encode a record as an Elasticsearch bulk action. Return None for an ignored tombstone."""
         encoded = self._documents.encode(record, part)
         if encoded is None:
             self.counts["ignored_tombstones"] += 1

@@ -75,6 +75,7 @@ class OffsetStore:
         return True
 
     def put(self, key: OffsetKey, value: bytes) -> None:
+        """Store a group's committed offset in memory, in its encoded form."""
         offsets = self._groups.setdefault(key.group_id, {})
         partition = (key.topic, key.partition)
         offsets[partition] = value

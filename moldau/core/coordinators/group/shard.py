@@ -424,6 +424,7 @@ class GroupShard:
                 self._ensure_group(parsed.group_id)
 
     def _end_transaction(self, producer_id: int, end: ControlRecordType | None) -> None:
+        """Apply a producer's pending offset commits if its transaction commits, or discard them if it aborts."""
         if end is None:
             return
         commits = end is ControlRecordType.COMMIT

@@ -90,6 +90,7 @@ class GroupImages:
 
 
 def _with_aliases(image: MetadataImage, tenant: Tenant) -> MetadataImage:
+    """Return the cluster metadata with the tenant's aliases for shared topics added as topic names."""
     topics = image.topics_by_name
     aliases = {tenant.stored_name(alias): topics[stored] for alias, stored in tenant.shares.items() if stored in topics}
     return replace(image, topics_by_name=ChainMap(aliases, cast("Any", topics)))

@@ -117,6 +117,7 @@ class InFlightRecords:
     """
 
     def __init__(self, settings: GroupSettings, start_offset: int, stored: Iterable[OffsetRange] = ()) -> None:
+        """Rebuild the delivery state of a share-partition's records from the stored offset ranges."""
         self.settings = settings
         self.start_offset = self.end_offset = start_offset
         self.counts = [0] * (DELAYED + 1)
@@ -456,6 +457,7 @@ class InFlightRecords:
         self.changes.append(OffsetRange(run.first, run.last, stored, run.deliveries))
 
     def _set_state(self, run: _Run, state: int) -> None:
+        """Change the delivery state of a range of offsets, and update the count of offsets in each state."""
         size = run.last - run.first + 1
         self.counts[run.state] -= size
         self.counts[state] += size

@@ -70,6 +70,7 @@ class ShareState:
         return self.ranges[-1].last_offset + 1 if self.ranges else self.start_offset
 
     def apply(self, update: ShareUpdateValue) -> None:
+        """Merge a ShareUpdate record into the stored state of a share-partition."""
         end_offset = self.end_offset
         if update.start_offset != UNSET:
             self.start_offset = update.start_offset
@@ -122,6 +123,7 @@ class ShareShard:
         return self._update(key, state, update, wall_ms)
 
     def write(self, key: SharePartitionKey, request: write_share_group_state.PartitionData, wall_ms: int) -> Outcome:
+        """Handle WriteShareGroupState for one partition: check the epochs, then build the state update."""
         state = self.states.get(key)
         if state is None:
             return _uninitialized("Write")

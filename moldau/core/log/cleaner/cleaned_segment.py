@@ -28,6 +28,7 @@ class CleanedSegment:
     """A compacted segment that is being written. All methods may raise OSError."""
 
     def __init__(self, files: Files, directory: str, base_offset: int, index_interval_bytes: int, buffer: int) -> None:
+        """Prepare to write the compacted segment that starts at `base_offset`."""
         self._files = files
         self._directory = directory
         self._base_offset = base_offset

@@ -40,6 +40,7 @@ class CleanedTransactionMetadata:
     __slots__ = ("_aborted", "_committed", "_heap", "_open", "kept", "saw_abort")
 
     def __init__(self, aborted: Iterable[AbortedTransaction]) -> None:
+        """Prepare to track transactions while the log cleaner scans batches in offset order."""
         self._heap = list(aborted)
         heapify(self._heap)
         # The aborted transactions by producer id. The flag says whether a batch of the transaction has been seen.

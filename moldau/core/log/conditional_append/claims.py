@@ -59,6 +59,7 @@ class BatchWithClaims(bytes):
 
     @classmethod
     def of(cls, batch: bytes, claims: list[VersionClaim]) -> BatchWithClaims:
+        """Attach the parsed stream versions (claims) of a conditional append to its record batch."""
         claimed = cls(batch)
         claimed.claims = claims
         return claimed

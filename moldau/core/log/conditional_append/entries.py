@@ -104,6 +104,7 @@ class Memtable:
         self.count += len(entries)
 
     def remove(self, entries: list[bytes]) -> None:
+        """Remove entries from the in-memory part of the event stream index."""
         for entry in reversed(entries):
             name = entry[:NAME_BYTES]
             data = self.by_name[name]

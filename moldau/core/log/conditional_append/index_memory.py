@@ -42,6 +42,7 @@ class IndexMemory:
     __slots__ = ("_pages", "_pages_max", "_retries", "entries", "entries_max", "may_block", "owners")
 
     def __init__(self, limit_bytes: int = MEMORY_BYTES) -> None:
+        """Create the memory budget that all event stream indexes of a broker share."""
         self.entries = 0
         self.owners: dict[object, IndexOwner] = {}  # by log
         self._pages: OrderedDict[tuple[PageOwner, int], None] = OrderedDict()

@@ -103,6 +103,7 @@ class VersionIndexStore:
     def __init__(
         self, log: PartitionLog, index: VersionIndex, in_background: InBackground, memory: IndexMemory | None = None
     ) -> None:
+        """Prepare to load and persist the index of event stream versions for one partition's log."""
         self._log = log
         self._index = index
         self._in_background = in_background

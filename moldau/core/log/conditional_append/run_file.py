@@ -144,6 +144,7 @@ class Run:
     __slots__ = ("_checksums", "_fences", "_files", "_memory", "_pages", "count", "file", "keys", "path", "scope")
 
     def __init__(self, files: Files, file: OpenFile, path: str, memory: IndexMemory) -> None:
+        """Read the footer of an event stream index file. Raise DamagedIndex if it is invalid."""
         self._files = files
         self.file = file
         self.path = path
@@ -253,12 +254,14 @@ class Run:
         return page
 
     def _parse_page(self, section: int, content: bytes) -> _Page:
+        """Verify and parse the page that describes the blocks in one section of an index file."""
         self._checked(content, self._checksums[section])
         size = -(-self._entry_bytes(section) // BLOCK_BYTES) * _FENCE.size
         fences, checksums = zip(*_FENCE.iter_unpack(content[:size]), strict=True)
         return _Page(fences, checksums, content[size:])
 
     def _read_block(self, section: int, page: _Page, block: int) -> bytes:
+        """Read one block of entries from the index file, and verify its checksum."""
         at = block * BLOCK_BYTES
         size = min(BLOCK_BYTES, self._entry_bytes(section) - at)
         return self._checked(self._read_for_lookup(size, section * _SECTION_STRIDE + at), page.checksums[block])

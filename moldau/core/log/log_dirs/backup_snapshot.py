@@ -79,6 +79,7 @@ class BackupSnapshot:
     """Captures all logs for a backup, and keeps their files until `release`. All methods run on the loop."""
 
     def __init__(self, directories: Sequence[LogDirectory]) -> None:
+        """Capture the offsets and segments of all online logs for a backup."""
         self._directories = [directory for directory in directories if not directory.offline]
         self._taken = [
             [

@@ -81,6 +81,7 @@ class AbortCheck:
     """
 
     def __init__(self, entries: Iterable[AbortedTransaction]) -> None:
+        """Index aborted transactions, so that they can be checked against the abort markers in the log."""
         ordered = sorted(entries, key=attrgetter("last_offset"))
         self._by_marker = {entry.last_offset: entry for entry in ordered}
         self._marker_offsets = list(self._by_marker)

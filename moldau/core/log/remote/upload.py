@@ -175,6 +175,7 @@ class _ChunkWriter:
         self._max_timestamp = NO_TIMESTAMP
 
     def add(self, header: BatchHeader, batch: bytes) -> None:
+        """Add a record batch to the next chunk for remote storage. If it does not fit, upload the chunk first."""
         if self._batches and self._size + len(batch) > self._source.chunk_bytes:
             self._flush(header[BASE_OFFSET])
         self._batches.append(batch)
@@ -182,6 +183,7 @@ class _ChunkWriter:
         self._max_timestamp = max(self._max_timestamp, header[MAX_TIMESTAMP])
 
     def finish(self) -> list[Chunk]:
+        """Upload the last chunk to remote storage, and return all uploaded chunks."""
         if self._batches:
             self._flush(self._source.end_offset)
         return self._chunks

@@ -39,6 +39,7 @@ class FileSlice:
     __slots__ = ("file", "length", "position", "unverified")
 
     def __init__(self, file: OpenFile, position: int, length: int) -> None:
+        """Refer to a byte range of an open segment file. The file stays open until the slice is released."""
         file.references += 1
         self.file = file
         self.position = position

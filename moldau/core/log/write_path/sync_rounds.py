@@ -219,6 +219,7 @@ class SyncRounds:
             raise
 
     def _release_files(self) -> None:
+        """Release the files that were kept open for a sync to disk."""
         held, self._held = self._held, []
         for file in held:
             file.release()

@@ -81,6 +81,7 @@ class LivenessProbe:
         self._links.send(address, ApiVersionsRequest("moldau", "1"), heard, PROBE_TIMEOUT_MS, "evidence")
 
     def _on_probe_result(self, broker: BrokerEpoch, address: NodeAddress, tries_left: int, outcome: Any) -> None:
+        """Report a probed broker as exited if it refuses connections. Retry if the connection was lost."""
         if outcome is RequestFailure.REFUSED:
             log.warning("%s:%d refuses connections: broker %d has exited", *address[:2], broker.broker_id)
             self._refused[broker] = address

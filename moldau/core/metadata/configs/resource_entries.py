@@ -54,6 +54,7 @@ def logger_entries(levels: Mapping[str, str]) -> list[ConfigEntry]:
 
 
 def _entry(option: Option, own: Mapping[str, str], source: ConfigSource, defaults: list[ConfigSynonym]) -> ConfigEntry:
+    """Describe one config of a resource. A value in `own` overrides the defaults."""
     if option.key not in own:
         return option_entry(option, defaults[0].value if defaults else option.text(option.default), defaults)
     value = display_value(option, own[option.key])

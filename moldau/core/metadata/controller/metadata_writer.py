@@ -204,6 +204,7 @@ class MetadataWriter:
         return self._wait_for(end, True, COMMIT_TIMEOUT_MS) if end > self.quorum.high_watermark else completed(True)
 
     def _wait_for(self, end: int, answer: A, timeout_ms: int) -> Pending[A | Refusal]:
+        """Defer `answer` until the metadata log is committed up to the offset `end`, or the wait times out."""
         pending: Pending[A | Refusal] = Pending()
         self._waiting.append(_DeferredResponse(end, self._clock.monotonic_ms() + timeout_ms, answer, pending))
         return pending

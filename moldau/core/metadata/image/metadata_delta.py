@@ -30,6 +30,7 @@ class CopyOnWriteMap(Generic[K, V]):
         return (self._base if self._copy is None else self._copy).get(key)
 
     def __setitem__(self, key: K, value: V) -> None:
+        """Set an item in a private copy of the base mapping. The first write creates the copy."""
         if self._copy is None:
             self._copy = dict(self._base)
         self._copy[key] = value

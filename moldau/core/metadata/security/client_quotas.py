@@ -68,6 +68,7 @@ class QuotaFilter(NamedTuple):
     strict: bool
 
     def matches(self, entity: QuotaEntity) -> bool:
+        """Return whether a quota entity passes this DescribeClientQuotas filter."""
         if self.strict and len(entity) != len(self.exact) + len(self.any):
             return False
         return entity.issuperset(self.exact.items()) and self.any.issubset(kind for kind, _ in entity)

@@ -23,6 +23,7 @@ class BrokerControlClient:
     """
 
     def __init__(self, directory: str, timeout_s: float = TIMEOUT_S) -> None:
+        """Connect to the control socket of the running node that owns this directory."""
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         self._socket.settimeout(timeout_s)
         try:

@@ -34,6 +34,7 @@ class BackupSeries:
     """
 
     def __init__(self, folder: str) -> None:
+        """Create and lock a folder of periodic backups. Raise StorageError if another backup holds the lock."""
         self._folder = folder
         os.makedirs(folder, mode=0o700, exist_ok=True)
         self._lock = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)

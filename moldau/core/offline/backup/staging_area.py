@@ -69,6 +69,7 @@ class StagingArea:
     """
 
     def __init__(self, root: str) -> None:
+        """Create and lock a temporary folder for hard links to the files that are being backed up."""
         self.root = root
         self.pieces: list[BackupFile] = []
         self._files = OsFiles()

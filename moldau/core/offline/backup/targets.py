@@ -47,6 +47,7 @@ class FolderTarget:
     """
 
     def __init__(self, path: str, previous: str | None = None) -> None:
+        """Prepare an empty folder for a backup. Unchanged segments can be linked from the `previous` backup."""
         self.path = path
         self.copied = 0  # bytes copied rather than linked
         self._previous = previous
@@ -84,6 +85,7 @@ class FolderTarget:
             file.write(content)
 
     def finish(self, manifest: bytes) -> None:
+        """Sync the backup's files, then write the manifest, which marks the backup as complete."""
         files = OsFiles()
         files.sync_tree(self.path)
         files.write_file(f"{self.path}/{MANIFEST}", manifest)
@@ -124,6 +126,7 @@ class _FailOnceStream:
         self._stream: IO[bytes] | None = stream
 
     def write(self, content: bytes) -> int:
+        """Write to the stream. After one failure, ignore further writes, so that tarfile raises only once."""
         if self._stream is None:
             return len(content)
         try:

@@ -105,6 +105,7 @@ class _LogReader:
         return entries, ""
 
     def _replay(self, entry: LogEntry) -> None:
+        """Apply an entry of the metadata log to the rebuilt metadata and to the history of voters."""
         records = [record_serde.decode(value) for value in entry.values]
         self.loader.replay(records, entry.last_offset, entry.epoch, entry.timestamp_ms)
         record_voters(self.history, entry, entry.last_offset)

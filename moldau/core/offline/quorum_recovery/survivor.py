@@ -60,6 +60,7 @@ class StoppedNode:
     """
 
     def __init__(self, files: Files, configs: NodeConfig, path: str) -> None:
+        """Read a stopped node's metadata log for quorum recovery, and check that it belongs to this node."""
         self._files = files
         self._configs = configs
         self._nodes = known_nodes(configs, "")

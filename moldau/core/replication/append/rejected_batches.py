@@ -70,6 +70,7 @@ class RejectedBatches(dict[Key, RejectedSequences]):
     __slots__ = ("_now_ms", "of_known")
 
     def __init__(self) -> None:
+        """Start tracking rejected batches, so that a producer's following batches get the same error."""
         super().__init__()
         self._now_ms = 0
         self.of_known: dict[tuple[ProducerStateManager, int], RejectedSequences] = {}

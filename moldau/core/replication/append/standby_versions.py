@@ -34,6 +34,7 @@ class StandbyVersions:
         in_background: InBackground,
         memory: IndexMemory | None = None,
     ) -> None:
+        """Start building the index of event stream versions for a follower's log."""
         self._memory = memory or IndexMemory()
         self.log = partition_log
         self._partitions = partitions

@@ -233,6 +233,7 @@ class Follower(LocalReplica):
     # -- LogListener
 
     def on_written(self) -> None:
+        """Update the follower's high watermark and log start offset after fetched records were written."""
         self.backoff_ms = 0
         self._follow_watermark()
         self._follow_start()
@@ -242,11 +243,13 @@ class Follower(LocalReplica):
         self._notify_fetcher()
 
     def on_start_moved(self) -> None:
+        """Notify waiting fetches and the registered callback that the follower's log start offset has moved."""
         self.notify_fetchers()
         if self.on_log_start_moved is not None:
             self.on_log_start_moved(self)
 
     def on_failed(self, error: ErrorCode) -> None:  # noqa: ARG002 - the lost records are fetched again
+        """Mark the follower as failed after a write error, and notify its fetcher and waiting fetches."""
         self.failed = True
         self.notify_fetchers()
         self._notify_fetcher()

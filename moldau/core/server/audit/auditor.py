@@ -62,6 +62,7 @@ class Auditor:
     """
 
     def __init__(self, config: AuditConfig, maker: AuditEventFactory, around: AuditorDependencies) -> None:
+        """Set up the audit log's event queue and files. Raise StorageError if the directory cannot be used."""
         self._config = config
         self._around = around
         self._files = AuditFiles(around.files, config.directory, config.bytes_max) if config.directory else None

@@ -42,6 +42,7 @@ class LoginServices:
         random: RandomBytes,
         make_worker: Callable[[str], Executor],
     ) -> None:
+        """Set up the SCRAM, delegation token and OAuth state that all connections of this node share."""
         self.failed = FailedLoginLimiter(configs.security.failures_per_ip_max)
         self.node_principals = node_principals(configs.given, configs.broker, configs.cluster)
         self._controller = controller

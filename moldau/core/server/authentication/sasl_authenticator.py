@@ -65,6 +65,11 @@ class SaslAuthenticator:
         shut_gate: Callable[[], None],
         session_over: Callable[[], None],
     ) -> None:
+        """Prepare the SASL authentication of one connection.
+
+        `open_gate` allows all APIs on the connection, and `shut_gate` allows only the SASL APIs. `session_over` is
+        called if the client does not re-authenticate in time.
+        """
         logins = ctx.services.logins
         if logins is None:
             raise InvariantBroken("a SASL listener has no login services")

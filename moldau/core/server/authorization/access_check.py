@@ -30,6 +30,7 @@ class AccessCheck:
     __slots__ = ("_authorizer", "_denials", "_groups", "_host", "_principal")
 
     def __init__(self, ctx: RequestContext) -> None:
+        """Prepare ACL checks for the principal that sent this request."""
         authorizer = ctx.services.authorizer
         if authorizer is None:
             raise InvariantBroken("guarded without an authorizer")

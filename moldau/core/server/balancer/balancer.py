@@ -149,6 +149,7 @@ class Balancer:
             self._release_waiting()
 
     def _drop_plan(self) -> None:
+        """Discard the planned partition moves, so that the balancer plans again at its next opportunity."""
         self._generation += 1
         self._due_ms = self._env.clock.monotonic_ms()
         self.findings = None

@@ -67,6 +67,7 @@ class Moves:
                     self.running[topic.name, index] = state.last_move
 
     def forget(self) -> None:
+        """Forget the balancer's planned and running partition moves, without cancelling them."""
         self.planned.clear()
         self.running.clear()
         self._progress.clear()

@@ -33,6 +33,7 @@ class ControllerRegistrationManager:
     known: bool = False
 
     def image_changed(self, image: MetadataImage, _before: MetadataImage) -> None:
+        """Register this controller with the active controller if the new metadata lacks its registration."""
         registration = image.kept.get(("controller", self.request.controller_id))
         self.known = registration is not None and registration.incarnation_id == self.request.incarnation_id
         self._register()

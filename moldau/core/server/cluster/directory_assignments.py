@@ -45,6 +45,7 @@ class DirectoryAssignmentReporter:
             self._send_soon()
 
     def _send_soon(self) -> None:
+        """Schedule a request that tells the controller which log directories hold this broker's replicas."""
         if self.unsent and not self.in_flight and self.retry_at_ms is None:
             self.in_flight = True
             self.soon(self._send)

@@ -41,6 +41,7 @@ class DiskFullFencing:
         self._seen: tuple[int, int] | None = None
 
     def reset(self) -> None:
+        """Stop asking for this broker to be fenced, because no disk is full."""
         if self.wanted:
             log.info("there is free space again: this broker returns to the cluster")
         self.wanted, self._due_ms, self._seen = False, None, None

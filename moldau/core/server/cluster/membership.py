@@ -69,6 +69,7 @@ class ClusterMembership:
     """
 
     def __init__(self, env: NodeEnvironment, controller: QuorumController) -> None:
+        """Set up this node's membership in the cluster, including its registration and heartbeats."""
         configs = self._configs = env.configs
         self._env = env
         self._controller = controller

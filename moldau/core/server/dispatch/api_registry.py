@@ -57,6 +57,7 @@ class ApiEndpoint:
     )
 
     def __init__(self, api: ApiSpec, version: int, handle: Handler) -> None:
+        """Set up the decoder, handler and encoder for one version of a Kafka API."""
         self.api = api
         self.version = version
         self.set_handler(handle)

@@ -52,6 +52,7 @@ class RequestContext(ClientIdentity):
     )
 
     def __init__(self, services: BrokerServices, listener_name: str, client_host: str, local: tuple[str, int]) -> None:
+        """Create the context that request handlers get for one client connection."""
         super().__init__(services, listener_name, client_host)
         self.local_address = local
         self.authentication: SaslAuthenticator | None = None  # None unless the listener uses SASL

@@ -135,6 +135,7 @@ class LogStartOffsetsSaved(Pending[bool]):
     def __init__(
         self, directory: LogDirectory, parts: list[Part], loop: asyncio.AbstractEventLoop, wait_s: float
     ) -> None:
+        """Make DeleteRecords wait up to `wait_s` for a directory to save its new log start offsets."""
         super().__init__()
         self._parts = parts
         self._timer = loop.call_later(wait_s, self._end, ErrorCode.REQUEST_TIMED_OUT)

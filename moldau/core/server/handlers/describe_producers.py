@@ -34,6 +34,7 @@ def describe_producers(
 
 
 def _topic(ctx: RequestContext, topic: TopicRequest) -> TopicResponse:
+    """Return the DescribeProducers result for one topic."""
     refusal = _refusal(ctx, topic.name)
     if refusal is not None:
         parts = [PartitionResponse(index, refusal.code, refusal.message) for index in topic.partition_indexes]
@@ -52,6 +53,7 @@ def _refusal(ctx: RequestContext, name: str) -> Refusal | None:
 
 
 def _partition(ctx: RequestContext, name: str, index: int) -> PartitionResponse:
+    """Return the DescribeProducers result for one partition."""
     partition = ctx.replicas.replica(name, index)
     if partition is None:
         return PartitionResponse(index, ctx.not_leader_error(name, index))

@@ -136,6 +136,10 @@ class Chunks:
             raise
 
     def last_key(self, scan: TableScan) -> Key | None:
+        """Return the table's greatest key, at which its incremental snapshot ends.
+
+        Return None if the table is empty.
+        """
         captured, order = self._prepared(scan)
         rows = self._select(scan, captured, order, f"{order.order_by(' DESC')} LIMIT 1")
         return order.cursor(rows[0]) if rows else None

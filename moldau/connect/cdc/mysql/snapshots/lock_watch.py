@@ -36,6 +36,7 @@ class LockWatch:
     """
 
     def __init__(self, settings: BinlogSettings, reader: Connection) -> None:
+        """Watch the snapshot's database session, `reader`, so that it can be killed if it blocks a migration."""
         self._settings = settings
         self._reader_id = int(reader.value("SELECT CONNECTION_ID()"))
         self._closed = threading.Event()

@@ -92,6 +92,7 @@ class Publication:
     """Creates, repairs and extends the connector's publication, and lists the captured tables in it."""
 
     def __init__(self, connection: Connection, settings: PostgresSettings) -> None:
+        """Read the server settings and user rights that are needed to manage a PostgreSQL publication."""
         self._connection = connection
         self._settings = settings
         self._name = sql.Identifier(settings.publication).as_string(connection)

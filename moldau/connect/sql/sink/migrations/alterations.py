@@ -188,6 +188,7 @@ class _MySQLAlterations(Alterations):
         return [f"{self._alter(table)} MODIFY {self._db.quote(column)} {declared}{options}"]
 
     def allow_text(self, table: SqlTable, column: str) -> list[str]:
+        """Return the statements that remove MariaDB's JSON check from a text column."""
         quoted = self._db.quote(column)
         definition, check, rest = "".join(self._definition(table, column)).partition(f" CHECK (json_valid({quoted}))")
         return [f"{self._alter(table)} MODIFY {quoted} {definition}{rest}"] if check else []
@@ -239,11 +240,13 @@ class _MySQLAlterations(Alterations):
         return [f"{self._alter(table)} {', '.join([*clauses, 'DROP PRIMARY KEY', self._key_clause(keys)])}"]
 
     def drop_references(self, table: SqlTable) -> list[str]:
+        """Return the statements that drop the foreign keys referring to the table's primary key."""
         quote = self._db.quote
         keys = self._db.query(_MYSQL_REFERENCES, tuple(table.name))
         return [f"ALTER TABLE {quote(TableName(*child))} DROP FOREIGN KEY {quote(key)}" for *child, key in keys]
 
     def drop_obstacle(self, error: BaseException) -> list[str]:
+        """Return the statements that drop the foreign key named in an ALTER TABLE error."""
         named, quote = re.search(r"foreign key constraint '([^']+)'", str(error.args[-1])), self._db.quote
         if named is None:
             return []

@@ -35,6 +35,7 @@ class Moment(msgspec.Struct, frozen=True, array_like=True):
 
     @classmethod
     def of(cls, record: SinkRecord) -> Moment:
+        """Return a record's Kafka timestamp and the time of its change in the source database."""
         source = record.value.get("source") if isinstance(record.value, dict) else None
         changed_ms = source.get("ts_ms") if isinstance(source, dict) else None
         return cls(record.timestamp, changed_ms if isinstance(changed_ms, int) else -1)
@@ -110,6 +111,7 @@ class MigrationsTable:
         return Migrations() if content is None else msgspec.json.decode(content, type=prepared(Migrations))
 
     def put(self, name: TableName, migrations: Migrations) -> None:
+        """Store a target table's migration state in the sink's bookkeeping table."""
         row = {"id": self._id(name), "content": msgspec.json.encode(migrations).decode()}
         self._db.connection.execute(_TABLE.delete().where(_TABLE.c.id == row["id"]))
         self._db.connection.execute(_TABLE.insert().values(row))

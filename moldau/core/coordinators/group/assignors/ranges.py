@@ -16,6 +16,7 @@ class RangeAssignor:
     name = "range"
 
     def assign(self, members: Mapping[str, AssignorMember], topics: Mapping[bytes, int]) -> dict[str, Partitions]:
+        """Split each topic's partitions into nearly equal ranges, one for each subscribed member."""
         assigned: dict[str, dict[bytes, frozenset[int]]] = {member_id: {} for member_id in members}
         ordered = sorted(members, key=lambda member_id: _place(member_id, members[member_id]))
         for topic_id, count in topics.items():

@@ -23,6 +23,7 @@ class UniformAssignor:
     name = "uniform"
 
     def assign(self, members: Mapping[str, AssignorMember], topics: Mapping[bytes, int]) -> dict[str, Partitions]:
+        """Spread the partitions of all topics evenly over the group's members."""
         if not members:
             return {}
         builder = _AssignmentBuilder(members, topics)
@@ -37,6 +38,7 @@ class _AssignmentBuilder:
     """The assignment under construction. It starts with each member's previous partitions of subscribed topics."""
 
     def __init__(self, members: Mapping[str, AssignorMember], topics: Mapping[bytes, int]) -> None:
+        """Start a group's new assignment from the partitions that each member already owns."""
         self._members = members
         subscribed = frozenset[bytes]().union(*{member.topics for member in members.values()})
         self.counts = {topic_id: topics[topic_id] for topic_id in sorted(subscribed & topics.keys())}
@@ -102,6 +104,7 @@ class _HeterogeneousBalancer:
     """Balances members with heterogeneous subscriptions."""
 
     def __init__(self, builder: _AssignmentBuilder, members: Mapping[str, AssignorMember]) -> None:
+        """Prepare to balance partitions among group members that subscribe to different topics."""
         self._builder = builder
         self._readers: dict[bytes, list[str]] = {topic_id: [] for topic_id in builder.counts}
         for member_id in builder.held:

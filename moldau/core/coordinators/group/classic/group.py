@@ -456,6 +456,7 @@ class ClassicGroup:
         return records.group_metadata(self.group_id, value)
 
     def _stable_record(self, assignments: dict[str, bytes], now: ClockReading) -> CoordinatorRecord:
+        """Return the `__consumer_offsets` record that stores the group's members and their assignments."""
         value = metadata_record.stable(
             self.members, assignments, self.protocol_type, self.protocol, self.generation, now.wall_ms
         )

@@ -139,6 +139,7 @@ class ConsumerGroupDraft(ConsumerGroup):
     __slots__ = ("records",)
 
     def __init__(self, group: ConsumerGroup) -> None:
+        """Copy a consumer group into a draft, which collects a log record for each change."""
         super().__init__(group.group_id)
         self.epoch, self.topics_hash = group.epoch, group.topics_hash
         self.subscriptions = dict(group.subscriptions)

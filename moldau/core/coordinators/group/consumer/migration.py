@@ -142,6 +142,7 @@ class _CustomAssignorData(Exception):
 
 
 def _subscription(member: ClassicGroupMember, wanted: ConsumerProtocolSubscription, prefix: str) -> MemberSubscription:
+    """Convert a classic group member's subscription for use in a KIP-848 consumer group."""
     return MemberSubscription(
         instance_id=member.instance_id,
         rack_id=wanted.rack_id,

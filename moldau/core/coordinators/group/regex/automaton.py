@@ -128,6 +128,7 @@ class _DfaBuilder:
     """Builds a DFA's table by subset construction: one row for each reachable set of NFA states."""
 
     def __init__(self, places: _Nfa) -> None:
+        """Build the DFA table of a regular expression from its NFA, by subset construction."""
         self._places = places
         self._always = sum(place for place, kind in places.forks.items() if kind == "always")
         self._passable = {

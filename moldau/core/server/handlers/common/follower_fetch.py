@@ -104,6 +104,7 @@ class DelayedFollowerFetch(DelayedIncrementalFetch):
     def __init__(
         self, ctx: RequestContext, request: SinglePartitionFetch, version: int, part: SessionPartition, deadline_ms: int
     ) -> None:
+        """Make a follower's Fetch request wait for the next records of one partition."""
         self.done = False
         self.value = None
         self._listener = None

@@ -234,6 +234,7 @@ class DelayedIncrementalFetch(Pending[FetchResponse | SinglePartitionFetchRespon
     )
 
     def __init__(self, looked: IncrementalFetchReader, loop: asyncio.AbstractEventLoop) -> None:
+        """Make an incremental Fetch request wait for data in the partitions of its fetch session."""
         super().__init__(self._leave)
         self._looked = looked
         self._session = looked.session

@@ -100,6 +100,7 @@ class _SegmentReader:
         self._after_latest = 0  # the position of the batch after it
 
     def release(self) -> None:
+        """Release the segment and index files that this reader holds open."""
         self._probe.release()
         self._file.release()
         if self._index_handle is not None:

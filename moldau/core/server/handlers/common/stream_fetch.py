@@ -128,6 +128,7 @@ class StreamFetch(Pending[FetchResponse]):
     )
 
     def __init__(self, ctx: RequestContext, request: FetchRequest, partition: Partition) -> None:
+        """Prepare a Fetch request that reads individual event streams from one partition."""
         super().__init__(self._stop_waiting)
         self._ctx = ctx
         self._request = request
