@@ -42,6 +42,7 @@ def watching_cluster(parts: StoreParts, reader: str, report: OutageListener | No
         return
 
     def report_any(outage: PipelineError | None) -> None:
+        """Report the cluster outage, or else the first unreadable event. Report None if all is well."""
         unreadable = next(iter(parts.unreadable.values()), None)
         if report is not None:
             report(outage or (None if unreadable is None else reported_error(unreadable)))

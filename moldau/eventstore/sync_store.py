@@ -572,6 +572,7 @@ class SyncStore:
         """Run an async iterator in the store's thread, and yield its items here. They are passed `size` at a time."""
 
         async def work(store: Store, call: Call) -> None:
+            """Read an async iterator in the event store's thread, and pass its items to the caller in chunks."""
             chunk: list[T] = []
             items: Any = source(store)
             async with contextlib.aclosing(items):

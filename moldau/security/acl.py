@@ -205,6 +205,7 @@ class Authorizer:
         cache_max: int | None = None,
         probe: str = "hardcode",
     ) -> None:
+        """Index ACLs by resource type and name, for fast authorization checks."""
         self._everyone = everyone
         self._cache_max = cache_max
         self._probe = probe

@@ -39,6 +39,7 @@ class OriginMarker:
     """
 
     def __init__(self, connection: Connection, topic_ids: Mapping[str, str] | None = None) -> None:
+        """Prepare to add a header that names the source topic to records that are copied from another tenant."""
         self._connection = connection
         self._origins: dict[str, str] = {}
         self._is_foreign: dict[str, bool] = {}

@@ -50,6 +50,7 @@ class RegistryDeserializer:
         self._by_prefix: dict[bytes, TypedReader] = {}
 
     def __call__(self, data: bytes | None, headers: Headers | None = None) -> Any:
+        """Deserialize a key or value with its schema from the registry."""
         if data is None:
             return None
         reader = None if headers else self._by_prefix.get(data[:ID_BYTES])
@@ -124,6 +125,7 @@ class RegistrySerializer:
         self._writer: tuple[CachedSchema, bytes, Callable[[Any], bytes]] | None = None
 
     def __call__(self, value: Any) -> bytes | None:
+        """Serialize a key or value, prefixed with the id of its registered schema."""
         if value is None:
             return None
         writer = self._writer

@@ -134,6 +134,7 @@ def without_origin(headers: Iterable[tuple[str, bytes | None]], *, is_key: bool)
     """
 
     def revoked(mark: bytes | None) -> bytes | None:
+        """Remove the key's or the value's checksum from the header that names a copied record's source topic."""
         match = _MARK.fullmatch(_text(mark or ""))
         if match is None:
             return mark

@@ -28,6 +28,7 @@ class TableSource(ArrowScanSource):
     """
 
     def __init__(self, table: ScannedTable) -> None:
+        """Prepare a table to be scanned by DuckDB as Arrow streams."""
         super().__init__(table)
         self.failure: BaseException | None = None
         self._table = table

@@ -43,6 +43,7 @@ class Catalog:
         return name.lower() in map(str.lower, [*self.tables, *self.topics()])
 
     def open(self, run: QueryRun, name: str) -> ScannedTable:
+        """Resolve a table name in a query to a table function call, an added table or a topic."""
         if (call := _CALL.fullmatch(name)) and call[1] in self.functions:
             return self.functions[call[1]](run, *(bytes.fromhex(digits).decode() for digits in call[2].split(",")))
         for added, open_table in self.tables.items():

@@ -162,6 +162,7 @@ class DelayFault(Fault):
     seconds = 0.0
 
     def serve(self, asked: InterceptedRequest) -> Any:
+        """Handle a request at once but delay its response, to simulate a slow network or broker."""
         response = asked.served()
         if response is NO_RESPONSE:
             return response
@@ -174,6 +175,7 @@ class DisconnectFault(Fault):
     served = False
 
     def serve(self, asked: InterceptedRequest) -> Any:
+        """Simulate a lost connection. With `served`, handle the request first, so that only the response is lost."""
         if self.served:
             response = asked.served()
             if isinstance(response, Pending):
@@ -508,6 +510,7 @@ class _DelayedResponse(Pending[Any]):
     __slots__ = ("_inner", "_loop", "_seconds", "_timer")
 
     def __init__(self, answer: Any, loop: Any, seconds: float) -> None:
+        """Wrap a response, so that it is sent `seconds` after it is ready."""
         super().__init__(self._dropped)
         self._inner = answer
         self._loop = loop

@@ -142,6 +142,7 @@ def first_with_truth(parts: list[Expression], truth: bool, truth_of: Callable[[A
     """Combine expressions like Python's `or` if `truth` is True, or like `and` if it is False."""
 
     def evaluate(value: Any, record: Any) -> Any:
+        """Evaluate the operands like Python's `or` if `truth` is True, or like `and` if it is False."""
         result = None
         for part in parts:
             if truth_of(result := part(value, record)) is truth:

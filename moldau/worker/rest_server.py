@@ -190,6 +190,7 @@ class _StrictParser(h11.Connection):
         super().receive_data(data)
 
     def next_event(self) -> Any:
+        """Parse the next HTTP event. Reject oversized headers, and requests that a proxy might read differently."""
         event = super().next_event()
         if type(event) is h11.Request:
             headers = dict(event.headers)

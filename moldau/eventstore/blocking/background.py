@@ -22,6 +22,7 @@ class Background:
     """
 
     def __init__(self, owner: object, lifecycle: Lifecycle, work: Work, name: str) -> None:
+        """Start `work` as a background job in the event store's thread."""
         require_background_threads(name)
         self._owner = owner  # This reference prevents garbage collection, which would close the store.
         self._name = name

@@ -65,6 +65,7 @@ class DaemonExecutor(NativeExecutor):
     """
 
     def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
+        """Run a function in a worker thread or, under gevent, in a greenlet of the main thread."""
         hub, pid = main_hub(), os.getpid()
         if hub is None:
             return super().submit(fn, *args, **kwargs)

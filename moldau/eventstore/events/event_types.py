@@ -67,6 +67,7 @@ class NamedType:
     """Encodes and decodes an event class whose stored name is not a msgspec tag, such as a dataclass."""
 
     def __init__(self, kind: type, name: str, tag_field: str, *, discreet: bool) -> None:
+        """Prepare the JSON encoding of an event class. Its `name` is stored in the field `tag_field`."""
         try:
             self.json = TypedJson[Any](kind, discreet=discreet)
         except (TypeError, NameError) as error:

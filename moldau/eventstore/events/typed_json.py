@@ -45,6 +45,7 @@ class TypedJson(Generic[T]):
     """
 
     def __init__(self, kind: type[T] | Any, *, discreet: bool = True, pydantic: bool = False) -> None:
+        """Build the JSON encoder and decoder for a type. With `discreet`, errors never quote a value."""
         self._discreet = discreet
         self._dump: Callable[[Any], bytes]
         self._load: Callable[[bytes], Any]
@@ -140,6 +141,7 @@ class _PydanticJson:
         self._adapter = pydantic.TypeAdapter(kind)
 
     def dump(self, value: Any) -> bytes:
+        """Encode a value as JSON with pydantic, including the real values of secret fields."""
         # Turn off pydantic's warnings, because they quote values, which may be personal.
         options: dict[str, Any] = {"by_alias": False, "round_trip": True, "warnings": False}
         data = self._adapter.dump_json(value, fallback=encode_with_codec, **options)

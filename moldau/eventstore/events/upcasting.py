@@ -51,6 +51,7 @@ class Upcasters:
         tag_field: str,
         decode: Callable[[str, bytes], Any],
     ) -> None:
+        """Validate and store the upcasters, which convert events of old types to newer types."""
         for kind, name in names.items():
             if name in functions:
                 raise ValueError(

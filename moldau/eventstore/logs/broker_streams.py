@@ -205,6 +205,7 @@ class BrokerStreams:
         topic, losses = self._topic, self._losses
 
         async def attempt() -> FetchedStreams | None:
+            """Fetch event streams from a partition, checking the partition for lost events first if necessary."""
             while True:
                 if not losses.is_verified(partition):
                     await losses.verify([partition])

@@ -95,6 +95,7 @@ class CheckedWriter:
         """Append a batch with retries. `failure` is the error of an earlier attempt, which took `spent_s`."""
 
         async def attempt() -> int:
+            """Try once to append the batch. The first call instead raises the error of an earlier attempt, if any."""
             nonlocal failure
             first, failure = failure, None
             if first is not None:
@@ -142,6 +143,7 @@ class CheckedWriter:
         (batch,), sent, losses = plan.writes, 0, self.watch.losses
 
         async def attempt() -> int | Conflict:
+            """Try once to append a commit's only batch. Return its offset, or the version conflict."""
             nonlocal sent
             try:
                 await self._broker.require_expect(batch.partition)
@@ -180,6 +182,7 @@ class CheckedWriter:
         deadline, losses = loop.time() + self.connection.timeout_s, self.watch.losses
 
         async def attempt() -> Mapping[int, int] | Conflict | _CommitInDoubt:
+            """Try once to commit the planned writes in a Kafka transaction, and return the outcome."""
             for batch in (*plan.writes, *plan.checks):
                 await self._broker.require_expect(batch.partition)
             try:
@@ -225,6 +228,7 @@ class CheckedWriter:
         absent = check_only_batch(self.log.partition_of(name), {name: 0})
 
         async def attempt() -> StoredEvent | None:
+            """Look up the record that proves that a commit succeeded. Return None if the commit failed."""
             try:
                 (page,) = await self.log.read_streams([StreamQuery(name, limit=1)])
                 if page.version:

@@ -56,6 +56,7 @@ class StreamIndex:
     """
 
     def __init__(self, path: str, identity: str) -> None:
+        """Open the SQLite index of an event log. Empty the index if it belongs to another log or format."""
         self._database = sqlite3.connect(path, isolation_level=None, timeout=10)
         run = self._database.execute
         self._path, self._identity = path, identity

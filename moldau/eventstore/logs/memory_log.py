@@ -168,6 +168,7 @@ class MemoryLog:
         return pages
 
     def _answer(self, query: StreamQuery) -> StreamPage:
+        """Return the page of a stream's events that a query selects."""
         stored = self._streams.get(query.stream, [])
         events = stored[query.after : query.upto][:: -1 if query.backwards else 1][: query.limit]
         end = len(self._events[self.partition_of(query.stream)])

@@ -219,6 +219,7 @@ class TopicLog:
         return None
 
     def fork(self) -> TopicLog:
+        """Return a separate handle on this event log, so that its long polls block no other caller."""
         log = self._fork(checked=True)
         log._is_checked = self._is_checked
         log._watch = None if self._is_checked else VersionWatch(self._topic.name)
@@ -234,6 +235,7 @@ class TopicLog:
         return log
 
     def sibling(self, suffix: str, *, retention_ms: int = -1, create: bool = True) -> TopicLog:
+        """Return the companion event log in the topic `TOPIC-suffix`. The caller must open and close it."""
         log = TopicLog(
             self.connection,
             f"{self._topic.name}-{suffix}",
@@ -249,6 +251,10 @@ class TopicLog:
         return 0 if self.partitions == 1 else partition_of_stream(stream.encode(), self.partitions)
 
     async def append(self, stream: str, events: Sequence[EncodedEvent], expected: int, id: str, trace: str = "") -> int:
+        """Append events to a stream that is at version `expected`, and return the first event's offset.
+
+        If the brokers have changed from Moldau to Apache Kafka or back, retry with the matching writer.
+        """
         was_checked = self._is_checked
         try:
             return await self._writer_for(was_checked).append(stream, events, expected, id, trace)
@@ -259,6 +265,10 @@ class TopicLog:
     async def commit(
         self, writes: Sequence[StreamWrite], checks: Mapping[str, int], id: str, trace: str = ""
     ) -> Mapping[int, int]:
+        """Append to several streams atomically, provided that each stream in `checks` has the given version.
+
+        If the brokers have changed from Moldau to Apache Kafka or back, retry with the matching writer.
+        """
         was_checked = self._is_checked
         try:
             return await self._writer_for(was_checked).commit(writes, checks, id, trace)
@@ -278,6 +288,7 @@ class TopicLog:
         return [page._replace(history=history) for page in pages] if (history := self.history) else pages
 
     async def deleted_since(self, partition: int, offset: int) -> Deletions:
+        """Return the event streams of a partition that were deleted at `offset` or later."""
         if self._is_checked:
             return await read_list(self, partition, offset)
         scanner = self._scanners.setdefault(partition, ListScanner(self._topic, partition))
@@ -287,6 +298,7 @@ class TopicLog:
         return self._writer if checked else self._kafka_streams().writer
 
     def _kafka_streams(self) -> KafkaStreams:
+        """Return the event stream reader and writer for brokers that do not check versions, such as Apache Kafka."""
         if self._kafka is None:
             log = self._fork(checked=False)
             self._kafka = KafkaStreams(self.connection, log, log._topic, self._index_path, self._replication_factor)

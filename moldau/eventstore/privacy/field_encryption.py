@@ -241,6 +241,7 @@ def _masked(tree: Any, values: Sequence[PersonalValue], subjects: Collection[str
 
 
 def _entries(stored: StoredEvent) -> list[Entry]:
+    """Return the encrypted entries of a stored event. Raise StoreError if they are damaged."""
     try:
         return envelope.entries_of(stored.data)
     except envelope.DAMAGED:

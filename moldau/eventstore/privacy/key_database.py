@@ -161,6 +161,7 @@ class KeyDatabase:
             return self._rows(connection, subjects)
 
     def forgotten(self) -> Sequence[str]:
+        """Return the data subjects whose encryption keys were destroyed."""
         subjects = sql.select(_KEYS.c.subject).where(_KEYS.c.topic == self._topic, _KEYS.c.secret.is_(None))
         with self._transaction() as connection:
             return connection.scalars(subjects).all()

@@ -85,6 +85,7 @@ class Keyring:
         self._bound = False  # whether the topic `TOPIC-keys` has confirmed that this is the right key database
 
     async def open(self, log: EventLog) -> None:
+        """Open the database of encryption keys for an event log, and create its tables if necessary."""
         if self._database.in_memory and not isinstance(log, MemoryLog):
             raise StoreError("keys in memory would be lost while the events remain: use a file, or a MemoryLog")
         self._leave_parent()

@@ -75,6 +75,7 @@ class GreenletBridge:
         return await_only(start())
 
     def handle(self, handler: Callable[[Any, Any], Awaitable[object]], connection: Connection, given: Any) -> None:
+        """Run a projection's async handler on the database connection, and wait until it finishes."""
         from sqlalchemy.ext.asyncio import AsyncConnection
 
         self.wait(partial(handler, AsyncConnection(self._engine, connection), given))
@@ -132,6 +133,8 @@ class ThreadBridge:
         return result
 
     def handle(self, handler: Callable[[Any, Any], Awaitable[object]], connection: Connection, given: Any) -> None:
+        """Run a projection's async handler on a blocking database connection, and wait until it finishes."""
+
         async def run() -> None:
             with AsyncViewConnection(connection, self._submit) as database:
                 await handler(database, given)

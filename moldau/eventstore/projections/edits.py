@@ -35,6 +35,7 @@ class ViewCode:
     def __init__(
         self, tables: Sequence[Table], handlers: Handlers, codec: EventCodec, names: Mapping[type, str]
     ) -> None:
+        """Compute fingerprints of a view's tables, handlers and upcasters, so that edits can be detected."""
         self.tables = {f"table {table.name}": _table_fingerprint(table) for table in tables}
         self._current = self.tables | {f"upcaster of {name}": _fingerprint(f) for name, f in codec.upcast.items()}
         for kind, name in names.items():

@@ -73,6 +73,7 @@ class Source(msgspec.Struct, omit_defaults=True):
         return Position.parse(self.place)
 
     def note_applied(self, name: str, decoded: str, partition: int, offset: int) -> None:
+        """Record that a view has applied an event, keeping the highest offset per event type and partition."""
         offsets = self.applied.setdefault(name, {}).setdefault(decoded, {})
         offsets[partition] = max(offset, offsets.get(partition, offset))
         self.settle(partition, offset + 1)

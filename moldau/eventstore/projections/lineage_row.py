@@ -30,6 +30,7 @@ class LineageRow:
         self.revision = ""
 
     def read(self, connection: Connection) -> Lineage | None:
+        """Load the record of what this version of a view was built from, or return None if there is none."""
         row = connection.execute(select(LINEAGE).where(self._row)).first()
         if row is None:
             return None

@@ -54,6 +54,7 @@ class PostgreSQLStaging:
     """Stages the tables of a view's new version in a separate PostgreSQL schema."""
 
     def __init__(self, connection: Connection, name: str, tables: Sequence[Table]) -> None:
+        """Prepare to build the tables of a view's new version in the separate PostgreSQL schema `name`."""
         self._connection, self._schema, self._tables = connection, name, tables
         self._run = partial(run_sql, connection)
         self._path, default = self._query("SELECT current_setting('search_path'), current_schema()")[0]

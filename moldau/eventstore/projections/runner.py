@@ -90,6 +90,7 @@ class ProjectionRunner:
         self._resumers = {topic_id: Resumer(self.intake, input) for topic_id, input in self._inputs.items()}
 
     async def run(self) -> None:
+        """Run the projection with retries, and report outages of the clusters that it reads from."""
         with ExitStack() as stack:
             for topic_id, input in self._inputs.items():
                 report = partial(self.status.set_outage, topic_id=topic_id) if self.status else None
@@ -312,6 +313,7 @@ class ProjectionRunner:
         """
 
         async def read() -> list[Chunk]:
+            """Read the events that a view's new version needs to catch up with the live version."""
             chunks = []
             try:
                 async with asyncio.timeout(_SWITCH_READ_S):

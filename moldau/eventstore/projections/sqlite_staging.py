@@ -32,6 +32,7 @@ class SQLiteStaging:
     """Stages the tables of a view's new version under prefixed names in SQLite."""
 
     def __init__(self, connection: Connection, name: str, tables: Sequence[Table]) -> None:
+        """Prepare to build the tables of a view's new version in SQLite, with `name` as their prefix."""
         self._connection, self._prefix, self._tables = connection, f"{name}_", tables
         self._run = partial(run_sql, connection)
         for table in tables:

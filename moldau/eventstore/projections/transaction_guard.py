@@ -41,6 +41,8 @@ def guarding(connection: Connection) -> Iterator[None]:
         raise TransactionEnded
 
     def checked(execute: Callable[..., Any]) -> Callable[..., Any]:
+        """Wrap `execute`, so that it raises TransactionEnded for SQL that would end the transaction."""
+
         def call(statement: Any, *arguments: Any, **options: Any) -> Any:
             sql = statement.text if type(statement) is TextClause else statement
             if (type(sql) is str and _ENDS.match(sql)) or (sqlite is not None and not sqlite.in_transaction):

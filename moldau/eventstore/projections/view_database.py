@@ -209,6 +209,7 @@ class ViewDatabase:
                 raise CheckpointConflict(f"another process changed the view {self._name}")
 
     def discard_build(self) -> bool:
+        """Discard the unfinished build of a view's new version, and return whether there was such a build."""
         with self.database.transaction() as connection:
             if not inspect(connection).has_table(VERSIONS.name):
                 return False

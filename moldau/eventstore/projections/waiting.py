@@ -48,6 +48,7 @@ class ViewWaiter:
         timeout: float,
         handled: Iterable[type],
     ) -> None:
+        """Prepare to poll a view's database until the view contains the events of `write`."""
         if not timeout >= 0:
             raise ValueError("timeout must be 0 or more seconds")
         self._view, self._wanted, self._timeout_s = view, _position_of(write), timeout
@@ -59,6 +60,7 @@ class ViewWaiter:
         self._tags = set(map(tag_of, handled))
 
     async def wait(self) -> None:
+        """Poll the view's database until the view contains the awaited write."""
         engine = self._database.engine
         call = GreenletBridge(engine).call if engine.dialect.is_async else asyncio.to_thread
         try:
@@ -68,6 +70,7 @@ class ViewWaiter:
             await call(self._database.close)
 
     def wait_blocking(self) -> None:
+        """Block until the view's database contains the awaited write."""
         if self._database.engine.dialect.is_async:
             raise TypeError("a blocking wait needs a blocking database driver: use `await view.wait_for(...)`")
         with closing(self._database):

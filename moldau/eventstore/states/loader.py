@@ -84,6 +84,7 @@ class _Replay:
         return evolve(self._decider, self._origin(), self._parts.codec.decode_many(self._revealed))
 
     def add(self, stored: Sequence[StoredEvent], revealed: Sequence[StoredEvent]) -> None:
+        """Keep events, in stored and in decrypted form, so that a stream's state can be rebuilt from them."""
         if self.complete:
             self.stored += stored
             self._revealed += revealed

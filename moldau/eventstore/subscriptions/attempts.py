@@ -183,6 +183,7 @@ class Attempts:
         run = self._run
 
         def changes() -> dict[str, Parked | None]:
+            """Return the changes that add a failed event to the table of parked events, if the table has room."""
             if replacing is not None:
                 return {replacing.key: None, entry.key: entry}
             has_room = len(self.ledger) - 1 < run.options.max_parked

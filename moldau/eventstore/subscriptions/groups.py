@@ -61,6 +61,7 @@ class LocalGroup:
         self._member: Member | None = None
 
     async def join(self, member: Member) -> None:
+        """Join the in-memory consumer group. Its oldest member gets all partitions."""
         self._member = member
         self._state.members.append(member)
         member.assigned(self._partitions if len(self._state.members) == 1 else ())

@@ -115,6 +115,7 @@ class Subscriber:
         return await self._request(store, "discard", stream, version)
 
     async def _request(self, store: Store, action: Request, stream: str | UUID | None, version: int | None) -> int:
+        """Request a retry or a discard of parked (failed) events, and return the number of events affected."""
         store.parts.require_open()
         name = None if stream is None else text_of(stream, "stream")
         try:
@@ -295,6 +296,7 @@ class _GroupMember:
         self._variables = contextvars.copy_context()
 
     async def run(self) -> None:
+        """Take part in the subscription's consumer group until the work is done or fails, then leave the group."""
         group = self._context.group
         try:
             await group.join(self)

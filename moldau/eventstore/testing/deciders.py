@@ -68,6 +68,7 @@ class Decision(Generic[C, S]):
     """
 
     def __init__(self, decider: Decider[C, S], past: Sequence[Any], command: C) -> None:
+        """Run a command after the `past` events, and keep its events or its error for a test's assertions."""
         self._story = f"{listed('given', past)}\n{listed('when', [command])}"
         self._error: Exception | None = None
         self._error_expected = False

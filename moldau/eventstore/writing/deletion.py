@@ -35,6 +35,7 @@ class _Summary:
         self.anchors: deque[Anchor] = deque(maxlen=DIGESTS_MAX)
 
     def add(self, page: StreamPage) -> None:
+        """Collect the event types, first offset and checksums from one page of a stream that is being deleted."""
         # If retention has deleted earlier events, record their type as unknown.
         if self.version < (page.events[0].version - 1 if page.events else page.version):
             self.types.add("")

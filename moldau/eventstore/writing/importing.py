@@ -81,6 +81,7 @@ class ImportRun:
         self._history: int | None = None
 
     async def add(self, parts: StoreParts, chunk: Sequence[PastEvent], conflict_timeout_s: float) -> None:
+        """Import a chunk of historical events into the event store, and update the counts."""
         if self._history is None:
             self._history = parts.log.history
             if isinstance(parts.log, TopicLog):

@@ -174,6 +174,7 @@ class Transaction:
         return encode_metadata({**self._metadata, **metadata} if metadata else self._metadata)
 
     def _add(self, touched: TouchedStream, events: Sequence[EncodedEvent]) -> int:
+        """Add events to a stream's pending writes in this transaction, and return the stream's new version."""
         self._require_running()
         touched.events += events
         return touched.version + len(touched.events)

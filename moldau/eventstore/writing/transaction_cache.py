@@ -54,6 +54,7 @@ class TransactionCache:
         return guess if guess and guess.history == history and guess.decider is decider and self._credit > 0 else None
 
     def remember(self, stream: str, guess: Guess) -> None:
+        """Cache a stream's state for later transactions. Evict the oldest state if the cache is full."""
         self._guesses.pop(stream, None)
         if is_cacheable(guess.state):
             self._guesses[stream] = guess
@@ -80,6 +81,7 @@ class TransactionCache:
             self.committing.setdefault(stream, None)
 
     def end_commit(self, streams: Iterable[str]) -> None:
+        """Wake the tasks that wait for a commit to these event streams to end."""
         for stream in streams:
             if (ended := self.committing.pop(stream, None)) is not None:
                 ended.set()

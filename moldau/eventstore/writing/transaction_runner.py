@@ -72,6 +72,7 @@ class TransactionRun:
         self._history = 0
 
     async def run(self) -> Committed:
+        """Run and commit an event store transaction, retrying on version conflicts."""
         self._cache.running += 1
         try:
             return await self._retry(await self._first_outcome(), ConflictRetries(self._writer.conflict_timeout_s))

@@ -176,6 +176,7 @@ def register(state: RegistryState, parser: SchemaParser, subject: str, given: Su
     chosen_version = given.version if mode == "IMPORT" else None  # an import may repeat a schema in another version
 
     def fits(version: SchemaVersion) -> bool:
+        """Return whether a schema version has the requested id, version number, metadata and rules."""
         return (
             given.id in (None, version.id)
             and (version.metadata or None, version.rule_set or None) == extras

@@ -195,6 +195,7 @@ class LeaderElection:
                     consumer.close()
 
     def _poll(self, consumer: Consumer) -> None:
+        """Poll the consumer of the registry's leader election. Raise KafkaException if its group is full."""
         message = consumer.poll(POLL_S)
         error = None if message is None else message.error()
         if error is not None and error.code() == ErrorCode.GROUP_MAX_SIZE_REACHED:

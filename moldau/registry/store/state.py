@@ -189,6 +189,7 @@ class RegistryState:
         self._put(version)
 
     def _replay_leader_record(self, fields: dict[str, Any]) -> None:
+        """Apply a record that names the registry's leader and the largest schema id of each context."""
         leader, largest = fields.get("leader"), fields.get("largestIds")
         if isinstance(leader, str):
             self.leader = leader

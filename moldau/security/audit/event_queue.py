@@ -121,6 +121,7 @@ class AuditEventQueue:
             self._suppress(host)
 
     def _suppress(self, host: str) -> None:
+        """Count a host's rejected request instead of writing a separate audit event for it."""
         if host not in self._suppressed and len(self._suppressed) >= ADDRESSES_MAX:
             host = OTHERS
         self._suppressed[host] = self._suppressed.get(host, 0) + 1

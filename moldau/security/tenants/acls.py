@@ -84,6 +84,7 @@ class TenantAclFilter(AclFilter):
         return restricted
 
     def matches(self, acl: AclBinding) -> bool:
+        """Return whether an ACL belongs to the tenant and matches this filter, using the tenant's own names."""
         if self.tenant.own_principal(acl.principal) is None:
             return False
         own = own_resource(self.tenant, acl.resource, acl.name, acl.pattern)

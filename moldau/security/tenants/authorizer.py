@@ -217,6 +217,7 @@ def _regrouped(
     changed: dict[str, dict[bytes, AclBinding]] = {}
 
     def group_of(acl: AclBinding) -> dict[bytes, AclBinding]:
+        """Return a modifiable copy of the ACLs of the tenant that is named in this ACL's principal."""
         name, separator, _ = acl.principal.partition(":")[2].partition(USER_SEPARATOR)
         owner = name if separator else ""
         if owner not in changed:

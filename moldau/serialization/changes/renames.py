@@ -35,6 +35,7 @@ class ColumnReplaced(Exception):
     """A field now refers to a different column than in earlier rows. The user must declare `renames`."""
 
     def __init__(self, field: str, renames: Sequence[Rename]) -> None:
+        """Create the error for a field that refers to a different database column after `renames`."""
         super().__init__(field)
         self.field = field
         self.renames = renames
@@ -48,6 +49,10 @@ class ColumnNames:
     """
 
     def __init__(self, declared: Sequence[DeclaredRename], done: int, reported: Sequence[Rename]) -> None:
+        """Match the column renames that the user declared with the renames that a change event reports.
+
+        `done` is the number of declared renames that happened before the event's timestamp.
+        """
         self._undeclared = list(reported)
         self._pending: list[Rename] = []
         for index, (old, new, _) in enumerate(declared):

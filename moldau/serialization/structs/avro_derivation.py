@@ -105,6 +105,7 @@ class _AvroDerivation:
         raise shapes.unsupported(info, path, "Avro")
 
     def _record(self, info: mi.StructType, before: AvroRecord | None, path: str) -> AvroType:
+        """Derive the Avro record type of a Struct. `before` is the type in the previous schema, if any."""
         name = self._name(info.cls, before, info.cls.__name__)
         if name in self._defined:
             return self._defined[name][1]

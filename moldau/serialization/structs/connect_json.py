@@ -68,6 +68,7 @@ class _TranslatorBuilder:
         return translate
 
     def _struct(self, node: Any, info: mi.StructType) -> Translator | None:
+        """Return a function that converts a Struct's fields to or from Kafka Connect's JSON encodings."""
         properties = node.schema.get("properties")
         if not isinstance(properties, dict):
             return None

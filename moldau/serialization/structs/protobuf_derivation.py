@@ -79,6 +79,7 @@ class _ProtobufDerivation:
     """Edits a Protobuf file descriptor in place, so that its messages match Python types."""
 
     def __init__(self, file: Any) -> None:
+        """Index the messages and enums of a Protobuf file, which will be edited to match Python types."""
         self._file = file
         self._space = f".{file.package}" if file.package else ""
         self._messages = messages({"": file})

@@ -144,6 +144,7 @@ class _Adapters:
         self._structs: dict[type, Adapter] = {}
 
     def of(self, info: mi.Type) -> Adapter:
+        """Return a function that prepares decoded values for `msgspec.convert` to the given type."""
         others = [shapes.bare(member) for member in shapes.alternatives(info)[0]]
         if len(others) == 1:
             return self._one(others[0])
@@ -152,6 +153,7 @@ class _Adapters:
         return lambda value: reduce(lambda result, adapt: adapt(result), inner, value)
 
     def _one(self, info: mi.Type) -> Adapter:
+        """Return a function that prepares decoded values for `msgspec.convert` to a type that is not a union."""
         if isinstance(info, mi.StructType):
             return self._structs.get(info.cls) or self._struct(info)
         if isinstance(info, mi.CollectionType) and (item := self.of(info.item_type)) is not _same:

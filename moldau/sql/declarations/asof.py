@@ -28,6 +28,7 @@ class VersionJoin:
     """Rewrites one ASOF JOIN to read the history of a keyed table instead of its current rows."""
 
     def __init__(self, join: exp.Join, alias: str, table: DeclaredTable, right: Projection) -> None:
+        """Analyze an ASOF JOIN's conditions, so that the join can be rewritten to read a table's history."""
         self._right = right
         self._values = right.values
         self._join = join

@@ -48,6 +48,7 @@ class Rewriter:
     def __init__(
         self, engine: duckdb.DuckDBPyConnection, tables: Mapping[str, StoredTable], views: Mapping[str, CreateView]
     ) -> None:
+        """Prepare to rewrite queries over declared tables for DuckDB, and install the macros that they need."""
         self._engine = engine
         self._tables = tables
         self._views = views

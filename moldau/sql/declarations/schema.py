@@ -37,6 +37,7 @@ class DeclaredSchema:
     """
 
     def __init__(self, database: Host) -> None:
+        """Create an empty catalog for the tables, views and functions that SQL statements declare."""
         self._database = database
         self._tables: dict[str, StoredTable] = {}
         self._views: dict[str, CreateView] = {}

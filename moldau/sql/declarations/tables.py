@@ -65,6 +65,7 @@ class StoredTable:
     """A declared table that DuckDB reads from a topic. An invalid declaration raises SqlError."""
 
     def __init__(self, statement: CreateTable, scalars: Scalars, schemas: SchemaCache | None) -> None:
+        """Validate a CREATE TABLE statement, and plan how queries read the table's rows from its topic."""
         app = App("query")
         self.name = statement.name
         self.declared = table = DeclaredTable(statement, app, scalars, schemas)
@@ -77,6 +78,7 @@ class StoredTable:
             raise SqlError(f"the format of {self.name} needs a schema registry: set MOLDAU_REGISTRY", statement.start)
 
     def open(self, run: QueryRun, form: Form = Form.DECLARED) -> ScannedTable:
+        """Return the Arrow schema and scan function with which a query reads this declared table."""
         table = self.declared
         fields = [(self._scanned[column], arrow_type(field_type(kind))) for column, kind in table.columns.items()]
         schema = pa.schema([*fields, *RECORD_COLUMNS, REVISION, ("raw_key", pa.large_binary()), ("is_row", pa.bool_())])

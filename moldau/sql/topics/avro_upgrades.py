@@ -49,6 +49,7 @@ class _RecordUpgrade:
     """Adds the renamed and new fields of a newer Avro record type to a decoded dict."""
 
     def __init__(self, old: AvroRecord, new: AvroRecord, records: _Records) -> None:
+        """Work out the renames and defaults that upgrade an Avro record from the `old` schema to the `new`."""
         records[old, new] = self
         self._old_names: dict[str, str] = {}
         self._defaults: dict[str, Any] = {}
@@ -65,6 +66,7 @@ class _RecordUpgrade:
                 self._nested[name] = nested
 
     def __call__(self, row: Any) -> None:
+        """Add the renamed and new fields of a newer Avro schema to a decoded record, in place."""
         if type(row) is dict:
             _upgrade_fields(self._nested, row)
             row.update(self._defaults | {name: row.get(old) for name, old in self._old_names.items()})

@@ -137,6 +137,7 @@ class TopicDecoder:
         return masked
 
     def _masked_payload(self, payload: _Payload, *, is_key: bool) -> Any:
+        """Return a decoded key or value with the topic's data masking rules applied."""
         if self.mask is None:
             return payload.value
         paths = (self._key_schemas if is_key else self.schemas).paths

@@ -51,6 +51,7 @@ def latest_table(run: QueryRun, topic: str, mask: RecordMask | None) -> ScannedT
     newest, reader = _NewestRecords(TopicReader(run, topic, None)), TopicReader(run, topic, mask)
 
     def batches(scan: Scan) -> Iterator[TopicBatch]:
+        """Yield batches with the newest record of each key."""
         is_empty = True
         for batch in newest.batches(scan):
             is_empty = False

@@ -30,6 +30,7 @@ class MessageUpgrade:
     """Upgrades a message's JSON in place from the descriptor `old` to `new`, which may be the same."""
 
     def __init__(self, old: Any, new: Any, messages: dict[tuple[Any, Any], MessageUpgrade]) -> None:
+        """Work out the renames, conversions and defaults that upgrade a Protobuf message from `old` to `new`."""
         messages[old, new] = self  # register first, so that a recursive message type finds this upgrade
         self._messages = messages
         self._conversions: dict[str, _Conversion] = {}
@@ -46,6 +47,7 @@ class MessageUpgrade:
                 self._conversions[field.name] = convert
 
     def __call__(self, row: Any) -> Any:
+        """Upgrade a decoded Protobuf message to the newer schema, in place."""
         if type(row) is dict:
             row.update({name: convert(row[name]) for name, convert in self._conversions.items() if name in row})
             row.update({name: value for name, value in self._defaults.items() if name not in row})

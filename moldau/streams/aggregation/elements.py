@@ -105,6 +105,7 @@ class Arguments:
     """Selects the records that an aggregate takes, and reads their values."""
 
     def __init__(self, aggregate: Aggregate, value: ValueType) -> None:
+        """Prepare to select the records that an aggregate function takes, and to read its argument from them."""
         self.annotation = aggregate.value_annotation(value)
         self._value = value
         self._where = None if aggregate.where is None else to_polars(aggregate.where, value.schema)
@@ -178,6 +179,10 @@ class Elements:
     """
 
     def __init__(self, aggregate: Aggregate, value: ValueType, tiebreak: Sequence[str] = ARRIVAL) -> None:
+        """Prepare to encode and rank the values of an aggregate such as `first`, `top` or `collect`.
+
+        Values of equal rank are ordered by the columns in `tiebreak`.
+        """
         kind = aggregate.kind
         self._aggregate = aggregate
         self._arguments = Arguments(aggregate, value)

@@ -71,6 +71,7 @@ def stored_values(table: str) -> Iterator[None]:
 
 
 def create_summary(aggregate: Aggregate, value: ValueType) -> Summary:
+    """Create the implementation of an aggregate whose state is one mergeable byte string per group."""
     if aggregate.accumulator is not None:
         return Accumulation(aggregate, value)
     if aggregate.kind == "approx_count_distinct":
@@ -180,6 +181,7 @@ class Accumulation:
     """Runs a user's accumulator, and stores its state as JSON."""
 
     def __init__(self, aggregate: Aggregate, value: ValueType) -> None:
+        """Prepare to run a user-defined accumulator, whose state is stored as JSON."""
         assert aggregate.accumulator is not None
         self._aggregate = aggregate
         self._accumulator: Any = aggregate.accumulator

@@ -125,6 +125,7 @@ class Tally(ABC):
 
 
 def create_tally(aggregate: Aggregate, node: StoredAggregationNode) -> Tally:
+    """Create the implementation of an aggregate function that keeps its state in a keyed store."""
     kind, value = aggregate.kind, node.aggregation.of
     if kind == "count":
         return CountTally(aggregate, value)
@@ -239,6 +240,7 @@ class DistinctTally(Tally):
         return change
 
     def updated(self, state: int | None, change: Counts, entries: Multiset) -> int:
+        """Apply added or retracted values to a group, and return its new number of distinct values."""
         if not self._is_counted:
             return (state or 0) + entries.add_new(list(change))
         return (state or 0) + sum(bool(new) - bool(old) for _, old, new in entries.add(change))
@@ -411,6 +413,7 @@ class ReduceTally(Tally):
         return values
 
     def updated(self, state: bytes | None, change: list[bytes], _entries: Multiset) -> bytes:
+        """Fold new values into a group's state with the user's `reduce` function, and return the new state."""
         values = self._serde.decode(change if state is None else [state, *change])
         state = self._serde.encode(reduce(self._function, values))
         self._serde.decode([state])  # Decoding raises if the result has the wrong type.

@@ -32,6 +32,7 @@ class AvroProjection:
     def __init__(
         self, reader: mi.StructType, kinds: dict[str, type], writers: WriterTypes, kernels: ModuleType
     ) -> None:
+        """Prepare to decode selected fields of Avro values into columns. `kinds` has each field's type."""
         self._reader = reader
         self._kinds = kinds
         self._writers = writers
@@ -66,6 +67,7 @@ class AvroProjection:
         return None if columns is None else list(map(self._reader.cls, *map(_values, columns.values())))
 
     def _reset(self) -> None:
+        """Discard the Avro decoding plans of all writer schemas seen so far."""
         self._plans = AvroPlans(self._reader, {name: column for column, name in enumerate(self._kinds)})
         self._entries: dict[int, int] = {}
         self._compile()

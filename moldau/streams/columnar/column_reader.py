@@ -16,6 +16,7 @@ class ColumnReader:
     """Evaluates expressions on a frame. `exprs` maps the output column names to their expressions."""
 
     def __init__(self, exprs: Mapping[str, Expr], schema: FieldTypes) -> None:
+        """Prepare expressions for evaluation on a frame, separating plain fields and constants from the rest."""
         self._names = list(exprs)
         self._fields: dict[str, str] = {}
         self._constants: dict[str, str] = {}

@@ -48,6 +48,7 @@ class _Output:
     """A growing buffer for decompressed records."""
 
     def __init__(self, capacity: int) -> None:
+        """Create a buffer for decompressed records, reusing a released array if possible."""
         self.size = 0
         try:
             self._array = _unused.pop()

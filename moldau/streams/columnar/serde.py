@@ -67,6 +67,7 @@ class ValueSerde:
     """
 
     def __init__(self, value: ValueType, *, is_external: bool = False) -> None:
+        """Build the JSON codec for one value type. Set `is_external` for a user's topic."""
         self._plain = _PLAIN.get(value.type)
         if is_external and is_model(value.type):
             self._plain = value.type.model_validate_json

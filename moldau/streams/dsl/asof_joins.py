@@ -65,6 +65,7 @@ class AsofJoinNode(OperatorNode):
 
     @property
     def shape(self) -> str:
+        """A description of this join, which is stored with its state to detect incompatible edits."""
         fields = " and ".join(f"({', '.join(side.value.schema)})" for side in self.sides)
         kind = type_of(self.order[0], self.sides[0].value.schema).value
         timed = "" if self.grace_ms is None else " in event time"

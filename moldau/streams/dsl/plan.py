@@ -112,6 +112,7 @@ class ExecutionPlan:
     """The steps of a stream program, with the topics that they read, write and store their state in."""
 
     def __init__(self, app: str, roots: Sequence[Step]) -> None:
+        """Build a stream program's execution plan from `roots`, the steps that read its source topics."""
         self.app = app
         self.lifespans: Sequence[Lifespan] = ()
         self.sql_stages: set[str] = set()  # names of the stages that SQL queries added

@@ -34,6 +34,7 @@ class StoredAggregationNode(OperatorNode):
 
     @property
     def shape(self) -> str:
+        """A description of this aggregation, which is stored with its state to detect incompatible edits."""
         what = self.aggregation
         groups = what.group.shape
         by = ", ".join(map(repr, what.group.by.values())) or "key"

@@ -78,6 +78,7 @@ class RowVersionsNode(OperatorNode):
 
     @property
     def shape(self) -> str:
+        """A description of this step, which is stored with its state to detect incompatible edits."""
         what = self.stored.aggregation
         by = ", ".join(map(repr, what.group.by.values())) or "key"
         rows = f"a reduced {what.of.type.__name__} by ({by})" if what.reduces else self.stored.shape

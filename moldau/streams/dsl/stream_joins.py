@@ -175,6 +175,7 @@ class StreamJoinNode(OperatorNode):
 
     @property
     def shape(self) -> str:
+        """A description of this join, which is stored with its state to detect incompatible edits."""
         updating = "".join(f", side {index} updating" for index, side in enumerate(self.sides) if side.is_updating)
         bound = "with a time to live" if self.is_eager else self._bound_text()
         keys = keys_text(self.sides) + (" (int)" if self.has_int_key else "")

@@ -47,6 +47,7 @@ class Checkpoints:
     """
 
     def __init__(self, app: str, storage: ProgramStorage) -> None:
+        """Find the newest complete checkpoint from which a rebuild of a stream program's state can resume."""
         self.topic, self._storage = checkpoint_topic(app), storage
         self.latest: CheckpointEnd | None = None
         self._latest_id = b""

@@ -51,6 +51,7 @@ class ColumnEdit:
     """
 
     def __init__(self, stage: Stage, what: AggregationNode, old: StoredStage, new: StoredStage) -> None:
+        """Find the columns of an aggregation that an edit of the program has kept, renamed, added or removed."""
         self._stage, self._what, self._old, self._new = stage, what, old, new
         (self._before, old_rest), (self._now, rest) = _parsed(old.shape), _parsed(new.shape)
         self._is_comparable = old_rest == rest and bool(self._before) and list(self._now) == list(what.aggregates)

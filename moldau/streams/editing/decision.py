@@ -48,6 +48,7 @@ class Decision:
     def __init__(
         self, comparison: Comparison, storage: ProgramStorage, mode: OnEdit, resources: ReplayResources
     ) -> None:
+        """Decide whether an edited stream program keeps its state, rebuilds it, or must not start."""
         self.comparison = comparison
         self._storage, self._mode, self._resources = storage, mode, resources
         self.rebuild: Rebuild | None = None

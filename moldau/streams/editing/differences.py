@@ -78,6 +78,7 @@ class Comparison:
     """
 
     def __init__(self, prints: ProgramFingerprints, storage: ProgramStorage) -> None:
+        """Compare a stream program with the version that wrote its stored state."""
         self._storage = storage
         # Read the offsets before the manifest. Another process may be starting too, and it writes its topics and the
         # manifest before it commits offsets. In this order, we never see its offsets without its manifest.

@@ -44,6 +44,7 @@ class FieldEdits:
     """
 
     def __init__(self, comparison: ComparedProgram, fields: FieldUse, storage: ProgramStorage) -> None:
+        """Prepare to find out how edited fields affect a stream program's stored state."""
         self._comparison, self._fields, self._storage = comparison, fields, storage
         self._graph, self._stored, self._current = comparison.graph, comparison.stored, comparison.current
         self._ignore_unused_fields()

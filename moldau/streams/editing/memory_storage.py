@@ -72,6 +72,7 @@ class MemoryStorage:
                 yield Chunk((topic, partition), record_columns(self.log(topic)[partition][start:end], start), end)
 
     def read_output(self, topic: str) -> Iterator[tuple[Chunk, bool]]:
+        """Yield an output topic's records in chunks, each with whether the program (not the test) wrote it."""
         for place, held in whole_topic(self, topic).items():
             for is_sent, run in groupby(((place, offset) for offset in held), self.sent.__contains__):
                 offsets = [offset for _, offset in run]

@@ -29,6 +29,7 @@ class ProgramGraph:
     """
 
     def __init__(self, plan: ExecutionPlan) -> None:
+        """Index a stream program's steps, so that their connections can be followed in both directions."""
         self.plan = plan
         self.stages: dict[Step, Stage] = {stage.step: stage for stage in plan.stages if topics_of(stage)}
         self.inputs: dict[Step, list[Step]] = {step: [] for step in plan.steps}

@@ -51,6 +51,7 @@ class Rebuild:
     def __init__(
         self, comparison: Comparison, storage: ProgramStorage, severity: Severity, resources: ReplayResources
     ) -> None:
+        """Plan the rebuild of an edited program's state. Raise HistoryMissing if it cannot be rebuilt."""
         self._comparison, self._storage, self._severity, self._resources = comparison, storage, severity, resources
         self._checkpoints = Checkpoints(comparison.graph.plan.app, storage)
         self._is_beside = storage.is_running()

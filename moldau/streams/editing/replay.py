@@ -89,6 +89,7 @@ class Replay:
         store: ReplayStore,
         on_settled: Callable[[], None],
     ) -> None:
+        """Prepare to replay input records to rebuild a program's state, continuing from the state in `store`."""
         self._scope, self._storage, self._resources = scope, storage, resources
         self._store, self._position, self._on_settled = store, store.position, on_settled
         self._partitions = storage.partition_counts(scope.topics)
@@ -169,6 +170,7 @@ class Replay:
         return progress
 
     def _new_engine(self, since: Mapping[Step, int]) -> ReplayEngine:
+        """Create an engine that runs only the steps that are needed to rebuild the state."""
         engine = self._resources.engine(self._scope, self._partitions, self._write)
         engine.restrict(self._scope.running, since)
         return engine

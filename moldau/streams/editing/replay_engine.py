@@ -160,6 +160,7 @@ class ReplayEngine(StreamEngine):
         self._open_sent(topic, partition, logs)
 
         def emit(batch: ColumnBatch | None) -> None:
+            """Pass a batch of a table's stored rows to the downstream steps. None reports that the table is idle."""
             if batch is not None:
                 keys, unknown = batch.frame[KEY], np.full(len(batch), -1)
                 record = OriginalRecord(table.what.name, partition, None, None, None, None)
@@ -172,6 +173,7 @@ class ReplayEngine(StreamEngine):
         return emit
 
     def _source(self, topic: str, partition: int, times: str, logs: Logs) -> SourceTask:
+        """Create the task that replays a source partition. At first, the task feeds only tables."""
         task = super()._source(topic, partition, times, logs)
         readers = self._readers[topic, partition] = list(task.streams)
         for reader in readers:
@@ -186,6 +188,7 @@ class ReplayEngine(StreamEngine):
         ]
 
     def _flow(self, root: Step, topic: str, partition: int, time: int, logs: Logs) -> Subtopology:
+        """Create the steps that follow `root`, restricted to the work that a rebuild of the state needs."""
         flow = super()._flow(root, topic, partition, time, logs)
         flow.runner.replay = self._admitted
         return flow

@@ -45,6 +45,7 @@ class ReplayResults:
     """
 
     def __init__(self, scope: RebuildScope, store: ReplayStore) -> None:
+        """Prepare to collect the changelog records and output records that a rebuild of the state produces."""
         graph, plan = scope.graph, scope.graph.plan
         self._store, self._position = store, store.position
         self._changelogs = {state_topic(graph.stages[step]) for step in scope.running.intersection(graph.stages)}

@@ -64,6 +64,7 @@ class ReplayStore(KeyedStore):
     """Stores a replay's data. It has its own memory budget, because it outlives the engines that fill it."""
 
     def __init__(self, memory: MemoryBudget) -> None:
+        """Create the store that holds a rebuild's intermediate data and its position in the input."""
         super().__init__(memory, logged=False)
         self._memory = memory
         self.position = ReplayPosition()

@@ -47,6 +47,7 @@ class RebuildScope:
         is_settled: bool,
         has_versions: bool = True,
     ) -> None:
+        """Find all steps that must run again to rebuild the `changed` steps and the topics in `outputs`."""
         self.graph = graph
         self.is_settled = is_settled
         self.has_versions = has_versions

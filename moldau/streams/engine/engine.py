@@ -415,6 +415,7 @@ class StreamEngine:
         table: TablePartition
 
         def results(frame: pl.DataFrame, headers: bytes | None) -> None:
+            """Run the steps after an aggregation on a frame of its results."""
             if headers is not None:
                 frame = frame.with_columns(pl.lit(headers).alias(HEADERS))
             batch = result_batch(frame, plan.step, table.now_ms)

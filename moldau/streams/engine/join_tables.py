@@ -52,6 +52,7 @@ class RowTimes:
         return timestamps if self._read is None else list(map(self._time, values, timestamps))
 
     def _time(self, value: bytes | None, timestamp: int) -> int:
+        """Return the event time in a table record's value, or else the record's own timestamp."""
         assert self._read is not None
         try:
             (time,) = (None,) if value is None else self._read(self._decode([value]))
@@ -220,6 +221,7 @@ class TableCopier:
         self._marked = 0
 
     def feed(self, records: RecordColumns) -> None:
+        """Copy a table's records to the internal topic that is partitioned like the joined stream."""
         records = self._source_rows.read(records, self._source[1])
         times = self._times.of(records.values, records.timestamps.tolist())
         targets = partitions_of(records.keys.fill_null(b""), self._targets).tolist()
@@ -249,6 +251,7 @@ class JoinTables:
     """Holds all tables that the joins of one process use. `partitions` has each topic's partition count."""
 
     def __init__(self, plan: ExecutionPlan, partitions: Mapping[str, int], context: TableContext) -> None:
+        """Index a program's stream-table joins by topic, and create the global tables that they look up."""
         self.context = context
         self._partitions = partitions
         self.joins: dict[str, list[JoinPlan]] = {}  # the non-global joins, by the topic of their table

@@ -87,6 +87,7 @@ class OperatorTask:
         log: Changelog,
         memory: MemoryBudget | None = None,
     ) -> None:
+        """Create the task that runs one partition of a stateful operator, and restore its state."""
         self.partition = partition
         self.owns_total = False
         self.clock = clock
@@ -269,6 +270,7 @@ class OperatorTask:
         batch = ColumnBatch(results, value, (lambda: value.from_columns(frame)) if values is None else values)
 
         def original(at: int) -> OriginalRecord:
+            """Return the result at index `at` as a record for error reports."""
             place = {} if places is None else places.row(at, named=True)
             row = {KEY: results[KEY][at], TIME: results[TIME][at], **place}
             row[HEADERS] = results[HEADERS][at] if HEADERS in results.columns else None

@@ -43,6 +43,7 @@ class RecentDrops:
         self._drops: dict[str, dict[_Drop, tuple[int, str]]] = {}
 
     def add(self, reason: str, drop: _Drop, now_ms: int, message: str = "") -> None:
+        """Remember a dropped record. Only the last few records are kept for each reason."""
         drops = self._drops.setdefault(reason, {})
         drops[drop] = now_ms, message[:MESSAGE_MAX]
         if len(drops) > RECENT_MAX:

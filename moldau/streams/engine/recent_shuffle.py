@@ -26,6 +26,7 @@ class RecentShuffleWriter(ShuffleWriter):
         rejections: DroppedRecords,
         locate: Callable[[Places], list[pl.Series]],  # noqa: ARG002
     ) -> None:
+        """Buffer results for the operator that keeps recent results for queries, omitting unneeded columns."""
         for frame in rejections.attempt(batch, self._rows):
             names = [name for name in (*batch.value.schema, TIME, CHANGE, GROUP_KEY) if name in frame.columns]
             self.add_rows(select_columns(frame, names))

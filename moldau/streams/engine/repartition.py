@@ -120,6 +120,7 @@ class AggregateRepartitioner:
             self._new.append(parts)
 
     def commit(self, progress: TimeProgress, now_ms: int) -> None:
+        """Send the buffered partial aggregates and the event-time progress to the repartition topic."""
         if self._new:
             self._send(self._merged())
             self._new = []

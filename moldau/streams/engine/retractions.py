@@ -70,6 +70,7 @@ class SentResults:
     """
 
     def __init__(self, plan: SentPlan, place: tuple[str, int], write: RecordWriter, memory: MemoryBudget) -> None:
+        """Create a store for the rows that a task sends to a later step, so that they can be retracted."""
         self.plan, self.place, self._write = plan, place, write
         self.store = KeyedStore(memory)
         self.results = RowResults(self.store, plan.path[0])

@@ -149,6 +149,7 @@ class Subtopology:
         self.runner.run(self.root, batch, rejections)
 
     def commit(self, progress: TimeProgress, now_ms: int) -> None:
+        """Flush these steps' pending output for a commit, and pass the event-time progress downstream."""
         self.frontier = self.frontier.advanced(self.root, progress, self._newest)
         for sent in self.runner.sent.values():
             sent.commit(progress.shown)
@@ -410,6 +411,7 @@ class SourceTask:
         self.progress: list[tuple[Step, TimeProgress]] = []  # each stream's progress at the last commit
 
     def feed(self, records: RecordColumns) -> None:
+        """Pass a source partition's records to its streams and tables. Only streams skip to the start offset."""
         for copy in self.copies:
             copy.feed(records)
         skipped = int(np.searchsorted(records.offsets, start)) if (start := self._start_offset()) else 0
@@ -433,6 +435,7 @@ class SourceTask:
                 shuffle.reached(offset)
 
     def commit(self, now_ms: int) -> None:
+        """Commit each stream of this source partition with its current event-time progress."""
         self.progress = [(stream.flow.root, stream.time.progress()) for stream in self.streams]
         for stream, (_, progress) in zip(self.streams, self.progress, strict=True):
             stream.flow.commit(progress, now_ms)
@@ -449,6 +452,7 @@ class MergeTask:
         self._format = RepartitionFormat(table.aggregator)
 
     def feed(self, records: RecordColumns) -> None:
+        """Merge partial aggregates from a repartition topic into this partition of their table."""
         try:
             parts = self._format.decode(_without_time_records(records, self._table.times).values)  # type: ignore[arg-type]
             self._table.aggregator.check(parts)
@@ -519,6 +523,7 @@ class JoinTask:
             self._flow.run(matched, rejections, partitions, offsets)
 
     def commit(self, now_ms: int) -> None:
+        """Pass the event-time progress to the join and the steps after it, and commit their work."""
         shown, closing, idle, ended = self._times.progress()
         self._shown = max(self._shown, shown)
         progress = TimeProgress(self._shown, max(self._shown, closing), idle, ended)

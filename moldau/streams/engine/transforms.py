@@ -123,6 +123,7 @@ class Evaluator:
         source = batch.having(inputs)
 
         def rows() -> list[Any]:
+            """Build the values that a `select` returns, from its computed fields and the fields that it passes on."""
             exact = [*compiled, *(name for name, field in known.items() if source.value.schema[field].is_exact)]
             fields: dict[str, Sequence[Any]] = {
                 name: value.schema[name].from_cells(frame[name].to_list()) for name in exact

@@ -78,6 +78,7 @@ class AsyncOperator(QueryableOperator):
         self._skips_old_values = reads_table and not may_remove_rows and not any(map(needs_old_values, step.next))
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:  # noqa: ARG002
+        """Queue records for the user's async function."""
         if CHANGE in frame.columns and self._skips_old_values:
             frame = frame.filter(pl.col(CHANGE) != ChangeKind.UPDATE_BEFORE)
         if frame.height:

@@ -36,6 +36,7 @@ class CapturedTable(StoredTable):
     """Applies database change events to a stored table, and emits the resulting row changes."""
 
     def __init__(self, node: CapturedRowsNode, context: OperatorContext) -> None:
+        """Set up the operator that applies database change events to a stored table."""
         super().__init__(context, ROW_PREFIX)
         self._name = node.name
         self._wait_ms = node.snapshot_wait_ms

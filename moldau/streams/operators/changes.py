@@ -80,6 +80,7 @@ class RowChanges:
             self.flush()
 
     def flush(self) -> None:
+        """Emit the buffered changes of a table's rows as one batch."""
         records, values, self._records, self._values = self._records, self._values, [], []
         if records:
             frame = pl.DataFrame(dict(zip(_SCHEMA, zip(*records, strict=True), strict=True)), _SCHEMA)

@@ -46,6 +46,7 @@ class ExactLookup(TableLookupOperator):
     _ticks_per_ms = MICROS_PER_MS
 
     def __init__(self, node: ExactLookupNode, context: OperatorContext) -> None:
+        """Set up a join of each stream record with the table row that was valid at the record's `as_of` time."""
         super().__init__(node, context)
         self._store = context.store
         self._grace_ms = node.grace_ms
@@ -59,6 +60,7 @@ class ExactLookup(TableLookupOperator):
         self._reached = TimeProgress()
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
+        """Join the pending records with the table, expire old state, and return the output's time progress."""
         if self._grace_ms and (ends := self._context.source_ends):
             self._reported.append((dict(ends), progress.inputs[LEFT]))
             offsets = self._context.input_offsets.of_input(RIGHT)

@@ -80,6 +80,7 @@ class FinalResults:
         self._store.put(_NEXT_NUMBER, time_key(self._next_number))
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
+        """Emit the buffered results of closed windows, and return the time progress of the output."""
         self._context.in_pieces(partial(self._release, progress))
         self._store.expire(now_ms)
         waiting = next(self._closed(progress), None)

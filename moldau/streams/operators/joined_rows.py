@@ -61,6 +61,7 @@ class JoinedRows:
         self._new.append(frame)
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:  # noqa: ARG002
+        """Emit new join results and retractions, forget old results, and return the output's time progress."""
         new, self._new = self._new, []
         for frame in new:
             self._pass_on(frame)

@@ -88,12 +88,14 @@ class KeyedRows(_ClaimedKeys):
     """
 
     def __init__(self, node: KeyedRowsNode, context: OperatorContext) -> None:
+        """Set up the operator that builds a table from rows that were given new keys."""
         super().__init__(context)
         self._node = node
         self._results = RowChanges(context, ChangeKind.RETRACT if node.is_windowed else ChangeKind.DELETE)
         self._warnings = LogLimiter(logger)
 
     def add(self, _sender: Sender, frame: pl.DataFrame) -> None:
+        """Buffer row changes by key. In a windowed table, the row's timestamp is part of the key."""
         keys = frame[GROUP_KEY].to_list()
         if self._node.is_windowed:
             keys = [key + time_key(time) for key, time in zip(keys, frame[TIME], strict=True)]
@@ -144,12 +146,14 @@ class OutputKeys(_ClaimedKeys):
     """
 
     def __init__(self, node: OutputKeysNode, context: OperatorContext) -> None:
+        """Set up the operator that keeps an output topic correct when several rows can have the same key."""
         super().__init__(context)
         self._is_routed = node.is_routed
         self._results = RowChanges(context)
         self._inserts: list[pl.DataFrame] = []
 
     def add(self, _sender: Sender, frame: pl.DataFrame) -> None:
+        """Buffer the new values for the output topic, and track which rows have each output key."""
         self._inserts.append(frame.filter(pl.col(CHANGE) > 0) if CHANGE in frame else frame)
         frame = frame.drop_nulls(GROUP_KEY)
         keys = frame[GROUP_KEY].to_list()

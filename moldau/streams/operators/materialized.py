@@ -42,12 +42,14 @@ class MaterializedRows(StoredTable):
     """Applies results and retractions to a stored table, and emits the changes of its rows."""
 
     def __init__(self, node: MaterializedNode, context: OperatorContext) -> None:
+        """Set up the operator that applies results and their retractions to a stored table."""
         super().__init__(context, _ROW)
         self._is_keyed = node.is_keyed
         self._results = RowChanges(context)
         self._changes: dict[bytes, list[_Change]] = {}
 
     def add(self, _sender: Sender, frame: pl.DataFrame) -> None:
+        """Buffer inserts and retractions by key, to apply them to the table at the next commit."""
         is_insert = pl.col(CHANGE) > 0 if CHANGE in frame.columns else pl.lit(value=True)
         for row in frame.select(GROUP_KEY, VALUE, is_insert, TIME).iter_rows():
             self._changes.setdefault(row[0], []).append(row[1:])

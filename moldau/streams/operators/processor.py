@@ -66,6 +66,7 @@ class ProcessOperator:
         self._buffer.add(sender, frame)
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
+        """Run the user's processor on pending records and due timers, and return the output's time progress."""
         self._ctx.now = now_ms
         is_done = self._context.in_pieces(partial(self._work, progress))
         self._save()

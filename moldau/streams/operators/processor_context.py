@@ -50,6 +50,7 @@ class CallContext:
     _copy: Callable[[Any], Any] = field(init=False)
 
     def __post_init__(self, value: ValueType) -> None:
+        """Prepare to decode keys for a user's processor, and to copy the values that it emits."""
         self._decode_key = key_decoder(self._node.kinds)
         self._serde = ValueSerde(value)
         # Values of this type need only a shallow copy when they are emitted.

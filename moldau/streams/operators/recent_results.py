@@ -39,6 +39,7 @@ class RecentResults(QueryableOperator):
         self._frames.append(frame)
 
     def advance(self, progress: InputProgress, _now_ms: int) -> TimeProgress:
+        """Store the buffered results for queries, and return the input's time progress unchanged."""
         frames, self._frames = self._frames, []
         if frames:
             self._keep(concat_rows(frames))
@@ -63,6 +64,7 @@ class RecentResults(QueryableOperator):
     # For queries.
 
     def windows(self) -> list[int]:
+        """Return the start times of the windows whose results can be queried."""
         if (size_ms := self._node.window_ms) is None:
             return []
         entries = CommittedStore(self._store.view).range(_TIME, prefix_end(_TIME))

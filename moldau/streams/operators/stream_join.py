@@ -82,6 +82,7 @@ class StreamJoinOperator:
     """Joins the records of two streams that have equal keys and are close in time."""
 
     def __init__(self, node: StreamJoinNode, context: OperatorContext) -> None:
+        """Set up the state of a join of two streams, which pairs records with equal keys and nearby times."""
         self._node = node
         self._bound = node.bound
         self._context = context
@@ -106,6 +107,7 @@ class StreamJoinOperator:
         self._results: list[pl.DataFrame] = []
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
+        """Buffer records for one side of the join, numbered in their order of arrival."""
         first = self._state.sequence
         self._state.sequence += frame.height
         self._new[sender.input].append(frame.hstack([pl.Series(SEQUENCE, np.arange(first, self._state.sequence))]))

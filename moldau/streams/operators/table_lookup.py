@@ -75,6 +75,7 @@ class TableLookupOperator:
         self._awaited = deque([(self._unsorted, dict(self._context.source_ends))] if self._unsorted else [])
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
+        """Buffer table updates, or hold stream records until the joined table has caught up."""
         if sender.input == _STREAM:
             self._waiting.append(frame)
             self._awaited.append((frame.height, dict(self._context.source_ends)))

@@ -84,6 +84,7 @@ class _KeyedTable(StoredTable):
     """The base class of tables with one store entry per key. `_row` returns None if an entry has no row."""
 
     def __init__(self, context: OperatorContext) -> None:
+        """Set up a table operator that stores one entry per key and emits the changes of its rows."""
         super().__init__(context)
         self._store = context.store
         self._results = RowChanges(context)
@@ -96,17 +97,20 @@ class LatestRows(_KeyedTable):
     """Keeps the latest value of each key. A change has the timestamp and headers of the record that caused it."""
 
     def __init__(self, node: LatestRowsNode, context: OperatorContext) -> None:
+        """Set up the operator that keeps the latest value of each key."""
         super().__init__(context)
         self._values = _StoredValues(node.name, node.row)
         self._new: dict[bytes, tuple[bytes | None, int, bytes | None]] = {}
 
     def add(self, _sender: Sender, frame: pl.DataFrame) -> None:
+        """Buffer the latest value, timestamp and headers of each key until the next commit."""
         frame = with_metadata(frame, VALUE, self._results.metadata.parts)
         headers = frame[HEADERS].to_list() if HEADERS in frame.columns else [None] * frame.height
         records = zip(frame[VALUE].to_list(), frame[TIME].to_list(), headers, strict=True)
         self._new.update(zip(frame[GROUP_KEY].to_list(), records, strict=True))
 
     def advance(self, _progress: InputProgress, _now_ms: int) -> TimeProgress:
+        """Store the latest buffered value of each key, and emit the rows that changed."""
         new, self._new = self._new, {}
         changed = [(key, old) for key, old in zip(new, self._store.get_many(new), strict=True) if old != new[key][0]]
         olds = self._values.decode([old for _, old in changed])
@@ -129,6 +133,7 @@ class _Join(_KeyedTable):
     """The base class of table joins. It turns pairs of stored values into results and emits their changes."""
 
     def __init__(self, node: TableJoinNode, context: OperatorContext) -> None:
+        """Set up a join of two tables, with a decoder for each side's stored rows."""
         super().__init__(context)
         self._node = node
         self._sides = [_StoredValues(node.name, side) for side in node.sides]
@@ -184,6 +189,7 @@ class TableJoin(_Join):
         self._new[sender.input].update(_latest(frame))
 
     def advance(self, _progress: InputProgress, now_ms: int) -> TimeProgress:
+        """Apply the buffered changes of both tables, and emit the joined rows that changed."""
         (lefts, rights), self._new = self._new, ({}, {})
         keys, changes = list(lefts | rights), []
         for key, stored in zip(keys, self._store.get_many(keys), strict=True):
@@ -212,6 +218,7 @@ class MatchFinder:
         self._rights: dict[bytes, bytes | None] = {}
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
+        """Buffer the input of a foreign key join: changed right rows, or the left rows' references to them."""
         if sender.input:
             self._rights.update(_latest(frame))
             return
@@ -250,6 +257,7 @@ class ForeignKeyJoin(_Join):
     """
 
     def __init__(self, node: ForeignKeyJoinNode, context: OperatorContext) -> None:
+        """Set up the operator that combines each left row with the right row that its foreign key refers to."""
         super().__init__(node, context)
         self._on = [to_polars(expr, node.sides[0].schema).alias(str(at)) for at, expr in enumerate(node.on)]
         self._fields = list(dict.fromkeys(name for expr in node.on for name in fields_of(expr)))
@@ -257,6 +265,7 @@ class ForeignKeyJoin(_Join):
         self._matches: dict[bytes, list[tuple[Match, bool]]] = defaultdict(list)
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
+        """Buffer the input of a foreign key join: changed left rows, or the right rows that they refer to."""
         keys, inserts = frame[GROUP_KEY].to_list(), _is_insert(frame)
         if sender.input:
             for key, match, is_insert in zip(keys, self._context.values(1, frame), inserts, strict=True):

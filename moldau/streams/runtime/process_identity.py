@@ -39,6 +39,7 @@ class ProcessIdentity:
     """This process's transactional id and member id, held until `close`."""
 
     def __init__(self, app: str, directory: str) -> None:
+        """Claim a transactional id from a file in `directory`, so that a restarted process can reuse the id."""
         self._app = app
         self._path = self._inode_line = ""
         self._handle: int | None = None

@@ -72,6 +72,7 @@ class _WorkerProcess(ChildProcess):
     """One child. `latest` is its last report."""
 
     def __init__(self, command: Sequence[str], spec: ChildSpec) -> None:
+        """Start a worker process of a stream program, with a socket for its reports."""
         self.latest = ChildReport(ProgramReport())
         self._spec = spec
         self._socket, theirs = socket.socketpair()
@@ -99,6 +100,7 @@ class _WorkerSupervisor(ProcessSupervisor):
     def __init__(
         self, spawn: Callable[[], _WorkerProcess], stopping: ShutdownFlag, failures: list[PipelineError]
     ) -> None:
+        """Set up the supervision of one worker process, which is restarted if it is killed."""
         super().__init__(RestartBackoff(_RESTART_WAIT_S, _RESTART_WAIT_S, _STABLE_S))
         self.ended: list[ProgramReport] = []  # the counters of killed children, which still count in the totals
         self._spawn = spawn
@@ -223,6 +225,7 @@ class ParentLink:
     """A child process's connection to its parent. The constructor raises EOFError if the parent is gone."""
 
     def __init__(self, descriptor: int) -> None:
+        """Connect a worker process to its parent through an inherited socket, and receive its settings."""
         os.set_inheritable(descriptor, False)
         self._channel = Channel(descriptor)
         self._lock = threading.Lock()

@@ -36,6 +36,7 @@ class RegistryGate:
     def __init__(
         self, plan: ExecutionPlan, connection: Connection, stopping: ShutdownFlag, wait_s: float = math.inf
     ) -> None:
+        """Set up a stream program's access to the schema registry. Outages are tolerated for up to `wait_s`."""
         self._stopping = stopping
         self._wait_s = wait_s
         self._since_s: float | None = None

@@ -37,6 +37,7 @@ class FirstStart:
     """
 
     def __init__(self, plan: ExecutionPlan, connection: Connection, position: str) -> None:
+        """Prepare to commit a new program's start offsets. `position` is the value of `auto.offset.reset`."""
         now_ms = time.time_ns() // 1_000_000
         self._plan = plan
         self._connection = connection

@@ -83,6 +83,7 @@ class TableBarrier:
         return passed
 
     def forget(self, places: Iterable[Partition]) -> None:
+        """Discard the records that wait for joined tables in these partitions, and the related end offsets."""
         for place in places:
             self._held.pop(place, None)
             self._ends.pop(place, None)

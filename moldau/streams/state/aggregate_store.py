@@ -137,6 +137,7 @@ class AggregateStore(AggregateView):
     """
 
     def __init__(self, aggregator: Aggregator, budget: MemoryBudget | None = None) -> None:
+        """Create an empty store of partial aggregates. Other threads read its committed state through `view`."""
         super().__init__(aggregator, pl.DataFrame(schema=aggregator.schema), {})
         self.view = AggregateView(aggregator, self._empty, {})
         self.memory_bytes = 0
@@ -233,6 +234,7 @@ class AggregateStore(AggregateView):
         self._publish()
 
     def committed(self) -> None:
+        """Make the changes of the transaction that has just committed visible to queries."""
         if self._is_changed:
             self._publish()
             self.prepare_queries()

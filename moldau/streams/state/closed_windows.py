@@ -50,11 +50,13 @@ class ClosedWindows:
         expired: list[tuple[int, int]],
         cursor: ClosingCursor | None,
     ) -> None:
+        """Restore the record of which windows are final, can still be corrected, or have expired."""
         self.final_before, self.expired, self.cursor = final_before, expired, cursor
         for window in sorted(revisable, key=lambda window: (revisable[window].closed_ms, window)):
             self.put(window, revisable[window])
 
     def put(self, window: int, closing: ClosedWindow) -> None:
+        """Remember a closed window that can still be corrected, and update the total size of such windows."""
         known = self.revisable.get(window)
         self._size += closing.size - (known.size if known else 0)
         self.revisable[window] = closing

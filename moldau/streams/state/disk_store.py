@@ -57,6 +57,7 @@ class DiskStore:
     """
 
     def __init__(self, path: str, failed: Callable[[Exception], Exception], copied: str = "") -> None:
+        """Open a temporary RocksDB database for state. `copied` may name a directory with its initial contents."""
         self._module, self._options = _rocksdb()
         self._path = path
         self._failed = failed

@@ -74,6 +74,7 @@ class ExactTypes:
     """
 
     def __init__(self, owner: str, declared: Iterable[Any], *, is_for_migration: bool = False) -> None:
+        """Collect the classes in the `declared` types, so that decoded state can get its exact types back."""
         self._is_for_migration = is_for_migration
         self._owner = owner
         self._classes = dict(_BUILT_IN)

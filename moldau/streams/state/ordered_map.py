@@ -43,6 +43,7 @@ class OrderedMap:
     """
 
     def __init__(self, budget: MemoryBudget | None = None, *, logged: bool = True) -> None:
+        """Create an empty ordered map of bytes, which spills to disk when the memory budget is used up."""
         self.memory_bytes = 0
         self.lock = RLock()  # held during a query, and while the state that queries see is changed
         self._budget = budget
@@ -158,6 +159,7 @@ class OrderedMap:
         return changes
 
     def committed(self) -> None:
+        """Make the changes of the transaction that has just committed visible to queries."""
         if self._before and not self._is_logged:
             self.take_changes()
         if self._taken:

@@ -87,6 +87,7 @@ class ProcessorStates:
         value_types: Sequence[Any] = (),
         migrate: Migrations | None = None,
     ) -> None:
+        """Prepare to load, migrate and save the per-key state of a user's processor. `kind` is the state's type."""
         self._store = store
         self._name = name
         self._kind = kind

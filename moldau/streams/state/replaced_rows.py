@@ -213,6 +213,7 @@ class RowHistory:
         return value if first_time <= self.pruned_until else None
 
     def _put_latest(self, key: bytes, at: bytes, data: bytes) -> None:
+        """Store the latest version of a key's row. `at` is the version's encoded time."""
         self._store.put(self._latest + key, at + data)
         if data == _DELETED:
             self._list(key, at, at)
@@ -222,6 +223,7 @@ class RowHistory:
         self._list(key, at, replaced)
 
     def _forget_earlier(self, key: bytes, at: bytes) -> None:
+        """Delete the earlier version of a key's row that has the encoded time `at`."""
         place = self._earlier + key_prefix(key) + at
         if (version := self._store.get(place)) is not None:
             self._store.delete(place)

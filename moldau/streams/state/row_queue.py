@@ -86,6 +86,7 @@ class RowQueue:
         return TimeProgress(min(progress.shown, self.earliest), min(progress.closing, self.earliest))
 
     def append(self, frame: pl.DataFrame) -> None:
+        """Append rows to the queue, and note the lowest stream time of any rows that are out of order."""
         times = frame[STREAM_TIME].to_numpy()
         if not len(self):
             self._at = QueuePosition(int(times[0]), int(times[0]))

@@ -180,6 +180,7 @@ class SortedRows:
         return info.closed_ms
 
     def drop(self, number: int) -> None:
+        """Delete a chunk of rows from the cache and the store."""
         del self.chunks[number]
         self._unwritten.pop(number, None)
         self._cache.discard(self._rows + time_key(number))

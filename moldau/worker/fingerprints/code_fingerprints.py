@@ -62,6 +62,7 @@ def function_fingerprint(f: object, takes: Iterable[object] = ()) -> str:
     """
 
     def describe(description: _Description) -> str:
+        """Return the text that is hashed for the fingerprint of the user's function or accumulator."""
         description.adopt(f)
         description.step_function = f
         if not callable(f):
@@ -372,6 +373,7 @@ class _Description:
         return f"object({','.join(parts)})"
 
     def _instance_members(self, used: UsedValue) -> list[tuple[str, UsedValue]]:
+        """Return an object's attributes for its fingerprint, without special names and cached properties."""
         value, cls = used.value, used.value.__class__
         owner = used.with_classes(self._user_classes(cls))
         names = attribute_names(value) | {field.name for field in declared_fields(cls) or ()}

@@ -159,6 +159,7 @@ class _Writer:
         self._locals: dict[Variable, int] = {}
 
     def text(self, root: FunctionNode) -> str:
+        """Return a function's parameters and body as canonical text, for its fingerprint."""
         self._describer.functions.add(root)
         args = root.args
         body = [ast.Return(root.body)] if isinstance(root, ast.Lambda) else root.body

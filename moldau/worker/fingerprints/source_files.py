@@ -66,6 +66,7 @@ class SourceFile:
     """A parsed module, with an index of its scopes, assignments and changes to variables."""
 
     def __init__(self, text: str) -> None:
+        """Parse a module's source, and index its scopes, assignments and changes to variables."""
         with parsing():  # hide the syntax warnings, which the import has already shown
             self.tree = ast.parse(text)
             self._compiled = set(_nested_code(compile(text, "", "exec", dont_inherit=True)))
@@ -262,11 +263,13 @@ class SourceFile:
                     self._assign(Variable(function, (name,)), argument)
 
     def _functions_named(self, name: str | None) -> list[FunctionNode]:
+        """Return the definitions that a call of `name` may run. For a class, return its `__init__`."""
         if name in self._classes:
             return [node for node in self._functions["__init__"] if self._scope[node] is self._classes[name]]
         return self._functions[name]
 
     def _assign_target(self, target: ast.expr, value: ast.expr) -> None:
+        """Record an assignment in the analyzed source code, unpacking tuple targets."""
         if isinstance(target, ast.Tuple):
             values = value.elts if isinstance(value, ast.Tuple) else [value] * len(target.elts)
             for pair in zip(target.elts, values, strict=False):
@@ -275,6 +278,7 @@ class SourceFile:
             self._assign(variable, value)
 
     def _assign(self, variable: Variable, value: ast.AST) -> None:
+        """Record an expression that is assigned to a variable. Dict entries and keyword arguments become members."""
         self._assigned[variable].append(value)
         if isinstance(value, ast.Dict):
             for key, entry in zip(value.keys, value.values, strict=True):

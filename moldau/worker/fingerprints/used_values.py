@@ -95,6 +95,7 @@ def _with_imports(holder: Holder, namespace: dict[str, Any], value: object, seen
 
 
 def _global_holders(module: ModuleType, name: str, seen: set[Holder]) -> tuple[Holder, ...]:
+    """Return the source variables that hold a module's global value, following imports to their origin."""
     if (file := file_of(vars(module))) is None:
         return ()
     return _with_imports(

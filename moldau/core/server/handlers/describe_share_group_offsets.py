@@ -62,6 +62,7 @@ def _in_flight(ctx: RequestContext, asked: messages.DescribeShareGroupOffsetsReq
     active = sessions.groups.get(asked.group_id)
 
     def describe(topic: str, index: int) -> Part:
+        """Describe the share group's in-flight records and delivery counters for one partition."""
         partition = ctx.replicas.get(topic, index)
         if partition is None:
             return Part(index, UNSET)
@@ -89,6 +90,7 @@ def _group(ctx: RequestContext, asked: messages.DescribeShareGroupOffsetsRequest
     group_id = asked.group_id
 
     def describe_all(group: ShareGroup | Refusal) -> None:
+        """Describe the share group's offsets for all its partitions, including newly added partitions."""
         if not isinstance(group, Refusal):
             added = topic_state.added(group, ctx.image)
             partitions = {topic_id: group.initialized.get(topic_id, frozenset()) for topic_id, _ in added}
@@ -134,6 +136,8 @@ def _describe(
             topic.partitions.append(part)
 
     def summarized(states: list[summary.PartitionResult]) -> None:
+        """Fetch the end offsets of remote partitions, then report the share group's start offsets and lag."""
+
         def respond(ends: dict[MetricsPartition, int]) -> None:
             for (place, part), state in zip(existing.items(), states, strict=True):
                 local = ctx.replicas.get(place.topic, place.partition)

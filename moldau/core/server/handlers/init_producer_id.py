@@ -41,6 +41,7 @@ def init_producer_id(
         )
 
     def given(producer_id: int | Refusal) -> InitProducerIdResponse:
+        """Build the InitProducerId response from the result of allocating a producer id."""
         if isinstance(producer_id, Refusal):
             # Report every failure to allocate an id with an error that clients retry.
             return _refused(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)

@@ -62,6 +62,7 @@ class DelayedListOffsets(DelayedResponse):
     __slots__ = ("asked_ms", "not_available")
 
     def __init__(self, response: ListOffsetsResponse, now_ms: int, wait_ms: int, version: int) -> None:
+        """Create a ListOffsets response that waits up to `wait_ms` for the end offsets to be committed."""
         super().__init__(response, now_ms + wait_ms)
         self.asked_ms = now_ms
         known = version >= NOT_AVAILABLE_SINCE

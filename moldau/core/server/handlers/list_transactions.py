@@ -34,6 +34,7 @@ def list_transactions(
     now_ms = ctx.clock.wall_ms()
 
     def wanted(known: TransactionMetadata) -> bool:
+        """Return whether a transaction matches the request's filters on state, producer id and duration."""
         if request.state_filters and known.state not in states:
             return False
         if producer_ids and known.producer_id not in producer_ids:

@@ -48,6 +48,7 @@ def offset_fetch(
 def _fetch_one(
     ctx: RequestContext, request: OffsetFetchRequest, version: int
 ) -> OffsetFetchResponse | Pending[OffsetFetchResponse]:
+    """Handle an OffsetFetch request before version 8, which names only one group."""
     wanted = None
     if request.topics is not None:
         wanted = [_requested_partitions(ctx, topic.name, topic.partition_indexes) for topic in request.topics]

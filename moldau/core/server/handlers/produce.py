@@ -390,6 +390,7 @@ def _validate(
     assert gate is not None
 
     def through(outcome: bytes | Refusal) -> None:
+        """Append or reject a produced batch once its validation has finished."""
         if isinstance(outcome, Refusal):
             _refuse_batch(partition, _error_for_version(pending, partition, outcome), answer, None)
         else:

@@ -113,6 +113,7 @@ class ShareFetch(Pending[ShareFetchResponse]):
     __slots__ = ("_ctx", "_is_fetching", "_parts", "_request", "_session", "_timer", "_unconfirmed", "_watched")
 
     def __init__(self, ctx: RequestContext, session: ShareSession, request: ShareFetchRequest) -> None:
+        """Track a ShareFetch request until its acknowledgements are stored and its fetch has finished."""
         super().__init__(self._stop_waiting)
         self.weight += ENTRY_WEIGHT * len(session.partitions)
         self._ctx = ctx
@@ -125,6 +126,7 @@ class ShareFetch(Pending[ShareFetchResponse]):
         self._unconfirmed = 0
 
     def acknowledge(self) -> None:
+        """Apply the acknowledgements in the ShareFetch request, and collect each partition's result."""
         results = acknowledge(self._ctx, self._session, self._request)
         self._unconfirmed = len(results)
         for place, result in results.items():

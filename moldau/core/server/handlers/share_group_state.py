@@ -38,6 +38,7 @@ def share_group_state(operation: StateOperation, ctx: RequestContext, request: A
     ]
 
     def respond(results: list[Any]) -> Any:
+        """Build the share coordinator's response by grouping the partitions' results by topic."""
         rest = iter(results)
         return operation.response(
             [

@@ -86,6 +86,7 @@ def _commit(
     known = None if local is None else local.log.producers.transactions.get(caller.producer_id)
 
     def let_in(answer: ErrorCode | dict[TopicPartition, ErrorCode]) -> None:
+        """Commit the offsets if the coordinator has confirmed that their partition is in the open transaction."""
         error = answer if isinstance(answer, ErrorCode) else answer[partition]
         if error is ErrorCode.NONE and not transactions.is_open(name, caller, partition):
             error = ErrorCode.CONCURRENT_TRANSACTIONS  # the transaction has ended in the meantime

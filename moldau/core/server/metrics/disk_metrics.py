@@ -22,6 +22,7 @@ class DiskMetrics:
     """Collects the metrics of a broker's log directories and its log cleaner."""
 
     def __init__(self, directories: list[LogDirectory], cleaner: CleanerStats, clock: Clock) -> None:
+        """Prepare the metrics of the log directories and the log cleaner, and start timing disk syncs."""
         self._directories = directories
         self._cleaner = cleaner
         self._clock = clock

@@ -143,6 +143,7 @@ class LeaderOffsets:
         def responded(
             leader: int, place: MetricsPartition, offset: int, outcome: FetchResponse | RequestFailure
         ) -> None:
+            """Record the timestamp of the first batch in a leader's Fetch response, then start the next lookup."""
             nonlocal bytes_left
             if isinstance(outcome, RequestFailure):
                 silent.add(leader)

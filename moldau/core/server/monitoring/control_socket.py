@@ -88,6 +88,7 @@ class ControlSocket:
             os.unlink(self._path)
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Serve one client of the control socket, or reject the client if too many are connected."""
         task = asyncio.current_task()
         assert task is not None
         try:

@@ -163,6 +163,7 @@ class ResponseQueue:
             self._send(self._ready())
 
     def _send(self, ready: list[Any]) -> None:
+        """Write finished responses to the client, or release their data if the connection is closed."""
         if self.closed:
             release_slices(ready)
             return

@@ -130,6 +130,7 @@ class SaslSession(ClientSession):
             self.close()
 
     def _dispatch(self, view: memoryview, start: int, end: int) -> None:
+        """Handle one frame as a Kafka request, or as a bare SASL token after SaslHandshake v0."""
         authentication = self._authentication
         if authentication is not None and authentication.raw_tokens:
             self._raw_token(authentication, bytes(view[start:end]))

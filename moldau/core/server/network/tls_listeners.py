@@ -165,6 +165,7 @@ class TlsListeners:
         transport = TlsTransport(self._loop, accepted, listener.context, session, self._scratch, session.missing)
 
         def settled(problem: str) -> None:
+            """Record the result of a TLS handshake. On success, pass the client's identity to its session."""
             self.handshakes.ended(transport, session.peer_host, problem)
             if problem:
                 if listener.identifies and problem != CLIENT_DISCONNECTED:  # a port probe is not a failed login

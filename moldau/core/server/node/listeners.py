@@ -33,6 +33,7 @@ class Listeners:
     def __init__(
         self, env: NodeEnvironment, live: NodeConfig, handling: RequestHandling, cleaner: CleanerStats
     ) -> None:
+        """Prepare the node's client connections, TLS contexts and monitoring endpoints."""
         services = handling.services
         self._env = env
         self._directories = services.replicas.directories.opened

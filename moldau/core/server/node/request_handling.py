@@ -53,6 +53,7 @@ class RequestHandling:
         coordinators: Coordinators,
         stored: MetadataImage | None,
     ) -> None:
+        """Build the table of request handlers, and the services that the handlers use."""
         configs, config = env.configs, env.configs.broker
         groups, transactions = coordinators.groups, coordinators.transactions
         self._config = config

@@ -49,6 +49,7 @@ class NodeStorage:
         live: DynamicBrokerConfig,
         fail: Callable[[str], None],
     ) -> None:
+        """Set up the maintenance of the log directories, such as log cleaning and moves between directories."""
         self._env = env
         self._directories = directories
         self._controller = controller

@@ -315,6 +315,7 @@ class ClientQuotaManager:
         both, one_user, one_client = (user, client_id), (user, None), (any_user, client_id)
 
         def of_user(name: str | None) -> list[QuotaLevel]:
+            """Return a user's quota entities, most specific first. Each is paired with the key of its usage meter."""
             return [
                 (((USER, name), (CLIENT_ID, client_id)), both),
                 (((USER, name), (CLIENT_ID, None)), both),

@@ -42,6 +42,7 @@ def apply_quotas(
     mute(decided_ms)
 
     def with_throttle_time(value: Any) -> Any:
+        """Charge a response's fetched bytes to the client's quota, and set the response's throttle time."""
         if not endpoint.has_throttle_time(value):
             return value
         # A handler may have set a throttle time for the mutation quota. An already encoded response never has one.

@@ -135,6 +135,7 @@ class DeadLetterTopics:
         deadline_ms = self.clock.monotonic_ms() + TIMEOUT_MS
 
         def validated(outcome: bytes | Refusal) -> None:
+            """Append a validated batch of dead letters, and call `finish` when it is committed or has failed."""
             if isinstance(outcome, Refusal):
                 finish(outcome.code, outcome.message)
                 return

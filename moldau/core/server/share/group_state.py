@@ -51,6 +51,7 @@ class ShareGroupStates:
             return _begin_initializing(draft, image, topic_state.missing(draft, image))
 
         def end(draft: ShareGroup, image: MetadataImage, results: Results) -> None:
+            """Record in the share group the results of initializing its partitions' state."""
             if error := first_error(results):
                 log.warning("share group %r cannot be initialized: %s %s", group_id, error.code.name, error.message)
                 # A deleted group with the same name has left state with a higher epoch.
@@ -65,6 +66,7 @@ class ShareGroupStates:
         """Set start offsets of existing partitions in an empty or new group."""
 
         def begin(draft: ShareGroup, image: MetadataImage) -> Requests | Refusal:
+            """Return the requests that set an empty share group's start offsets."""
             if draft.members:
                 return NOT_EMPTY
             if offsets:
@@ -80,6 +82,7 @@ class ShareGroupStates:
         """Delete an empty group's state for the given topics. Topics without state get no results."""
 
         def begin(draft: ShareGroup, image: MetadataImage) -> Requests | Refusal:
+            """Return the requests that delete the share group's state for the given topics."""
             known = topic_state.known_topics(draft).intersection(topics)
             for listed in draft.topics.initialized_topics:  # a recreated topic is listed under its old id
                 if (topic := image.topics_by_name.get(listed.topic_name)) and topic.id in topics:
@@ -95,6 +98,7 @@ class ShareGroupStates:
         """Delete a group and its state. The group must be empty, unless `remove_members` is set."""
 
         def begin(draft: ShareGroup, image: MetadataImage) -> Requests | Refusal:
+            """Return the requests that delete all of the share group's state."""
             for member_id in list(draft.members) if remove_members else ():
                 draft.remove_member(member_id)
             return _begin_deleting(draft, image, topic_state.known_topics(draft))
@@ -135,6 +139,7 @@ class ShareGroupStates:
         results: Results = {}
 
         def plan(draft: ShareGroup, image: MetadataImage) -> Refusal | None:
+            """Record the intended change in the share group, and collect the requests for the share coordinators."""
             planned = begin(draft, image)
             if isinstance(planned, Refusal):
                 return planned
@@ -142,6 +147,7 @@ class ShareGroupStates:
             return None
 
         def send(group: ShareGroup | Refusal) -> None:
+            """Send each partition's planned request to its share coordinator."""
             if isinstance(group, Refusal):
                 finish(group)
                 return
@@ -156,6 +162,7 @@ class ShareGroupStates:
             self._notices.send(notice, group_id, [place for place in results if not results[place].code], store)
 
         def store() -> None:
+            """Store the share coordinators' results in the share group, then finish the change."""
             stored = self._groups.change_share_group(
                 group_id, lambda draft, image: end(draft, image, results), create=create
             )

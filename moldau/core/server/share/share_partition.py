@@ -94,6 +94,7 @@ class SharePartition:
     def __init__(
         self, key: SharePartitionKey, partition: Partition, settings: GroupSettings, env: ShareEnvironment
     ) -> None:
+        """Prepare to deliver one partition's records to one share group."""
         self.key = key
         self.partition = partition
         self.records = InFlightRecords(settings, UNSET)

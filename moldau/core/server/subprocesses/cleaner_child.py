@@ -26,6 +26,7 @@ NICE = 10
 
 
 def main() -> None:
+    """Run the log cleaner's child process, which reads jobs from stdin and reports to stdout."""
     parent = os.getppid()
     for number in (signal.SIGINT, signal.SIGTERM):
         # Ignore stop signals: the broker handles them, and then stops this process.
@@ -47,6 +48,7 @@ def serve(jobs: BinaryIO, reports: BinaryIO, parent: int) -> None:
             throttle = CleanerThrottler(job.io_bytes_per_second, clock, time.sleep)
 
             def spent(size: int, throttle: CleanerThrottler = throttle) -> None:
+                """Throttle the log cleaner for `size` bytes of I/O. Raise BrokenPipeError if the broker has exited."""
                 if os.getppid() != parent:
                     raise BrokenPipeError
                 throttle.spent(size)

@@ -14,6 +14,7 @@ NICE = 10
 
 
 def main() -> None:
+    """Run the planner's child process, which reads one job from stdin and writes the result to stdout."""
     parent = os.getppid()
     for number in (signal.SIGINT, signal.SIGTERM):
         # Ignore stop signals: the broker handles them, and then stops this process.

@@ -25,6 +25,7 @@ def serve(jobs: BinaryIO, outcomes: BinaryIO) -> None:
 
 
 def main() -> None:
+    """Run the child process that recompresses record batches for the broker."""
     os.nice(NICENESS)
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     with contextlib.suppress(BrokenPipeError):  # the broker is gone

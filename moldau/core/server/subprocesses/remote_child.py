@@ -83,6 +83,7 @@ class Worker:
 
 
 def main() -> None:
+    """Run the child process for tiered storage, which reads its settings and jobs from stdin."""
     parent, writes = os.getppid(), sys.argv[1] == "write"
     for number in (signal.SIGINT, signal.SIGTERM):
         # Ignore stop signals: the broker handles them, and then stops this process.

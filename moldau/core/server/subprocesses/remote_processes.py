@@ -65,6 +65,7 @@ class _Child:
         self._is_closed = False
 
     def run(self, job: Job, done: DoneCallback) -> None:
+        """Queue a tiered storage job for the child process, and start the process if necessary."""
         if self._is_closed:
             return
         self._jobs[id := next(self._ids)] = job, done

@@ -111,6 +111,7 @@ class TenantAccount:
     def __init__(
         self, tenant: Tenant, config: TenantLimitsConfig, clock: Clock, measure_storage: Callable[[], tuple[int, int]]
     ) -> None:
+        """Set up the counters and rate limits that track one tenant's usage on this broker."""
         now_ms = clock.monotonic_ms()
         self.config = config
         self._clock = clock

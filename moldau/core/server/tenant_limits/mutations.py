@@ -23,6 +23,7 @@ class TenantMutationQuota(MutationQuota):
     __slots__ = ("_account", "_of_user")
 
     def __init__(self, account: TenantAccount, of_user: MutationQuota, now_ms: int, *, strict: bool) -> None:
+        """Combine the tenant's and the user's controller mutation quotas for one request."""
         rate = account.config.mutation_rate
         bucket = account.mutations = account.mutations or TokenBucket(rate, BURST_S, now_ms)
         super().__init__(bucket, rate, now_ms, strict=strict)

@@ -102,6 +102,7 @@ def _throttle(
     mute(wait_ms)
 
     def with_throttle_time(value: Any) -> Any:
+        """Charge a response's fetched bytes to the tenant, and set the response's throttle time."""
         if not endpoint.has_throttle_time(value):
             return value
         # A client quota or the controller may have set a longer time.

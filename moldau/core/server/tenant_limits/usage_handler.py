@@ -29,6 +29,7 @@ def install_usage_handler(table: DispatchTable, exchange: UsageExchange) -> None
     describe = table.handler(DESCRIBE_CONFIGS)
 
     def handle(ctx: RequestContext, request: DescribeConfigsRequest, version: int) -> Any:
+        """Serve another broker's request for tenant usage, or else handle DescribeConfigs as usual."""
         asked = request.resources
         if len(asked) != 1 or asked[0].resource_type != USAGE_RESOURCE or ctx.tenant is not None:
             return describe(ctx, request, version)

@@ -152,6 +152,7 @@ class MappedResponse(Pending[Any]):
     __slots__ = ("_change", "_scope")
 
     def __init__(self, scope: TenantScope, answer: Pending[Any], change: MessageMapper) -> None:
+        """Wrap a tenant's pending response, so that `change` is applied to the response when it completes."""
         self.weight = answer.weight  # an inlined `Pending.__init__`, because this is the hot path
         self.done = False
         self.value = self._listener = None
@@ -244,6 +245,7 @@ def _mapped_handler(mapping: ApiMapping, version: int, view: TenantView, handler
         return then(scope, handler(scope.ctx, request, version), decoded)
 
     def serve(scope: TenantScope, request: Any) -> Any:
+        """Handle a tenant's request: add the tenant's prefix to its names, and strip it from the response."""
         try:
             stored = request if inward is None else inward(scope, request)
         except KafkaError as error:

@@ -24,6 +24,7 @@ def group_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) ->
     general, prefix = endpoint.handle, view.tenant.prefix
 
     def handle(ctx: RequestContext, request: Any, version: int) -> Any:
+        """Add the tenant's prefix to the group id and handle the request. Unusual ids take the general path."""
         if not 0 < len(request.group_id) < ALWAYS_FITS:
             return general(ctx, request, version)
         request.group_id = prefix + request.group_id
@@ -47,6 +48,7 @@ def topics_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -
     prefix, shares = view.tenant.prefix, view.tenant.shares
 
     def handle(ctx: RequestContext, request: Any, version: int) -> Any:
+        """Handle a request with the tenant's prefix added to its names. Unusual requests take the general path."""
         for entry in request.topics:
             name = entry.name
             if not LONGEST_RESERVED < len(name) < ALWAYS_FITS or name[0] == INVALID_MARK or name in shares:

@@ -20,6 +20,7 @@ def rejecting(entries: str, results: str, rejection: Callable[[TenantScope, Any]
     """
 
     def step(scope: TenantScope, request: Any, serve: Serve) -> Any:
+        """Reject some entries of a tenant's request, serve the rest, and merge the results in order."""
         requested = getattr(request, entries)
         rejected = {at: row for at, entry in enumerate(requested) if (row := rejection(scope, entry)) is not None}
         if not rejected:

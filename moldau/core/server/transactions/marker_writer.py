@@ -82,6 +82,7 @@ class TxnMarkerWriter:
         request = WriteTxnMarkersRequest([_to_request_marker(queued) for queued in waiting])
 
         def answered(outcome: WriteTxnMarkersResponse | RequestFailure) -> None:
+            """Report the result of each transaction marker that was sent, then send the broker's next markers."""
             self._sending.discard(broker)
             errors = {} if isinstance(outcome, RequestFailure) else _errors(outcome)
             for where, _, marker, written in waiting:

@@ -79,6 +79,7 @@ class PartitionVerifier:
         self._held[key] = self._held.get(key, 0) + 1
 
     def release(self, partition: Partition, producer_id: int) -> None:
+        """Record that one of a producer's batches no longer waits for the transaction coordinator."""
         key = partition, producer_id
         left = self._held[key] - 1
         if left:

@@ -65,6 +65,10 @@ class GuardedTopic(AsyncTopic):
     """
 
     def __init__(self, connection: Connection, name: str, *, checked: bool) -> None:
+        """Create a topic client that produces to only one kind of broker.
+
+        If `checked` is true, the brokers must check stream versions, as Moldau does. If it is false, they must not.
+        """
         super().__init__(connection, name)
         self.checked = checked
         self._kinds: WeakKeyDictionary[AsyncBrokerConnection, bool] = WeakKeyDictionary()

@@ -86,6 +86,7 @@ class IntentWriter:
         self._task: asyncio.Task[None] | None = None
 
     async def append(self, stream: str, events: Sequence[EncodedEvent], expected: int, id: str, trace: str = "") -> int:
+        """Append events to a stream that is at version `expected`, and return the first event's offset."""
         request = WriteRequest([StreamWrite(stream, expected, events)], {}, id, trace, is_append=True)
         try:
             (end,) = (await self._submit(request)).values()

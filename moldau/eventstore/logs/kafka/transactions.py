@@ -37,6 +37,7 @@ class QueuedTransactions:
         self._has_queue = False
 
     async def begin(self) -> None:
+        """Begin a Kafka transaction, and wait until it is this process's turn to write."""
         await self.abort()
         async with self._explained():
             try:

@@ -50,6 +50,7 @@ class TurnQueue(AsyncTopic):
     """
 
     def __init__(self, connection: Connection, event_topic: str) -> None:
+        """Create the client of the topic in which an event store's processes queue for their turn to write."""
         super().__init__(connection, event_topic + SUFFIX)
         self.timeout_ms = transaction_timeout_ms(connection)
         self.patience_s = _PATIENCE * self.timeout_ms / 1000

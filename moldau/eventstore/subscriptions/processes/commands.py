@@ -73,6 +73,7 @@ class CommandKeys:
     """
 
     def __init__(self, process: Process[Any], step_key: str, names: tuple[tuple[str, str], ...]) -> None:
+        """Prepare the keys that identify a process manager's commands when an event is handled again."""
         self.names = names
         self._process = process
         self._step_key = step_key
@@ -81,6 +82,7 @@ class CommandKeys:
         self._label_new_kinds()
 
     def __iter__(self) -> Iterator[tuple[str, Sent]]:
+        """Yield each command that a process manager has sent, with a key that is the same in every replay."""
         seen = Counter[tuple[str | None, str, str]]()
         for number, sent in enumerate(self._process.commands):
             if number == COMMANDS_MAX:
@@ -150,6 +152,7 @@ class CommandSender:
         """
 
         async def handle(transaction: Transaction) -> None:
+            """Handle a process manager's command. Raise _Rejected if the decider itself rejects the command."""
             try:
                 await transaction.handle(sent.decider, sent.stream, sent.command)
             except Exception:

@@ -39,6 +39,7 @@ class ProcessRules(Generic[S]):
     """A process manager's handlers and state type. `state()` must return the state of a new process."""
 
     def __init__(self, state: type[S]) -> None:
+        """Create a process manager's empty handler tables, and check that its initial state can be stored."""
         self._state_type: Any = state
         self._json = TypedJson[S](state)
         self.event_rules: dict[type, EventRule] = {}

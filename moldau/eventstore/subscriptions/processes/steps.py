@@ -87,6 +87,7 @@ class ProcessSteps:
     clock: Callable[[], datetime]
 
     def __post_init__(self) -> None:
+        """Set up the storage for the steps and states of a process manager's workflows."""
         self.prefix = f"{self.name}/{self.parts.log.identity}"
         self.basis = Basis(self.parts.topic, {**self.sender.logs, f"{self.parts.topic}-{PROCESSES_SUFFIX}": self.log})
         self.records = StepLog(self.log, self.prefix, self.basis)

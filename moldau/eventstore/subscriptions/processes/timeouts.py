@@ -72,6 +72,7 @@ class ProcessPartition(Handling):
         self._shrinker = Shrinker(steps, worker.partition, worker.context.options.keep_finished)
 
     async def handle(self, recorded: Recorded, subjects: set[str], delivery: Delivery) -> None:
+        """Run the process manager's handler for an event, if the event belongs to a workflow."""
         if (id := self._steps.rules.process_id(recorded)) is not None:
             stored = delivery.stored
             trigger = Trigger(
@@ -87,11 +88,13 @@ class ProcessPartition(Handling):
             await self._step(id, trigger, Revealed(recorded, subjects, delivery.is_late))
 
     async def has_begun(self, entry: Parked) -> bool:
+        """Return whether a process manager began to handle a parked event, and left that step unfinished."""
         last = (await self._steps.records.head(entry.process)).step if entry.process else None
         trigger = Trigger(entry.version, entry.stream, part=entry.part or 0)
         return last is not None and not last.done and last.trigger.id == trigger.id
 
     async def discard(self, entry: Parked) -> None:
+        """Record a parked (failed) event as handled, without calling the process manager's handler."""
         digest = Anchor.parse(entry.anchor).digest if entry.anchor else 0
         trigger = Trigger(entry.version, entry.stream, digest=digest, part=entry.part or 0, is_split=True)
         await self._steps.discard(entry.lane, trigger, self._schedule)
@@ -141,6 +144,7 @@ class ProcessPartition(Handling):
             await asyncio.sleep(context.group.poll_s)
 
     async def _keep_shrinking(self) -> None:
+        """Periodically delete the stored history of workflows that finished long enough ago."""
         while True:
             await self._shrinker.shrink_due()
             await asyncio.sleep(_SHRINK_EVERY_S)

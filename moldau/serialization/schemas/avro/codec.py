@@ -52,6 +52,7 @@ class AvroValueMismatch(Exception):
     """A value does not fit its Avro type. `path` collects the field names and indexes, innermost first."""
 
     def __init__(self, wanted: str, given: Any) -> None:
+        """Create the error for a value that does not fit its Avro type. `wanted` describes the valid values."""
         super().__init__(wanted)
         self.wanted = wanted
         self.given = given

@@ -71,6 +71,7 @@ class _AvroExample:
         return text_for(name) if type_.kind == "string" else _PLAIN[type_.kind]
 
     def _record(self, record: AvroRecord) -> dict[str, Any]:
+        """Build an example value for an Avro record. Raise _NoAvroValue if the record is nested in itself."""
         if id(record) in self._open:
             raise _NoAvroValue
         self._open.add(id(record))
@@ -80,6 +81,7 @@ class _AvroExample:
             self._open.remove(id(record))
 
     def _field(self, field: AvroField) -> Any:
+        """Return an example value for an Avro field, preferring its default if that is not empty."""
         if field.has_default and field.default not in (None, "", [], {}):
             with suppress(AvroValueMismatch, SchemaError):  # ignore an invalid default, which a stored schema may have
                 return AvroCodec(field.type).decode(default_bytes(field))

@@ -141,6 +141,7 @@ def _decimals(scale: int, size: int | None) -> LogicalConversion:
     """
 
     def show(data: bytes) -> str:
+        """Format the bytes of an Avro decimal as text, such as "12.5"."""
         if len(data) * 3 > _MAX_DIGITS:
             return data.decode("latin-1")
         digits = str(abs(number := int.from_bytes(data, "big", signed=True))).rjust(scale + 1, "0")

@@ -61,6 +61,7 @@ class TypedAvroWriter(AvroCodec):
         wanted = excerpt(" or ".join(by_label), 300)
 
         def write(value: Any, out: bytearray) -> None:
+            """Encode a value as the first branch of an Avro union that fits it."""
             if value is None and nulls:  # Fast path: in a record with many fields, most are usually null.
                 return write_long(nulls[0][0], out)
             if type(value) is UnionValue:

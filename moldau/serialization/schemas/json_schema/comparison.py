@@ -182,6 +182,7 @@ class _JsonSchemaComparison:
         """
 
         def has(leaf: SchemaNode, name: str) -> bool:
+            """Return whether a writer's schema guarantees what the reader's keyword requires for one property."""
             theirs, ours = leaf.schema.get(key, {}), part.schema[key][name]
             if name not in theirs:
                 return False
@@ -206,6 +207,7 @@ class _ReaderConstraints:
     path: str
 
     def __post_init__(self) -> None:
+        """Collect the values and types that the writer's JSON schemas allow, to check them against the reader."""
         self._schema: dict[str, Any] = self.part.schema
         self._values = constraints.values(self.leaves)
         self._types = constraints.types(self.leaves)

@@ -33,6 +33,7 @@ def canonical(value: Any) -> str:
 
 
 def _plain(value: Any) -> Any:
+    """Replace whole floats in a JSON value with integers, so that 1.0 and 1 have the same form."""
     if isinstance(value, float) and value.is_integer():
         return int(value)
     if isinstance(value, list):

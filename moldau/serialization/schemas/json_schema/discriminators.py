@@ -97,6 +97,7 @@ def _rejects(reader: PropertyValues, data: PropertyValues) -> bool:
 
 
 def _values(schema: dict[str, Any]) -> PropertyValues:
+    """Return the JSON types that a property's schema allows, and the allowed values if it lists them."""
     types, listed = constraints.named_types(schema), constraints.listed(schema)
     if listed is None:
         return PropertyValues(types, None)

@@ -50,6 +50,7 @@ class _ProtobufExample:
         self._open: set[str] = set()
 
     def message(self, descriptor: Any, name: str) -> Any:
+        """Return an example value for a Protobuf message type."""
         full_name = descriptor.full_name
         if full_name in _WELL_KNOWN:
             return _WELL_KNOWN[full_name]
@@ -68,6 +69,7 @@ class _ProtobufExample:
             self._open.remove(full_name)
 
     def _fields(self, descriptor: Any) -> dict[str, Any]:
+        """Return example values for the fields of a Protobuf message."""
         value: dict[str, Any] = {}
         for field in descriptor.fields:
             oneof = field.containing_oneof
@@ -79,6 +81,7 @@ class _ProtobufExample:
         return value
 
     def _field(self, field: Any) -> Any:
+        """Return an example value for a Protobuf field. A map or a repeated field gets one entry."""
         if is_map(field):
             entry = field.message_type.fields_by_name
             return {str(self._single(entry["key"], "key")).lower(): self._single(entry["value"], field.name)}

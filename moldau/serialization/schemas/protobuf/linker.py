@@ -61,6 +61,7 @@ class LinkedFile:
         *,
         is_certain: bool = True,
     ) -> None:
+        """Load a Protobuf file and its imports into a descriptor pool of their own."""
         self.pool = DescriptorPool()
         self.files: dict[str, Any] = {}
         self._references = dict(references)

@@ -166,6 +166,7 @@ class _ProtoPrinter:
         yield from self._block(f"enum {enum.name}", options, [*self._reserved(enum, MAX_ENUM, 0)], values)
 
     def _reserved(self, holder: Any, most: int, beyond: int) -> Iterator[str]:
+        """Yield the `reserved` statements of a Protobuf message or enum."""
         ranges, names = list(holder.reserved_range), list(holder.reserved_name)
         if self.sort:
             ranges.sort(key=lambda span: span.start)

@@ -57,6 +57,7 @@ class TypedMessageReader:
         self._ambiguous: dict[tuple[int, ...], list[Any]] = {}
 
     def __call__(self, data: bytes, start: int) -> Any:
+        """Decode a Protobuf payload, whose leading indexes select the message type, into a Python value."""
         if data[start : start + 1] == b"\0":
             path, start = (0,), start + 1
         else:

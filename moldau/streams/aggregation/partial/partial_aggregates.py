@@ -88,6 +88,7 @@ class Aggregator:
     """
 
     def __init__(self, what: AggregationNode, layout: ColumnLayout = UNEDITED, *, exact_sums: bool = True) -> None:
+        """Define the columns that hold an aggregation's partial results, and how they are computed and merged."""
         self.what, self.layout = what, layout
         self.group = list(what.group.kinds)
         self.has_nulls = what.group.has_nulls

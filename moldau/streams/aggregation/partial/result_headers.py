@@ -34,6 +34,7 @@ def early_writer(write: RecordWriter, clock: EngineClock) -> RecordWriter:
         headers: Headers | None = None,
         written: OffsetCallback | None = None,
     ) -> None:
+        """Write a record. For an early window result, limit the timestamp to the current time."""
         if timestamp is not None and headers and _EARLY in headers:
             timestamp = min(timestamp, max(clock.now_ms, clock.followed_ms))
         write(topic, key, value, timestamp, partition, headers, written)

@@ -85,6 +85,7 @@ class TableChangelog:
         self._write(self._topic, *closing_record(window, closing), None, self._partition)
 
     def checkpoint(self, times: SourceTimes, closings: ClosedWindows) -> TableCheckpoint:
+        """Return an aggregation's event-time progress and closed windows, to be saved in its changelog."""
         windows = closings.final_before, closings.expired
         return TableCheckpoint(
             times.expected, times.shown(), *windows, self._grouping, self._inputs, cursor=closings.cursor

@@ -34,6 +34,7 @@ class TableWindows:
     def __init__(
         self, rows: TableRows, log: TableChangelog, closings: ClosedWindows, budget: WorkBudget, *, once: bool
     ) -> None:
+        """Set up the closing and expiry of windows for a table of partial aggregates."""
         self._group = rows.aggregator.what.group
         self._rows = rows
         self._store = rows.store

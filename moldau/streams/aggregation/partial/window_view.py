@@ -111,6 +111,7 @@ class HoppingView(WindowView):
     """Reads a table with hopping windows. Each window is merged from panes, the slices that windows share."""
 
     def __init__(self, store: AggregateView, aggregator: Aggregator, closings: ClosedWindows) -> None:
+        """Create a view that reads hopping windows from a store of partial aggregates."""
         super().__init__(store, aggregator, closings)
         assert isinstance(aggregator.what.group.window, Hopping)
         self._window = aggregator.what.group.window

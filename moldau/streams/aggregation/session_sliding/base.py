@@ -114,6 +114,7 @@ class DynamicWindows(ABC):
     _entry_life_ms = 0  # Windows need an entry for this long after the entry's timestamp.
 
     def __init__(self, node: DynamicWindowNode, context: OperatorContext) -> None:
+        """Set up the state and timers of an aggregation over sessions or sliding windows."""
         self._what = what = node.aggregation
         self._group = group = what.group
         assert isinstance(group.window, DynamicWindow)

@@ -55,6 +55,7 @@ class KeyOrder(NamedTuple):
 
 
 def key_order(keys: pl.DataFrame, times: Timestamps) -> KeyOrder:
+    """Return the order that sorts rows by key and time, and the key number of each sorted row."""
     firsts, numbers = find_groups(keys)
     order = sort_order(numbers, times)
     return KeyOrder(firsts, order, numbers[order])

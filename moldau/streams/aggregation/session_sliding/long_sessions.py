@@ -164,6 +164,7 @@ class LongSessions:
 
 
 def _tally(aggregate: Aggregate, value: ValueType) -> Tally:
+    """Create the `count_distinct`, `quantile` or `collect` aggregate for a session that is in a keyed store."""
     if aggregate.kind == "count_distinct":
         return DistinctTally(aggregate, value, is_counted=False)
     return QuantileTally(aggregate, value) if aggregate.kind == "quantile" else CollectTally(Elements(aggregate, value))

@@ -63,6 +63,7 @@ class Sessions(DynamicWindows):
     _END_OFFSET = -1
 
     def __init__(self, node: DynamicWindowNode, context: OperatorContext) -> None:
+        """Set up the operator that aggregates each key's records into session windows."""
         super().__init__(node, context)
         assert isinstance(self._window, Session)
         self._final_delay_ms = self._window.gap_ms
@@ -273,6 +274,7 @@ class Sessions(DynamicWindows):
                 self._close_timers.added.append((line.due, key))
 
     def _emit_early(self, keys: list[bytes]) -> None:
+        """Emit early results for the keys' open sessions that have changed."""
         for key, line in zip(keys, self._timelines.load(keys), strict=True):
             self._timelines.unfold(key, line, line.changed)
             line.changed = NEVER

@@ -124,6 +124,7 @@ class SlidingWindows(DynamicWindows):
         self._request(requests)
 
     def _emit_early(self, keys: list[bytes]) -> None:
+        """Emit early results for the keys' open sliding windows that have changed."""
         requests: list[_Request] = []
         for key, line in zip(keys, self._timelines.load(keys), strict=True):
             since, line.changed = max(line.changed, line.closed + 1), NEVER

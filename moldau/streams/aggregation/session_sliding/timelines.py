@@ -106,6 +106,7 @@ class Timelines:
         self._unfolded: dict[bytes, bytes] = {}
 
     def load(self, keys: Sequence[bytes]) -> list[Timeline]:
+        """Return each key's window state from the cache, loading it from the store if necessary."""
         loaded = self._loaded
         missing = [key for key in keys if key not in loaded]
         for key, data in zip(missing, self._store.get_many([_HEAD + key for key in missing]), strict=True):

@@ -58,6 +58,7 @@ class StoredAggregation(QueryableOperator):
     """Aggregates the records of one partition in a keyed store, and emits the changed results."""
 
     def __init__(self, node: StoredAggregationNode, context: OperatorContext) -> None:
+        """Set up the operator that aggregates one partition's records in a keyed store."""
         self._node = node
         self._what = what = node.aggregation
         self._group = what.group
@@ -133,6 +134,7 @@ class StoredAggregation(QueryableOperator):
         return [] if self._windows is None else self._windows.committed_starts()
 
     def closed_before(self) -> int | None:
+        """Return a time such that all windows that start before it have closed, or None if the input is idle."""
         if self._windows is None:
             return UNKNOWN
         return None if self._is_idle else self._windows.rules.closed_before

@@ -75,6 +75,7 @@ class StoredGroups:
     def __init__(
         self, node: StoredAggregationNode, store: KeyedStore, limit: SizeLimit, layout: ColumnLayout = UNEDITED
     ) -> None:
+        """Prepare to read and update each group's aggregate states in a keyed store."""
         what = node.aggregation
         self._name = node.name
         self._limit = limit

@@ -110,6 +110,7 @@ class StoredWindows:
         return [key_time(key[1:]) for key, _ in self._store.range(_KNOWN + time_key(since), _KNOWN + time_key(before))]
 
     def emit_closed(self, starts: Sequence[int], after: bytes, most_rows: int) -> list[ClosedRows]:
+        """Emit about `most_rows` results of closing windows, in the order of `starts`."""
         pieces = []
         for window in starts:
             pieces.append(self._emit_window(window, after, most_rows))
@@ -133,6 +134,7 @@ class StoredWindows:
         return ClosedRows(rows)
 
     def emit_early(self, starts: Sequence[int], *, every_group: bool) -> None:
+        """Emit early results of the given open windows, for the changed groups or for every group."""
         for window in starts:
             time, prefix = self.rules.result_time(window), _CHANGED + time_key(window)
             groups = (key[1:] for key, _ in self._store.range(prefix, prefix_end(prefix)))

@@ -92,6 +92,7 @@ class _EventDecoder:
     def __init__(
         self, source: SourceNode | TableSource, row: ValueType, formats: TopicFormats, *, is_table: bool = False
     ) -> None:
+        """Prepare to decode a source topic's database change events into rows of type `row`."""
         self._source = source
         self._read_key = formats.key_reader(source)
         fields, has_all = accepted_names(row.type), accepts_any_name(row.type)
@@ -177,6 +178,7 @@ class StreamChanges:
         self._decoder = _EventDecoder(source, row, formats)
 
     def convert(self, records: RecordColumns, reject: Reject) -> ConvertedRecords:
+        """Convert database change events to records that hold the new rows. Pass invalid events to `reject`."""
         rows = []
         for record in self._decoder.records(records):
             try:

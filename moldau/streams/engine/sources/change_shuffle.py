@@ -15,6 +15,7 @@ class ChangeShuffleWriter(ShuffleWriter):
     """
 
     def _send(self, frame: pl.DataFrame) -> None:
+        """Send change events to their keys' partitions, in order. An event without a key goes to all partitions."""
         start = 0
         for index in frame[GROUP_KEY].is_null().arg_true().to_list():
             if start < index:

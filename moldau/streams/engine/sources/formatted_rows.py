@@ -29,6 +29,7 @@ class AppendedRows(PlainRecords):
     """Converts the records of a SQL table without a primary key, and rejects corrections of earlier results."""
 
     def convert(self, records: RecordColumns, reject: Reject) -> ConvertedRecords:
+        """Convert the records of a SQL table without a primary key, and reject corrections of earlier results."""
         if not (corrections := _with_header(records, RETRACTION) | _with_header(records, REVISION)):
             return super().convert(records, reject)
         for index in sorted(corrections):
@@ -55,6 +56,7 @@ class RowsWithKeys:
         self._stored_names = {field.name: field.encode_name for field in value.fields}
 
     def convert(self, records: RecordColumns, reject: Reject) -> ConvertedRecords:
+        """Convert the records of a SQL table with a primary key to normalized keys and JSON rows."""
         records, retractions = framed(records, self._source), _with_header(records, RETRACTION)
         keys, values, indexes = [], [], []
         for index, (key, value) in enumerate(zip(records.keys.to_list(), records.values, strict=True)):

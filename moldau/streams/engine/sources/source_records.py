@@ -47,6 +47,7 @@ class PlainRecords:
         self._is_table = is_table
 
     def convert(self, records: RecordColumns, reject: Reject) -> ConvertedRecords:
+        """Decode the keys of source records, and turn JSON nulls into tombstones where needed."""
         records = framed(records, self._source)
         if self._is_json and (self._is_table or _is_captured(records)) and records.has_value(JSON_NULL):
             values = [None if value == JSON_NULL else value for value in records.values]

@@ -80,6 +80,7 @@ class CurrentJoin:
         self._queues[sender.input].append(frame)
 
     def advance(self, _progress: InputProgress, now_ms: int) -> TimeProgress:
+        """Apply the queued row changes of both sides to the join, and save any changes that remain queued."""
         self._now_ms = now_ms
         self._context.in_pieces(self._take)
         for queue in self._queues:

@@ -41,6 +41,7 @@ class PairTest:
         return outcomes(lambda part: self._evaluated(pairs[part], part), pairs.height)
 
     def of_values(self, lefts: Sequence[Any], rights: Sequence[Any]) -> list[Outcome]:
+        """Evaluate a join's `where` condition on pairs of values. Return a result or an error for each pair."""
         condition = self._condition
 
         def evaluate(part: slice) -> list[bool | None]:

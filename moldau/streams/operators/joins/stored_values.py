@@ -56,6 +56,7 @@ class Results:
             self.flush()
 
     def flush(self) -> None:
+        """Emit the net changes of a join's results in batches, retractions first."""
         counts, self._counts = self._counts, defaultdict(int)
         batch: list[tuple[Result, int]] = []
         for result, count in sorted(counts.items(), key=lambda change: change[1] > 0):

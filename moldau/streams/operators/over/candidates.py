@@ -41,6 +41,7 @@ class CandidateFilter:
     """Drops the rows of a batch that cannot be among the top N of their group."""
 
     def __init__(self, node: OverNode, kind: str, limit: int) -> None:
+        """Build a filter that drops the rows that cannot be among the top `limit` rows of their group."""
         self._node = node
         self._limit = limit
         self._groups = [name for expr in node.by for name in fields_of(expr)]

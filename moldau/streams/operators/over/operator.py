@@ -62,6 +62,7 @@ class OverOperator:
         self._expired_before = key_time(self._store.get(_EXPIRED_BEFORE) or time_key(UNKNOWN))
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:  # noqa: ARG002
+        """Queue rows for the window functions of `Stream.over`, dropping late and expired rows."""
         node = self._node
         if node.is_timed:
             # With retractions, treat no row as late. Otherwise a row could be accepted and its retraction dropped.

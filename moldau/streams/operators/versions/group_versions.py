@@ -53,6 +53,7 @@ Change = tuple[bytes, list[bytes]]
 
 class GroupVersions(VersionsOperator):
     def __init__(self, node: GroupVersionsNode, context: OperatorContext) -> None:
+        """Set up the operator that aggregates the versions of a table's rows in timestamp order."""
         super().__init__(node, context)
         self._store = context.store
         self._aggregator = VersionAggregator(node.stored, context, retracts=False)

@@ -26,6 +26,7 @@ RankedPair = tuple[int, bytes | None, bytes | None]
 
 class JoinVersions(VersionsOperator):
     def __init__(self, node: JoinVersionsNode, context: OperatorContext) -> None:
+        """Set up the operator that joins the row versions of two tables."""
         super().__init__(node, context)
         self._join = node.join
         self._no_left, self._no_right = node.join.optional

@@ -108,6 +108,7 @@ class SpanWriter:
             self.flush()
 
     def flush(self) -> None:
+        """Emit the buffered changes of row versions as one batch. Skip values that decode to None."""
         records, values, self._records, self._values = self._records, self._values, [], []
         if records:
             rows = self._decode(values)

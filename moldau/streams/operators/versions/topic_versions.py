@@ -27,6 +27,7 @@ _LAST_TIME = 1 << 61
 
 class TopicVersions(VersionsOperator):
     def __init__(self, node: TopicVersionsNode, context: OperatorContext) -> None:
+        """Set up the operator that reads a topic as a table with history: each record is a version of a row."""
         super().__init__(node, context)
         self._rows = RowTimelines(context.store, is_backdated=node.backdating is not Backdating.NONE)
         self._history = self._rows.history

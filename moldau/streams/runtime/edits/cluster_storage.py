@@ -111,6 +111,7 @@ class ClusterStorage:
         return set(self._cluster.partition_counts(topics)) if topics else set()
 
     def extent(self, topic: str) -> TopicExtent:
+        """Return a topic's id and offset ranges. A topic that does not exist has no partitions."""
         if not self._cluster.has_topic(topic):
             return TopicExtent("", [])
         (details,) = self._cluster.topics([topic])
@@ -133,6 +134,7 @@ class ClusterStorage:
             yield _chunk(part._replace(batches=batches), ranges[part[:2]].stop)
 
     def read_output(self, topic: str) -> Iterator[tuple[Chunk, bool]]:
+        """Yield an output topic's records in chunks, each with whether this program wrote it."""
         for part in self._fetch(ranges := whole_topic(self, topic)):
             for is_own, batches in groupby(part.batches, self._is_own):
                 yield _chunk(part._replace(batches=list(batches)), ranges[part[:2]].stop), is_own
@@ -168,6 +170,7 @@ class ClusterStorage:
                         read_s = time.monotonic()
 
     def replace_records(self, topic: str, records: Iterable[tuple[bytes, bytes]]) -> None:
+        """Write a rebuild's checkpoint records to a topic, and delete the topic's earlier records."""
         try:
             if self._may_checkpoint:
                 first = append_records(self._connection, self._cluster, topic, records, _CHECKPOINTS)
@@ -198,6 +201,7 @@ class ClusterStorage:
 
     @contextmanager
     def exclusive(self, is_needed: Callable[[], bool]) -> Iterator[None]:
+        """Hold the lock that keeps the stream program's other processes from running."""
         with self._lock.held(is_needed):
             self._is_exclusive = True
             try:
@@ -220,6 +224,7 @@ class ClusterStorage:
         return [self.manifests.right, *rights]
 
     def open_writer(self, topics: Collection[str]) -> None:
+        """Open the transactional producer that writes a rebuild's results to these topics."""
         app, refusals, timeout = self._plan.app, RejectedRecords(), TransactionTimeout(self._connection.settings)
         refusals.use_batch_settings(batch_settings(self._cluster, list(topics)))
         self._lock.check()
@@ -230,6 +235,7 @@ class ClusterStorage:
         self.manifests.record_producer(f"{app}-rebuild")
 
     def replace_topics(self, topics: Collection[str]) -> None:
+        """Delete these internal topics, and then create all missing topics of the program."""
         self.replaced = topics
         old = self._cluster.topics(sorted(names)) if (names := self.existing(topics)) else []
         for topic in old:

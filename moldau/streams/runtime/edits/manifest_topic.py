@@ -98,6 +98,7 @@ class ManifestTopic:
         return set()
 
     def add_producers(self, producer_ids: set[int]) -> None:
+        """Record in the manifest topic that these producer ids belong to the stream program."""
         if new := producer_ids - self.producers:
             self._put([(_PRODUCER + b"%d" % producer_id, b"") for producer_id in sorted(new)], is_vital=False)
             self.producers |= new

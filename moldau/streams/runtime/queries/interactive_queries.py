@@ -66,6 +66,7 @@ def http_routes(
         return table_query
 
     def share(request: RestRequest) -> QueryResponse:
+        """Return this process's part of the result, for a table query that another process has forwarded."""
         if peers is None:
             return asked(request).share(request.query)
         peers.require_peer(request)

@@ -296,6 +296,7 @@ class _AggregatePartition:
         return None if self._table.is_idle else self._table.queried_before
 
     def pages(self, query: RowQuery, window: int) -> Iterator[list[Row]]:
+        """Yield pages of the aggregation results that match a query."""
         aggregator, by = self._table.aggregator, query.by
         kinds = list(zip(aggregator.columns, aggregator.kinds, strict=True))
         for parts in self._parts(query, window):
@@ -404,6 +405,7 @@ class _OperatorPartition:
 
 class _ProcessorPartition(_OperatorPartition):
     def __init__(self, task: OperatorTask, table: QueriedTable) -> None:
+        """Prepare to query the committed per-key states in one partition of a user's processor."""
         super().__init__(task, table)
         self._states = cast(ProcessOperator, task.operator).states.reading(_committed(task))
         self._decode_key = key_decoder(table.keys)
@@ -423,12 +425,14 @@ class _DynamicWindowPartition(_OperatorPartition):
     """Reads sessions or sliding windows for queries, using a copy of the operator that sees only committed state."""
 
     def __init__(self, task: OperatorTask, table: QueriedTable) -> None:
+        """Prepare to query sessions or sliding windows, using a copy of the operator on the committed state."""
         super().__init__(task, table)
         context = copy(task)
         context.store = _committed(task)
         self._reader = cast(DynamicWindows, create_operator(task.plan.what, context))
 
     def _of_key(self, key: bytes, query: RowQuery, _window: int) -> list[Row]:
+        """Return a key's sessions or sliding windows that are in the query's time range."""
         with self._task.store.view.lock:
             frame = self._reader.windows(key) if query.since is None else self._reader.windows(key, query.since)
         kinds = list(self._table.columns.items())

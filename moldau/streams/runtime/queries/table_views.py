@@ -225,6 +225,7 @@ class WholeTableView(TableView):
     def __init__(
         self, engine: Callable[[], StreamEngine | None], name: str, peers: Callable[[], QueryPeers | None]
     ) -> None:
+        """Create a view that queries all partitions of a table, including partitions in other processes."""
         super().__init__(engine, name)
         self._local = TableView(engine, name)
         self._peers = peers

@@ -117,6 +117,7 @@ class AggregateCalls:
         """
 
         def replace(node: exp.Expr) -> exp.Expr:
+            """Replace an aggregate call or a GROUP BY expression with the field that holds its result."""
             if node.arg_key == "this" and isinstance(node.parent, (exp.Window, *_MODIFIERS)):
                 return node
             key = identity(node)

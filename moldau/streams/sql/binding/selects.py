@@ -36,6 +36,7 @@ class SelectBinder:
     """Translates one SELECT. The constructor applies FROM, and `bound()` applies the other clauses."""
 
     def __init__(self, binder: QueryBinder, select: exp.Select, outer: Scope | None) -> None:
+        """Begin to translate a SELECT: resolve its FROM clause, named windows, selected items and ordering."""
         reject_other_clauses(select, (*_CLAUSES, "order", "limit", "offset"))
         self._select, self._translation = select, binder.translation
         node, columns = bind_from(binder, select)

@@ -70,6 +70,7 @@ class RowDecoder(RecordDecoder):
     """Decodes record values to the rows of a SQL table, a whole batch at once if possible."""
 
     def __init__(self, rows: DeclaredRows, read: PayloadReader) -> None:
+        """Prepare to decode record values into the rows of a SQL table, with a fast path for plain JSON."""
         super().__init__(self._row)
         self._rows = rows
         self._read_payload = read

@@ -38,6 +38,7 @@ class StreamSource:
     """
 
     def __init__(self, stream: Stream, grace: timedelta) -> None:
+        """Present a Python stream to SQL as a table, whose columns are the fields of the stream's values."""
         step = stream._step
         if not step.value.schema:
             raise SqlError("a stream of plain dicts has no columns: read it with value=YourClass, or select() fields")

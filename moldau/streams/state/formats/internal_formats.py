@@ -241,6 +241,7 @@ class RepartitionFormat:
         return pl.DataFrame({str(position): column for position, column in enumerate(columns)})
 
     def encode(self, parts: pl.DataFrame) -> Iterator[tuple[bytes, bytes]]:
+        """Yield a repartition record's key and value for each row of partial aggregates."""
         groups = self._groups
         for row in self.stored(parts).iter_rows():
             key = group_key(row[:groups], nulls=self._aggregator.has_nulls)

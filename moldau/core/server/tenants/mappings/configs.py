@@ -75,6 +75,7 @@ def _only(results: str, row: type[Any], is_open: Callable[[TenantScope, Any], bo
     """
 
     def rejection(scope: TenantScope, resource: Any) -> Any:
+        """Return an error result if the tenant may not access a config resource, or else None."""
         if is_open(scope, resource):
             return None
         code = ErrorCode.CLUSTER_AUTHORIZATION_FAILED

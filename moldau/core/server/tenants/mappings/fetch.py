@@ -31,6 +31,7 @@ def _map_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> 
     api, by_id = endpoint.api, endpoint.version >= TOPIC_IDS_SINCE
 
     def fetch(ctx: RequestContext, request: FetchRequest, version: int) -> Any:
+        """Handle a tenant's Fetch request, after converting its topic names to the stored names."""
         if not by_id:
             tenant = view.tenant
             for topic in request.topics:
@@ -55,6 +56,7 @@ def _encode_by_id(endpoint: ApiEndpoint, view: TenantView) -> None:
     encode, metadata, prefix = endpoint.encode_chunks, view.services.controller.writer, view.tenant.prefix
 
     def checked(answer: FetchResponse) -> list[Any]:
+        """Encode a Fetch response. Topics that the tenant may not see are reported as unknown."""
         for topic in answer.responses:
             known = metadata.image.topics_by_id.get(topic.topic_id)
             if known is None:
@@ -75,6 +77,7 @@ def _encode_by_name(endpoint: ApiEndpoint, view: TenantView) -> None:
     encode = codec.chunk_encoder(FetchResponse, endpoint.version)
 
     def renamed(answer: FetchResponse) -> list[Any]:
+        """Encode a Fetch response, after converting the stored topic names to the names that the tenant sees."""
         tenant = view.tenant
         for topic in answer.responses:
             name: str | None = topic.topic.removeprefix(tenant.prefix)

@@ -126,6 +126,7 @@ def _map_texts(endpoint: ApiEndpoint, view: TenantView) -> None:
     assert encode is not None
 
     def with_own_texts(answer: ProduceResponse) -> bytes:
+        """Encode a Produce response, after rewriting its error messages with the names that the tenant sees."""
         for topic in answer.responses:
             for part in topic.partition_responses:
                 if part.error_code:

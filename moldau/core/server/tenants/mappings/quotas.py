@@ -53,6 +53,7 @@ def _describe(scope: TenantScope, request: DescribeClientQuotasRequest, serve: S
         return serve(request)  # the handler rejects the invalid filter
 
     def own(answer: DescribeClientQuotasResponse) -> DescribeClientQuotasResponse:
+        """Keep only the tenant's quotas that match the filter, and name them as the tenant sees them."""
         if answer.entries is None:
             return answer
         entries = [
@@ -85,6 +86,7 @@ def _alter(scope: TenantScope, request: AlterClientQuotasRequest, serve: Serve) 
     tenant = scope.tenant
 
     def own_row(row: AlterResponseEntryData) -> Any:
+        """Convert the entity of an AlterClientQuotas result to the names that the tenant sees."""
         names = own_entity(tenant, _names(row))
         if names is None:
             return row  # an invalid entity was passed on unchanged, so there is nothing to map back

@@ -52,6 +52,7 @@ def _delete_unless_shared(scope: TenantScope, request: DeleteTopicsRequest, serv
     rows: list[DeletableTopicResult] = []
 
     def passes(topic: DeleteTopicState) -> bool:
+        """Return whether a topic's deletion may proceed. Add an error result for another tenant's shared topic."""
         name, known = topic.name, by_id.get(topic.topic_id)
         if name is None and known is not None:
             name = tenant.aliases.get(known.name)

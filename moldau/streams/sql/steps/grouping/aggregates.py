@@ -117,6 +117,7 @@ def _in_order(call: AggregateCall, *, is_last: bool, keeps_nulls: bool = True) -
     """
 
     def picked(value: exp.Expr) -> exp.Expr:
+        """Translate SQL's `first` or `last` of a value into an aggregate."""
         if call.has_event_time and not call.order:
             return call.column((dsl.last if is_last else dsl.first)(call.input(value)), call.type_of(value))
         order = call.order or [Ordering(call.value, is_descending=False, has_nulls_first=False)]
