@@ -11,7 +11,7 @@ _VARIABLE = "_MOLDAU_COMPLETE"
 @click.command()
 @click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
 def completion(shell: str) -> None:
-    """Print the completion script for SHELL.
+    """Print a shell's completion script.
 
     \b
     Examples:

@@ -26,9 +26,9 @@ def profile() -> None:
     """Manage connection profiles. After `moldau profile use NAME`, all commands connect to that cluster.
 
     Profiles are stored in ~/.config/moldau/config.toml. A file .moldau.toml in the current folder or above it, up to
-    the root of the git checkout, takes precedence. Options and variables override a profile. The settings in the file
-    of --command-config override it too, except for the broker address. A profile has no Connect worker: use --connect
-    or MOLDAU_CONNECT.
+    the root of the git checkout, takes precedence. Options and variables override a profile. The --command-config file
+    also overrides a profile, except for the broker address. A profile has no Connect worker: use --connect or
+    MOLDAU_CONNECT.
     """
 
 

@@ -19,8 +19,8 @@ def own_connectors(connectors: Sequence[ConnectorStatus], user: Permissions) -> 
 
     A user with DESCRIBE, DESCRIBE_CONFIGS or ALTER on the cluster sees all connectors. Other users see a connector if
     they may write all its topics. They also see a sink if they may describe its topics and its group. Read access to
-    the topics is not enough, because teams read each other's topics. A connector that lists no topics, because it uses
-    a pattern or prefix, is visible only with one of the rights on the cluster.
+    the topics is not enough, because teams read each other's topics. A connector that uses a pattern or prefix lists no
+    topics. Only users with one of the three cluster rights see such a connector.
     """
     if user.allows_cluster(AclOperation.DESCRIBE) or may_see_details(user):
         return list(connectors)

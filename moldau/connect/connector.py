@@ -260,7 +260,7 @@ class SourceConnector(Connector, ABC):
 
     @property
     def split_topic(self) -> str | None:
-        """The topic that this source writes to, if it can split its records to fit `record_bytes`; otherwise None.
+        """The topic that this source writes to. None if the source cannot split records to fit `record_bytes`.
 
         For internal use.
         """

@@ -56,7 +56,7 @@ def exact_number(text: str) -> float | Decimal:
 
 
 def number_as_written(text: str) -> float | msgspec.Raw:
-    """Parse a JSON number as a float if that keeps its digits, and otherwise return it as raw JSON.
+    """Parse a JSON number as a float. If a float would change the digits, return raw JSON instead.
 
     A Decimal is not used, because converters would write it as bytes.
     """

@@ -77,8 +77,8 @@ class EventFeed:
     ) -> AsyncGenerator[Batch]:
         """Follow all partitions from `after`, and yield a batch whenever the position advances.
 
-        `needed` lists the event types that the caller needs. If it is given, an event of any other type is skipped if
-        it cannot be decoded.
+        `needed` lists the event types that the caller needs. With `needed`, undecodable events of other types are
+        skipped.
 
         Raise EventsDeleted if records were deleted before they could be read. With `skip_deleted`, or in a partition
         that is read from offset 0, log a warning instead.

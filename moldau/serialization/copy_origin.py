@@ -91,7 +91,7 @@ class OriginMarker:
 def _needs_mark(data: bytes | None, headers: Sequence[tuple[str, bytes | str | None]], *, is_key: bool) -> bool:
     """Return whether a key or value needs an origin header.
 
-    It does if its schema id was imported from another registry, and it has no matching header yet.
+    The header is needed if the schema id was imported from another registry, and the record has no matching header yet.
     """
     framed = None if data is None else frame(data, headers, is_key=is_key)
     if framed is None or not isinstance(framed.schema, int) or not 0 < framed.schema < UNIQUE_IDS_FROM:

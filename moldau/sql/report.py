@@ -66,7 +66,7 @@ class ScanReport:
         self._warnings[text] = None
 
     def unreadable(self, table: str, place: Hashable, count: int, reason: str) -> None:
-        """Count skipped records. `place` identifies them, so that reading them again does not count them twice."""
+        """Count skipped records. `place` identifies the records, so that a second read does not count them twice."""
         with self._lock:
             counts = self._unreadable.setdefault(table, {})
             counts[place] = max(count, counts.get(place, 0))

@@ -2,8 +2,8 @@
 
 It can fail, delay or disconnect requests, freeze partitions, move the clock, and simulate a full disk.
 
-A fault wraps the handler of its API in this broker only, and is removed once it is used up, so other requests cost
-nothing extra. Calls may come from any thread: `run` executes them on the broker's event loop.
+A fault wraps the handler of its API in this broker only. The wrapper is removed once the fault is used up, so other
+requests cost nothing extra. Calls may come from any thread: `run` executes them on the broker's event loop.
 """
 
 from __future__ import annotations

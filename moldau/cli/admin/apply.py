@@ -100,8 +100,8 @@ def apply(connection: Connection, *, dry_run: bool, yes: bool, **options: Any) -
     """Create and update tenants, topics, users, ACLs, quotas and connectors from files.
 
     Shows the changes and asks for confirmation. Files are YAML, JSON or TOML, and may contain Strimzi's KafkaTopic,
-    KafkaUser and KafkaConnector resources. This command cannot change a replication factor; use `moldau reassign`. It
-    skips such a change and any dependent min.insync.replicas. It makes the other changes, and exits with 6.
+    KafkaUser and KafkaConnector resources. Changing a replication factor needs `moldau reassign`. `apply` skips such a
+    change and any dependent min.insync.replicas, makes the other changes, and exits with 6.
 
     Files can also declare the configs of groups, such as the dead-letter topic of a share group.
 

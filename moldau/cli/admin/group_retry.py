@@ -31,21 +31,21 @@ from moldau.security.tenants.tenant import NAME_SEPARATOR
 def retry(connection: Connection, output: str, name: str, topic: str | None, overwrite: bool, dry_run: bool) -> None:
     """Queue a share group's failed jobs again, from its dead-letter topic.
 
-    Each job is appended to the topic and partition that it came from, with the headers that it had. So every
-    other group that reads this topic gets the job again too. Dead letters of other groups are skipped.
+    Each job is appended to its original topic and partition, with its original headers. So every other group that reads
+    this topic gets the job again too. Dead letters of other groups are skipped.
 
     If a dead letter has no copy of its job, the original record is read, and must match the dead letter's checksum. A
     job of an aborted transaction is never queued. If a job cannot be recovered, or dead letters were deleted since the
     last run, the command reports that once and exits with 1.
 
     The command stops at a job that cannot be written even with compression, or whose transaction is still open. The
-    next run continues there. Without --overwrite, it also stops at a job of a compacted topic, because the job would
-    replace any newer value or tombstone of its key.
+    next run continues there. Without --overwrite, the command also stops at a job of a compacted topic. Such a job
+    would replace any newer value or tombstone of its key.
 
     The consumer group NAME-moldau-retry stores the progress after the jobs are written. A job can be queued twice after
     a crash, by two runs at once, or if that group's offsets have expired. The command needs READ on that group and on
-    the dead-letter topic, and READ and WRITE on the jobs' topics. Jobs with a key also need DESCRIBE_CONFIGS there.
-    Without --from, it needs DESCRIBE_CONFIGS on the share group.
+    the dead-letter topic, and READ and WRITE on the jobs' topics. Jobs with a key also need DESCRIBE_CONFIGS on their
+    topic. Without --from, you need DESCRIBE_CONFIGS on the share group.
 
     \b
     Example:

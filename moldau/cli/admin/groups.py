@@ -79,9 +79,9 @@ def list_groups(connection: Connection, output: str) -> None:
 def describe(connection: Connection, output: str, name: str) -> None:
     """Show a group's members, assignments, offsets and lag.
 
-    Lag counts records. Unlike Kafka's tool, it leaves out transaction markers, aborted records and compacted offsets.
-    In JSON, lag_is_exact is false if the lag is an upper bound or leaves out offline partitions. An offline partition's
-    end is null. If a committed offset is after the log end, its lag counts as 0, with a warning.
+    Lag counts records. Unlike Kafka's tool, Moldau leaves out transaction markers, aborted records and compacted
+    offsets. In JSON, lag_is_exact is false if the lag is an upper bound or leaves out offline partitions. An offline
+    partition's end is null. If a committed offset is after the log end, its lag counts as 0, with a warning.
 
     For a KIP-848 group, it also shows the epochs, and each member's protocol and target assignment.
 

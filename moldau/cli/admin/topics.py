@@ -239,9 +239,9 @@ def add_partitions(connection: Connection, output: str, name: str, **options: An
 def trim(connection: Connection, output: str, names: tuple[str, ...], **options: Any) -> None:
     """Delete the oldest records of topics.
 
-    The counts leave out transaction markers and compacted offsets; the output says if a count is only an upper bound.
-    `--before -N` reads the last N records to find where they begin. Without the right to read, it warns and keeps the
-    last N offsets. If a partition's leader is missing or does not respond, nothing is changed.
+    Record counts leave out transaction markers and compacted offsets; the output says if a count is only an upper
+    bound. `--before -N` reads the last N records to find where they begin. Without READ permission, the command warns
+    and keeps the last N offsets. If a partition's leader is missing or does not respond, nothing is changed.
 
     \b
     Example:

@@ -53,11 +53,11 @@ def backup(output: str, target: str, previous: str | None, keep: int | None, max
     after a crash: it has all records, committed offsets, share groups, transactions, users and ACLs that were
     acknowledged before the backup began. The remote segments of tiered topics are not included.
 
-    Run it on the node, as the broker's user or as root. It covers log.dirs and metadata.log.dir, also those of a
+    Run the command on the node, as the broker's user or root. It covers log.dirs and metadata.log.dir, even for a
     stopped Apache Kafka. Backups share closed segments as hard links, but each is complete, so you can delete any of
     them. The next backup or broker start cleans up after a killed backup.
 
-    If you run it in a folder where `moldau up` is running, it backs up that broker's data by default.
+    In a folder where `moldau up` is running, the command backs up that broker's data by default.
 
     \b
     Examples:
@@ -188,7 +188,7 @@ def restore(source: str, **options: Any) -> None:
     SOURCE is a directory, a .tar file, or - for standard input. Then start the broker with the settings of the node
     that was backed up. Open transactions are aborted when their producer reconnects or their timeout expires.
 
-    If you run it as root, the restored files belong to the owner of the data directory. An incomplete backup is
+    If you restore as root, the restored files belong to the owner of the data directory. An incomplete backup is
     rejected, and a failed restore leaves the directories empty. If a restore is killed, the broker does not start until
     you repeat the restore.
     """

@@ -67,10 +67,10 @@ def records(topic: str, paths: tuple[str, ...], as_new: bool, local_only: bool) 
 
     Prints the committed records as `consume --output ndjson` does, with a field `restore` that makes `produce` keep
     their partitions and timestamps. For a cluster, give the directories of all nodes: the newest copy of each
-    partition is used. Exits with 6 if records are missing because of damage; a script needs `set -o pipefail` to see
-    that. A warning lists the partitions of other nodes. Unpack an archive first.
+    partition is used. Exits with 6 if records are missing because of damage; in a pipeline, use `set -o pipefail`. A
+    warning lists partitions stored on other nodes. Unpack backup archives first.
 
-    It stops if older records are only in remote storage: `moldau remote records` prints those.
+    The command stops if older records are only in remote storage: use `moldau remote records`.
 
     \b
     Example: recover a deleted topic
@@ -153,10 +153,10 @@ def repair(output: str, paths: tuple[str, ...], dry_run: bool, yes: bool) -> Non
     """Repair the damage that `verify` finds.
 
     Truncates the log after the last intact batch and rebuilds its indexes. All records after the damage are lost to
-    consumers; later segments are renamed to *.damaged. Use it for a damaged closed segment: a broker repairs an
-    incomplete tail and indexes by itself at startup.
+    consumers; later segments are renamed to *.damaged. Use this command for damaged closed segments: a broker repairs
+    an incomplete tail and indexes by itself at startup.
 
-    It also rebuilds a damaged or missing .txnindex without loss; until then, read_committed consumers get
+    The command also losslessly rebuilds a damaged or missing .txnindex; until then, read_committed consumers get
     CORRUPT_MESSAGE. If the partition has another in-sync replica, a damaged replica repairs itself. Even then, the
     first consumer to read the damaged data can get the error, and must be restarted.
     """

@@ -43,7 +43,7 @@ def remote() -> None:
     """List, verify and restore the topics in remote storage.
 
     These commands read the bucket directly, with a broker's settings (-c, -X and MOLDAU_... variables). They never
-    write to it.
+    modify the bucket.
     """
 
 
@@ -52,7 +52,7 @@ def remote() -> None:
 @settings_options
 @output_option
 def list_partitions(output: str, topic: str | None, **options: Any) -> int:
-    """List the partitions in the bucket, or those of TOPIC.
+    """List the partitions in the bucket, optionally only for TOPIC.
 
     KEYS are the names of the encryption keys that a partition needs, and PLAIN counts its segments that are not
     encrypted. KEPT counts the segments that were abandoned after a takeover or the loss of a manifest: they are not
@@ -89,12 +89,12 @@ def list_partitions(output: str, topic: str | None, **options: Any) -> int:
 @connection_options_without_x
 @output_option
 def verify(connection: Connection, output: str, topic: str | None, **options: Any) -> int:
-    """Download and check every object, or those of TOPIC.
+    """Download and check all remote objects, or only TOPIC's.
 
-    It checks that each object of a manifest exists, can be decrypted, and matches its checksum, and that the manifest
-    has no gaps and is not older than the segments. If the cluster responds, it also checks that the manifest lists all
-    offsets before the leader's local log. Exits with 6 if a check fails. The cluster may be running or gone. The store
-    may charge for the downloads.
+    Each object in a manifest must exist, be decryptable, and match its checksum. The manifest must have no gaps, and
+    must not be older than the segments. If the cluster responds, the manifest must also list all offsets before the
+    leader's local log. Exits with 6 if a check fails. The cluster may be running or gone. The store may charge for the
+    downloads.
 
     If the cluster does not respond and the manifest lacks one uploaded segment, RESULT is `unknown`. Either a leader is
     about to add the segment, or the manifest is outdated.
@@ -136,7 +136,7 @@ def verify(connection: Connection, output: str, topic: str | None, **options: An
 @click.option("--as-new", is_flag=True, help="Let `produce` choose partitions by key, and set new timestamps.")
 @settings_options
 def records(topic: str, topic_id: str | None, kept: bool, history: str | None, as_new: bool, **options: Any) -> int:
-    """Print the records that the bucket has of TOPIC.
+    """Print TOPIC's records from the bucket.
 
     Prints the committed records as `log records` does, so that `produce -i ndjson` keeps their partitions and times.
     Records that are only on a broker's disk are left out. Exits with 6 if records are missing because of damage.

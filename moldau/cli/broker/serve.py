@@ -72,23 +72,24 @@ def serve(
     set log.dirs.
 
     MOLDAU_NUM_PARTITIONS sets num.partitions, and MOLDAU_DURABILITY sets moldau.durability. In a KAFKA_... name, write
-    a dot as _, an underscore as __ and a dash as ___. Its value is read like a line of a properties file, with escapes.
-    The variables that Kubernetes sets for a Service called moldau or kafka are ignored. --dev only changes a default.
+    a dot as _, an underscore as __ and a dash as ___. Values are read as in a properties file, with escapes. The
+    variables that Kubernetes sets for a Service called moldau or kafka are ignored. --dev only changes a default.
 
-    An unknown key or an invalid value stops the start. These cause only a warning: a Kafka setting that Moldau does not
-    use, an unknown KAFKA_... variable, and a key in server.properties that resembles no setting, such as a plug-in's.
+    An unknown key or an invalid value stops the start. The following only cause warnings: a Kafka setting that Moldau
+    does not use, an unknown KAFKA_... variable, and a key in server.properties that resembles no setting, such as a
+    plug-in's.
 
     config.providers takes values from other files and variables, as in Kafka. In TOML, quote a key if another key is
     its prefix, as with "max.connections.per.ip" beside max.connections.
 
     --join takes a free node id, the cluster id, the controllers and the security settings from a running cluster. Your
-    own settings override these; give yours at each start. The cluster's settings are stored in the data directory, so
+    own settings take precedence; repeat them at each start. The cluster's settings are stored in the data directory, so
     the same command restarts the node while others are down. The node needs every listener that the other brokers have;
     a --listener without a name is the inter-broker listener. If the node has the controller listener at its first
     start, it becomes a voter.
 
     Brokers do not reveal secrets, and --join stores none. Give them as settings at each start. Without a JAAS setting,
-    the node logs in to the others with the login of --profile or --command-config. Key and trust stores are expected
+    the node logs in to other nodes with the login of --profile or --command-config. Key and trust stores are expected
     at the same paths as on the other nodes, unless you set them.
 
     \b

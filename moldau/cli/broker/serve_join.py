@@ -268,8 +268,8 @@ class JoiningNode:
     ) -> ExistingCluster:
         """Return the cluster without the stopped node that this node replaces, if there is one.
 
-        If a stopped node has the same address as this new node, it is assumed to be this node before it lost its disk.
-        Replacing it requires an explicit node.id, so raise CliError if none is set.
+        A stopped node with this node's address is assumed to be the same node, which has since lost its disk. The
+        replacement needs an explicit node.id. Raise CliError if node.id is not set.
         """
         addresses = self._advertised().values()
         former = sorted(id for id, address in cluster.brokers.items() if id in stopped and address in addresses)

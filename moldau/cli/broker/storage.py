@@ -48,7 +48,7 @@ def storage() -> None:
 def info(output: str, **options: Any) -> int:
     """Show the cluster and node id of each data directory.
 
-    Exits with 3 if one is not formatted.
+    Exits with 3 if any directory is unformatted.
 
     \b
     Example:
@@ -66,7 +66,7 @@ def info(output: str, **options: Any) -> int:
 @file_option(
     "--password-file",
     allow_dash=True,
-    help="Read that user's password from the first line of FILE; - for standard input.  [default: prompt]",
+    help="Read the initial user's password from FILE's first line; - for standard input.  [default: prompt]",
 )
 @click.option("--standalone", is_flag=True, help="Start a controller quorum with this node as its only voter.")
 @click.option(
@@ -144,9 +144,9 @@ def recover_quorum(
 ) -> None:
     """Make this stopped controller the only voter, after a majority of the controllers is lost for good.
 
-    This can lose the latest metadata changes, so first try to bring a majority back. Run it on one node only, with the
-    options of its `moldau serve`, except --join. Leave the other surviving nodes running, so that their logs can be
-    compared.
+    This can lose the latest metadata changes, so first try to bring a majority back. Run the command on one node only,
+    with that node's `moldau serve` options, except --join. Leave the other surviving nodes running, so that their logs
+    can be compared.
 
     The command refuses if a quorum responds or could form, or if another node has a longer metadata log. Otherwise it
     shows what may be lost and the next steps, and asks for confirmation. It keeps a copy of the metadata log, and is

@@ -39,8 +39,8 @@ def cluster() -> None:
     """Show and manage brokers, controllers, configs and features.
 
     logdirs, quorum, apis, elect, alter, balancer, maintenance, features, upgrade and downgrade do not use librdkafka.
-    They need TLS keys as PEM files, and support the SASL mechanisms PLAIN, SCRAM and OAUTHBEARER. The same holds for
-    the commands reassign, txn, quota, user, acl and `group delete-offsets`.
+    They need TLS keys as PEM files, and support the SASL mechanisms PLAIN, SCRAM and OAUTHBEARER. These limits also
+    apply to reassign, txn, quota, user, acl and `group delete-offsets`.
     """
 
 
@@ -77,8 +77,8 @@ def brokers(connection: Connection, output: str) -> None:
 def health(connection: Connection, output: str, watch: bool, exit_when_healthy: bool) -> int:
     """Check the health of partitions and controllers.
 
-    Exits with 6 if a partition is leaderless or under-replicated, a replica is damaged, a controller is unreachable, a
-    broker rejects your login, or tiered storage cannot upload, read or delete. A replica that the balancer is adding
+    Exits with 6 for leaderless or under-replicated partitions, damaged replicas, unreachable controllers, or a rejected
+    login. It also exits with 6 if tiered storage cannot upload, read or delete. A replica that the balancer is adding
     does not count as under-replicated.
 
     \b

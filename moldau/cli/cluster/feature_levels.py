@@ -44,7 +44,7 @@ def features(connection: Connection, output: str) -> None:
 @connection_options
 @output_option
 def upgrade(connection: Connection, output: str, pairs: tuple[tuple[str, str], ...], dry_run: bool) -> None:
-    """Raise feature levels. Every node must support the new levels, and some cannot be lowered again.
+    """Raise feature levels. Every node must support the new levels. Some levels cannot be lowered again.
 
     \b
     Example:

@@ -38,11 +38,11 @@ def elect(connection: Connection, output: str, topic: str | None, partition: int
     """Run a preferred or an unclean leader election.
 
     By default, the preferred (first) replica of each partition becomes its leader. With --unclean, a leaderless
-    partition gets a leader even if that replica is out of sync; records that it lacks are lost. Exits with 1 if an
-    election fails.
+    partition gets a leader even if no replica is in sync. Records that the new leader lacks are lost. Exits with 1 if
+    an election fails.
 
-    A preferred election loses no records, because it needs that replica to be in sync. An unclean election asks first.
-    Without --topic, both cover all topics that you may describe.
+    A preferred election loses no records, because the replica must be in sync. An unclean election asks first. Without
+    --topic, elections cover all topics you may describe.
 
     \b
     Examples:

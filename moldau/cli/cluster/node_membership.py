@@ -63,9 +63,7 @@ NODE_ID = click.IntRange(0, INT_MAX)
 
 @click.command()
 @click.option("--id", "node_id", type=NODE_ID, help="The new node's id.  [default: one that the cluster never had]")
-@click.option(
-    "--controller", metavar="HOST:PORT", default="", help="Also make it a controller, reachable at this address."
-)
+@click.option("--controller", metavar="HOST:PORT", default="", help="Also make the node a controller, at this address.")
 @click.option("--save", type=click.File("w", lazy=True), metavar="FILE", help="Write the settings to a file.")
 @connection_options
 def join(connection: Connection, node_id: int | None, controller: str, save: click.utils.LazyFile | None) -> None:
@@ -249,7 +247,7 @@ def leave(connection: Connection, node: int, rate: int | None, yes: bool) -> Non
     Reassigns its partitions to other brokers, removes it from the voters, and unregisters it. A running node then exits
     with code 0, and does so at every start until you delete the file `left-cluster` in its data directory.
 
-    It is safe to interrupt and repeat, also after a running node has left. If one of the node's partitions has no
+    You can interrupt and repeat the command, even after a running node has left. If one of the node's partitions has no
     leader, the command reports that and changes nothing. You can also remove a broker that is down. That broker exits
     at its next start. To let it rejoin, delete `left-cluster` and set `moldau.rejoin.enable=true`.
 
@@ -493,8 +491,8 @@ def _despite_election(change: Callable[[], None], done: ErrorCode) -> None:
 def _wait_until_observer(connection: Connection, node: int) -> None:
     """Wait a few seconds for a removed voter to become an observer of the quorum.
 
-    A node that was the active controller must first find its successor. If it were stopped before that, it could not do
-    a controlled shutdown, and would count as running for a while.
+    A node that was the active controller must first find its successor. Until then, the node cannot do a controlled
+    shutdown. If stopped too early, it would still count as running for a while.
     """
     for _ in range(ELECTION_LOOKS):
         with suppress(MoldauError, OSError):  # keep polling while no controller is active

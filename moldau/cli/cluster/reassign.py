@@ -105,7 +105,7 @@ def apply(
     """Start the reassignments in a plan.
 
     FILE is a plan from `reassign plan` or Apache Kafka's kafka-reassign-partitions; use - for standard input. With
-    --throttle the command waits until they finish, then removes the throttle. Moves between log directories are
+    --throttle the command waits for the reassignments, then removes the throttle. Moves between log directories are
     skipped with a warning.
 
     \b

@@ -85,8 +85,8 @@ def throttle(connection: Connection, rate: str) -> None:
 def wait(connection: Connection) -> None:
     """Wait for all reassignments, then remove the throttle.
 
-    Run this after `apply --no-wait` or Ctrl-C. Brokers never remove a throttle themselves, and a leftover one slows
-    down a replica that must catch up later. `reassign status` warns about it.
+    Run this after `apply --no-wait` or Ctrl-C. Brokers never remove a throttle themselves, and a leftover throttle
+    slows replicas that must catch up later. `reassign status` warns about such throttles.
     """
     wait_and_release(connection, None)
 

@@ -134,7 +134,7 @@ def table(columns: Sequence[str], rows: Iterable[OutputRow]) -> list[str]:
 
 
 def path_table(columns: Sequence[str], rows: Sequence[OutputRow], width: int) -> list[str]:
-    """Return the lines of a table whose first column has paths, which are shortened so that it fits `width`."""
+    """Return the lines of a table with paths in the first column. Shorten the paths to fit `width`."""
     first = columns[0]
     without_paths = table(columns, [{**row, first: ""} for row in rows])
     room = max(SHORTEST_PATH, width - max(map(len, without_paths)) + len(first))

@@ -120,7 +120,10 @@ def _cluster_options(file: Path) -> str:
 
 
 def platform_at(servers: str) -> RunningPlatform | None:
-    """Return the platform that `moldau up` runs in this folder, if `servers` names one of its brokers, or None."""
+    """Return the platform that `moldau up` runs in this folder.
+
+    Return None if no platform is running, or if `servers` names none of the platform's brokers.
+    """
     with suppress(CliError):
         platform = find_platform(Path.cwd())
         if isinstance(platform, RunningPlatform) and is_same_cluster(servers, platform.addresses["bootstrap"]):

@@ -111,8 +111,8 @@ def platforms_in(folder: Path, timeout_s: float = TIMEOUT_S) -> list[RunningPlat
 def find_platform(start: Path, timeout_s: float = TIMEOUT_S) -> RunningPlatform | Path | None:
     """Find the nearest platform (a `moldau up` project) in `start` or its parent folders.
 
-    Return its description if it is running, its file if it is stopped, or None if there is no platform. Raise CliError
-    if the choice is ambiguous or a platform does not respond.
+    For a running platform, return its description. For a stopped platform, return the path of its file. Return None if
+    there is no platform. Raise CliError if the choice is ambiguous or a platform does not respond.
     """
     for folder in (start, *start.parents):
         running = platforms_in(folder, timeout_s)

@@ -29,8 +29,8 @@ _REASON_MAX = 500  # A reason is truncated to this many characters, so that its 
 class StartProgress(NamedTuple):
     """The reasons why a started service is not working yet.
 
-    `moldau up` prints "ready" only when `waiting` is empty. It does not wait for `problem` to be empty, because a
-    script may fix the problem only after "ready", for example by creating a missing topic.
+    `moldau up` prints "ready" only when `waiting` is empty. A `problem`, such as a missing topic, does not delay
+    "ready". The script that will create the topic may itself be waiting for "ready".
     """
 
     waiting: str = ""  # startup work that needs no outside help, such as restoring state

@@ -25,9 +25,9 @@ _WILDCARDS = {"0.0.0.0": "127.0.0.1", "::": "::1", "": "127.0.0.1"}
 )
 @output_option
 def check(address: str | None, timeout_s: float, output: str) -> int:
-    """Check whether the broker whose moldau.metrics.listener is HOST:PORT is ready.
+    """Check whether a broker is ready. HOST:PORT is its moldau.metrics.listener.
 
-    Exits with 0 if it is ready, 6 if it is not, and 5 if it does not respond.
+    Exits with 0 if the broker is ready, 6 if not, and 5 if it does not respond.
 
     \b
     [env: MOLDAU_METRICS_LISTENER; default: the broker of this folder's platform, or 127.0.0.1:9644]

@@ -39,9 +39,9 @@ def bundle(
 ) -> None:
     """Write an archive of diagnostics for a bug report.
 
-    Run it on the broker's machine. It collects what it can reach: versions, settings, recent log lines, metrics,
-    threads, topics and groups, but no records. Passwords and keys are redacted. Addresses and the names of topics,
-    groups and users are not: review the archive before you send it. The limit is 64 MiB before compression.
+    Run this command on the broker's machine. It collects, where available: versions, settings, recent log lines,
+    metrics, threads, topics and groups, but no records. Passwords and keys are redacted. Addresses and the names of
+    topics, groups and users are not: review the archive before you send it. The limit is 64 MiB before compression.
 
     \b
     Example:

@@ -37,7 +37,7 @@ def status(file: Path | None, strict: bool, timeout_s: float, output: str) -> in
     """Show the parts of the platform that `moldau up` runs in this folder.
 
     FILE selects another platform file, or its folder. RECORDS is the number of records that a part has processed since
-    its process started. LAG is the number that it has yet to process. ERRORS includes skipped and dropped records. The
+    its process started. LAG counts the part's unprocessed records. ERRORS includes skipped and dropped records. The
     last error of each part follows the table. A lag with ≤ is an upper bound, as during an open transaction.
 
     A part is blocked if it has unprocessed input but makes no progress. It is degraded while it rejects or repeats

@@ -33,9 +33,9 @@ def up(
 ) -> int:
     """Run a broker, connectors, stream programs and more from one file, until Ctrl-C or SIGTERM.
 
-    FILE is a TOML file or its directory; the default is platform.toml. If there is none, a broker, a schema registry, a
-    Connect worker and the console start with their defaults. Each part is a process of its own, and is restarted when
-    it ends. Without a terminal, a line that starts with `ready` is printed once every part answers.
+    FILE is a TOML file or its directory; the default is platform.toml. If no file exists, `up` starts a default broker,
+    schema registry, Connect worker and console. Each part is a process of its own, and is restarted when it ends.
+    Without a terminal, a line that starts with `ready` is printed once every part answers.
 
     Without a file, the broker has the data of `moldau serve`, and the console starts only if its extra is installed.
 

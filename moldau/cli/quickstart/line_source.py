@@ -1,7 +1,8 @@
 """The quickstart's connector: FileStreamSource, with each line's bytes unchanged and its byte range in a header.
 
-The header also distinguishes the quickstart's records from others in the same topic. It has the file's identity
-(device, inode, length and CRC of its first bytes), followed by the line's byte range, which includes its newline:
+The header also distinguishes the quickstart's records from others in the same topic. The header starts with the file's
+identity: the device, the inode, and the length and CRC of the first bytes. The line's byte range follows, and includes
+the newline:
 
     moldau.file.position: 801-3c2a1-1024-9f8e7d6c 52110 52187
 

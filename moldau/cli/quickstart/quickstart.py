@@ -47,13 +47,13 @@ def quickstart(
 
     PATH is a file or directory. The default is the readable text files in /var/log and the broker's own log. Each
     record has its file as key, which keeps the lines in order. The next run resumes where this one stopped, even after
-    a kill. A consumer group of two counts the lines by source, severity and minute.
+    a kill. A two-member consumer group counts the lines by source, severity and minute.
 
-    Without a terminal it behaves as with --once. Exits with 6 if the numbers of lines read and counted differ.
+    Without a terminal, --once is implied. Exits with 6 if the numbers of lines read and counted differ.
 
-    The demo needs no extra. To start a project of your own, use `moldau init`. A cluster that -b names must support
-    transactions. The data directory also holds broker.log and the counts, quickstart.json. Afterwards, `moldau serve`
-    serves the same topic.
+    The demo needs no optional packages. To start your own project, use `moldau init`. A cluster that -b names must
+    support transactions. The data directory also holds broker.log and the counts (quickstart.json). The topic stays
+    available through `moldau serve`.
 
     Lines are committed together with their source offsets, which are in the topic quickstart-offsets. Your own
     consumers therefore need isolation.level=read_committed. Renamed and rotated files are recognized, and a truncated

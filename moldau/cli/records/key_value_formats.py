@@ -131,7 +131,7 @@ class OutputDecoder:
         )
 
     def _with_schema(self, form: DataFormat, data: bytes, record: Any, is_key: bool) -> Any:
-        """Decode data with the schema that its id names, waiting for the registry if that is unavailable."""
+        """Decode data with the schema that its schema id refers to. If the registry is unavailable, wait for it."""
         assert self._cache is not None
         headers = headers_of(record)
         frame = wire_format.frame(data, headers, is_key=is_key)
@@ -154,7 +154,7 @@ class OutputDecoder:
         return schema.parsed.decode(frame.payload)
 
     def _report(self, record: Any, part: str, problem: str) -> None:
-        """Count a decoding failure, and print it if it is one of the first few distinct problems."""
+        """Count a decoding failure. Print only the first few distinct problems."""
         self._failures += 1
         if problem not in self._reported and len(self._reported) < REPORTED_MAX:
             self._reported.add(problem)

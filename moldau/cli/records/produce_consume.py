@@ -109,7 +109,7 @@ def produce(
 
     A file is checked before anything is written. For an invalid line from a pipe, the error says how many records were
     already written. If the topic does not exist and the cluster does not create it, the command fails within 5 seconds.
-    After Ctrl-C, it reports how many records were not acknowledged; these may or may not be in the topic.
+    After Ctrl-C, the command reports the number of unacknowledged records, which may or may not be in the topic.
 
     \b
     Examples:
@@ -203,7 +203,7 @@ def consume(
     needs READ on the topic, and with -g also on the group.
 
     With --share-group, printed records are finished for the whole group: its workers do not get them. -n may print more
-    records than requested, because the broker delivers whole batches, and returning the extra records would count as a
+    records than requested, because the broker delivers whole batches. Returning the extra records would count as a
     failed delivery. -o, -p, --exit and filters do not apply.
 
     When writing to a pipe or a terminal, a share consumer takes one batch at a time, and waits until the pipe is empty

@@ -270,7 +270,7 @@ class CliConsumer:
         """Return the partitions' high watermarks, or {} if they cannot be read.
 
         Call this before reading the last stable offsets. In the opposite order, a record that arrives in between would
-        put the high watermark above the last stable offset, which looks like an open transaction.
+        put the high watermark above the last stable offset. That gap would look like an open transaction.
         """
         with suppress(MoldauError, KafkaException):
             return Admin(self._connection.with_timeout_at_most(_LOOKUP_S)).offsets(keys, latest=True)

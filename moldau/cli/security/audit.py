@@ -88,7 +88,7 @@ def verify_log(paths: tuple[str, ...], expect: KnownAuditLine | None, output: st
 def show_log(paths: tuple[str, ...], tenant: str | None, kind: str | None, output: str) -> int:
     """Show the events of an audit log, oldest first.
 
-    It does not verify them. Use - to read the output of `moldau consume` on the audit topic from standard input.
+    The events are not verified. Use - to read the output of `moldau consume` on the audit topic from standard input.
 
     \b
     Example:

@@ -95,7 +95,7 @@ def grant(connection: Connection, kind: str, who: str, dry_run: bool, **options:
 def revoke(connection: Connection, kind: str, who: str, **options: Any) -> None:
     """Revoke a role, or only the part that the options select.
 
-    ACLs that another role of the principal needs are kept. Prints the deleted ones.
+    ACLs that another role of the principal needs are kept. Prints the deleted ACLs.
     """
     principal = _principal(who)
     with usage_errors(hint=GRANT_HINT):

@@ -68,7 +68,7 @@ settings_options = option_group(
         metavar="FILE",
         help="Create a SCRAM user as administrator, and write its login to a new properties file.",
     ),
-    click.option("--user", metavar="NAME", help=f"The user of --save.  [default: {DEFAULT_ADMIN}]"),
+    click.option("--user", metavar="NAME", help=f"The user created by --save.  [default: {DEFAULT_ADMIN}]"),
     click.option(
         "--address",
         metavar="SASL_SSL://HOST:PORT",
@@ -203,7 +203,7 @@ def describe(connection: Connection, output: str, name: str) -> None:
 @click.option("--as", "alias", metavar="NAME", help="The topic's name for that tenant.  [default: the same]")
 @connection_options
 def share(connection: Connection, owner: str, topic: str, reader: str, alias: str | None) -> None:
-    """Let another tenant read a topic. That tenant's own ACLs decide which of its users can.
+    """Let another tenant read a topic. That tenant's own ACLs decide which users have access.
 
     \b
     Example:
@@ -245,7 +245,7 @@ def resume(connection: Connection, name: str) -> None:
 
 @tenant.command()
 @click.argument("name")
-@click.option("--keep-data", is_flag=True, help="Keep its topics and groups, under names such as red.orders.")
+@click.option("--keep-data", is_flag=True, help="Keep the tenant's topics and groups, under names like red.orders.")
 @click.option("--dry-run", is_flag=True, help="List what would be deleted, and change nothing.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @connection_options
@@ -253,7 +253,7 @@ def resume(connection: Connection, name: str) -> None:
 def delete(connection: Connection, output: str, name: str, keep_data: bool, dry_run: bool, yes: bool) -> None:
     """Delete a tenant with its topics, records, groups, users and everything else in it.
 
-    Lists all of that first. If it is interrupted, the tenant stays suspended: run the same command again.
+    Lists the tenant's contents first. After an interruption, the tenant stays suspended: run the same command again.
     """
     contents = tenant_contents(connection, name).by_kind(keep_data=keep_data)
     lines = [f"- {kind[:-1].replace('_', ' ')} {item}" for kind, names in contents.items() for item in names]

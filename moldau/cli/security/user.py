@@ -173,7 +173,9 @@ def list_tokens(connection: Connection, output: str, names: tuple[str, ...], wit
 
 @token.command("create")
 @click.option("--owner", metavar="NAME", help="The token's owner.  [default: you]")
-@repeated_option("--renewer", "renewers", metavar="NAME", help="Another user who may renew it; may be repeated.")
+@repeated_option(
+    "--renewer", "renewers", metavar="NAME", help="Another permitted renewer of the token; may be repeated."
+)
 @lifetime_option("--lifetime", "The maximum lifetime")
 @connection_options
 @output_option
@@ -190,7 +192,7 @@ def create_token(
 
 @token.command()
 @click.argument("token_id", metavar="TOKEN")
-@lifetime_option("--for", "The time from now until it expires")
+@lifetime_option("--for", "The token's new lifetime from now")
 @connection_options
 def renew(connection: Connection, token_id: str, lifetime: str | None) -> None:
     """Renew a token."""

@@ -55,8 +55,8 @@ def run(files: tuple[str, ...], connection: Connection, security: ListenerSecuri
     """Run the connectors defined in FILE until Ctrl-C or SIGTERM.
 
     Files are JSON, properties or TOML. A file without connector.class holds worker settings, as in Kafka Connect. The
-    REST API listens on 127.0.0.1:8083 unless the worker setting `listeners` changes that. Connectors that are created
-    there survive a restart. Workers with the setting `config.storage.topic` form a cluster and share them.
+    REST API listens on 127.0.0.1:8083 unless the worker setting `listeners` changes that. Connectors created through
+    this API survive a restart. Workers with `config.storage.topic` form a cluster and share their connectors.
 
     \b
     Example:

@@ -65,8 +65,8 @@ def verify(
 ) -> int:
     """Compare the tables of a capture connector with their copy, and print the keys that differ.
 
-    FILE is a platform file, by default platform.toml, or the files of `moldau connect run`. They define a capture
-    connector of PostgreSQL, MySQL or MariaDB, and a SQL sink. The command only reads, needs no broker, and may run
+    FILE is a platform file, by default platform.toml, or the files of `moldau connect run`. The files define a
+    PostgreSQL, MySQL or MariaDB capture connector, and a SQL sink. The command only reads, needs no broker, and may run
     while changes continue. It exits with 1 if rows differ, and with 6 if something could not be compared.
 
     \b

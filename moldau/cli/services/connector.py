@@ -220,7 +220,7 @@ def stop(client: ConnectClient, name: str) -> None:
 @output_option
 @connect_options
 def offsets(client: ConnectClient, name: str, file: str | None, reset: bool, yes: bool, output: str) -> None:
-    """Show a connector's offsets, or change those of a stopped connector.
+    """Show a connector's offsets, or change a stopped connector's offsets.
 
     \b
     Example:

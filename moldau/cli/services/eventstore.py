@@ -290,7 +290,7 @@ def _payload(text: str) -> EncodedEvent:
 
 
 def _json_object(text: str, wanted: str, fits: Callable[[dict[str, Any]], bool]) -> tuple[dict[str, Any], bytes]:
-    """Parse a JSON object, and return it with its original bytes, so that long numbers keep their digits.
+    """Parse a JSON object, and also return the original bytes, in which long numbers keep all their digits.
 
     Raise CliError if it is invalid or `fits` rejects it. `wanted` describes the expected value in that error.
     """

@@ -61,7 +61,7 @@ def project(
 
     MODULE is imported from the current directory. The store's own address and client settings are ignored. To resume
     an interrupted rebuild, run the command again without --rebuild. A higher version of the projection is built beside
-    the live one and then replaces it.
+    the live version and then replaces it.
 
     \b
     Example:
@@ -163,7 +163,7 @@ _selection = option_group(
 def replay(projection: str, database: str, stream: str | None, topic: str | None) -> None:
     """Apply parked events again, for all streams or for one STREAM.
 
-    The running projection applies them, followed by the later events that were held behind them.
+    The running projection applies the parked events, and then the events held behind them.
     """
     view = find_object(projection, Projection)
     _report_request(view, "replay", stream, asyncio.run(view.replay(database, stream, topic=topic)))

@@ -37,7 +37,7 @@ def find_subscription(name: str) -> Subscription | ProcessManager[Any]:
 
 
 def find_store(name: str, connection: Connection | None = None) -> Store:
-    """Import the event store that MODULE:NAME names, and point it at `connection` if one is given.
+    """Import the event store that MODULE:NAME names. If `connection` is given, make the store use it.
 
     For a SyncStore, return a new Store with the same configuration, because handlers may still use the original. Raise
     CliError if the object is not a store.
@@ -86,7 +86,7 @@ def subscribe(
     """Run a subscription or a process manager.
 
     MODULE is imported from the current directory. The stores' own addresses and client settings are ignored. Processes
-    that run the same subscription share the store's partitions; with one partition, only one of them works at a time.
+    that run the same subscription share the store's partitions; with one partition, only one process works at a time.
 
     \b
     Example:
@@ -176,7 +176,7 @@ _selection = option_group(
 def replay(connection: Connection, topic: str, name: str, stream: str | None, version: int | None) -> None:
     """Deliver the parked events of NAME again: all, or those of one STREAM.
 
-    The running subscription delivers them, followed by the events that were held behind them.
+    The running subscription delivers the parked events, and then the events held behind them.
     """
     _request(connection, topic, name, "replay", stream, version)
 

@@ -23,11 +23,11 @@ if TYPE_CHECKING:
 @part_option("subscription", "a subscription")
 @connection_options
 def monitor(connection: Connection, listen: str, errors: bool, **options: Any) -> None:
-    """Watch a cluster's groups and the given parts, and serve their health as /metrics.
+    """Watch a cluster's groups, connectors and programs, and serve their health as /metrics.
 
     It logs each part that becomes blocked or degraded, or recovers. Give it the URL of every worker and program,
     because consumer groups alone reveal no errors, and sources and projections have no group. The metrics need no
-    login. `moldau up` does the same for its own parts.
+    login. `moldau up` already monitors its own parts.
 
     \b
     Example:

@@ -68,8 +68,8 @@ def registry(
     """Run the schema registry until Ctrl-C or SIGTERM.
 
     Its REST API is compatible with Confluent's registry, so serializers, Kafka Connect and consoles work unchanged.
-    Schemas are stored in the topic _schemas. With several instances, one is the leader and another takes over if it
-    stops.
+    Schemas are stored in the topic _schemas. With several instances, one leads. If the leader stops, another takes
+    over.
 
     \b
     Example:

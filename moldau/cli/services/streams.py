@@ -51,7 +51,7 @@ def streams() -> None:
 @click.option("--rebuild", is_flag=True, help="First recompute the state and table outputs that an edit affects.")
 @click.option("--rebuild-all", is_flag=True, help="Rebuild all steps, for a change that is not in the program's code.")
 @click.option("--keep-state", is_flag=True, help="Keep the stored state after an edit. `diff` shows what that loses.")
-@click.option("--section", hidden=True, default="", help="The program's section, in `moldau up`.")
+@click.option("--section", hidden=True, default="", help="The program's section name in platform.toml.")
 @click.option("--watched", hidden=True, is_flag=True, help="Set when started by `moldau up --watch`.")
 @listener_options
 @deferred_connection_options

@@ -20,7 +20,8 @@ PARTITIONS_PER_REQUEST = 1000
 def needs_election(partition: PartitionInfo, alive: Collection[int], *, unclean: bool) -> bool:
     """Return whether a partition needs a leader election.
 
-    It needs an unclean election if it has no live leader, and a preferred election if its first replica is not leader.
+    An unclean election is needed if the partition has no live leader. A preferred election is needed if the first
+    replica is not the leader.
     """
     return partition.leader not in alive if unclean else partition.leader != partition.replicas[0]
 

@@ -1,7 +1,7 @@
 """Checks a plan's topics against the limits that their tenants will have after the plan is applied.
 
 The controller validates one topic at a time, against the current limits. It cannot see that several topics exceed a
-limit together, or that the plan first creates the tenant or changes its limits.
+limit together. It also does not know that the plan first creates a tenant or changes the limits.
 """
 
 from __future__ import annotations

@@ -102,8 +102,8 @@ def encode_events(
     Each write is (stream, expected version, events), and each event is (type, JSON, metadata). `checks` has the
     versions that other streams must have, and is stored in the last record.
 
-    Each record gets the append's `id` as a header, except that a DatedEvent keeps its own id. A receipt, which is an
-    internal record that stores the result of a write, gets `receipt_id` instead if that is given.
+    Each record gets the append's `id` as a header, except that a DatedEvent keeps its own id. A receipt is an internal
+    record that stores the result of a write. If `receipt_id` is given, receipts get that id instead.
     """
     shared = [_ID + _octets(id.encode())] if id else []
     if trace:

@@ -24,7 +24,7 @@ class HttpLogin(TypedDict, total=False):
 def credentials(url: str, settings: Mapping[str, str]) -> HttpLogin:
     """Return the user and password, or the token, from the cluster `settings`, for a request to `url`.
 
-    The result is empty if sending them is unsafe, or if the URL has its own credentials.
+    The result is empty if sending the credentials is unsafe, or if the URL has its own credentials.
     """
     if not settings.get("sasl.password") or is_withheld(url, settings) or _parts(url)[1]:
         return {}

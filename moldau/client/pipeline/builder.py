@@ -72,9 +72,9 @@ _WORST_FIRST = (NodeState.FAILED, NodeState.UNREACHABLE, NodeState.STARTING, Nod
 class PipelineSample:
     """Everything that was read from a cluster and its processes to build one pipeline graph.
 
-    `connect` is None if no worker is configured. If `shows_missing` is False, topics that are not in `cluster` are left
-    out of the graph instead of being shown as missing, because ACLs may be hiding them. `passed` has a running total of
-    records for each key from `metered_offsets`. `services` has the nodes of the services that a supervisor runs.
+    `connect` is None if no worker is configured. If `shows_missing` is False, the graph leaves out topics that are not
+    in `cluster`. Such topics may be hidden by ACLs rather than missing. `passed` has a running total of records for
+    each key from `metered_offsets`. `services` has the nodes of the services that a supervisor runs.
     """
 
     cluster: ClusterState
@@ -478,7 +478,7 @@ class _GraphBuilder:
             self._dead_letter_counts[node.id] += (self._sample.extents.unread(key, offset) or RecordCount(0)).records
 
     def _link(self, topic: str) -> bool:
-        """Return whether a topic is shown in the graph. If it is, note that it has an edge."""
+        """Return whether a topic is shown in the graph. Also record that a shown topic has an edge."""
         is_shown = topic in self._topics or self._sample.shows_missing
         if is_shown:
             self._linked.add(topic)

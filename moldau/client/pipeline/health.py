@@ -150,10 +150,10 @@ class HealthTracker:
 
 
 def _waiting_inputs(node: PipelineNode) -> list[WaitingInput]:
-    """Return the inputs that wait for a node. If it makes no progress on them, it is reported as blocked.
+    """Return a node's inputs with unprocessed records. Without progress on these inputs, the node counts as blocked.
 
-    A process that is down, or that is starting with an unknown lag, cannot tell whether input waits. A placeholder
-    input is added for it, so that the node is reported even without lag.
+    A process may be down, or starting with an unknown lag. It is then unknown whether records are waiting. Such a node
+    gets a placeholder input, so that it is reported even without lag.
     """
     # Idle nodes need not make progress. The exception is a program or sink whose group has no members: the process may
     # be hanging, which would have caused its removal from the group.

@@ -3,8 +3,8 @@
 `op` is `r` for a row of a snapshot, `c` for an insert, `u` for an update, `d` for a delete and `t` for a truncate.
 
 Moldau adds its own headers. For example, `moldau.snapshot` tells sinks that a table was read again or truncated. An
-empty table has no record that could have this header, so it gets a *carrier*: a record that changes nothing and exists
-only to carry the header.
+empty table has no record to put this header on. The connector then sends a *carrier*: a record that changes nothing and
+only carries the header.
 """
 
 from __future__ import annotations
@@ -131,7 +131,7 @@ class TableEvents:
         return Field(name, at, schema, None, column.zero if has_own_zero else stand_in(schema))
 
     def _masked(self, field: Field, column: Column) -> Field:
-        """Return the field with its column's mask, and with the database type in its schema if that is configured.
+        """Return the field with the column's mask applied. If configured, add the database type to the schema.
 
         Raise ConfigError if a mask names a column that is not text.
         """

@@ -251,7 +251,7 @@ class IncrementalSnapshot:
     def take_blocking(self) -> list[TableId]:
         """Remove and return the tables that need a blocking snapshot.
 
-        The caller must record them in the next position that it stores, or a restart would lose them.
+        The caller must record these tables in the next source offset. Otherwise a restart would forget them.
         """
         tables, self._state.blocking = self._state.blocking, []
         return tables

@@ -1,15 +1,16 @@
 """Tracks each table's renamed columns and latest snapshot, and supplies the `moldau.` headers that report them.
 
 When a table is read again, its records get a *mark*: a header with the snapshot's id and state. The last mark also has
-the number of rows. A SQL sink can then delete the rows that were not in the snapshot from its *copy*, the table that it
-writes. If no record is available for the header, the connector sends a *carrier*, an extra record that changes no data.
+the number of rows. A SQL sink writes a *copy* of the table. The marks let the sink delete rows that were not in the
+snapshot. If no record is available for the header, the connector sends a *carrier*, an extra record that changes no
+data.
 
 No mark is set if a sink must not delete rows. This is the case if the snapshot is filtered, if several tables share the
 topic, or if the user skips deletes or truncates.
 
 The state is stored in the connector's source offset (its position), as `moldau_table_history`. A change takes effect
-with the next record that is built. Call the methods in the order of the database's log, and never for a part of that
-log that is being read a second time.
+with the next record that is built. Call the methods in the order of the database's log. Do not call them while a part
+of the log is being read a second time.
 """
 
 from __future__ import annotations

@@ -10,8 +10,8 @@ A worker runs alone in these cases:
 - It lacks permissions, or the cluster's topics are unsuitable.
 - Kafka Connect uses the group, or has stored a connector of the same name.
 
-Two exceptions take precedence. The worker must not run alone if Moldau has already run tasks in this cluster, or if
-Kafka Connect may be running the same connector right now.
+Two exceptions take precedence. The worker must not run alone if Moldau has already run tasks in this cluster. It also
+must not run alone if Kafka Connect may be running the same connector right now.
 """
 
 from __future__ import annotations

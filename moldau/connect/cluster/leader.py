@@ -2,8 +2,8 @@
 
     new configuration -> divide -> task and commit records -> old tasks stop -> fence -> tasks-fencing record -> start
 
-Each step depends only on what the config topic holds. The next leader therefore continues where this one stopped, and
-it is harmless if two workers both believe that they lead.
+Each step depends only on what the config topic holds. The next leader therefore continues where the previous leader
+stopped. It is also harmless if two workers both believe that they lead.
 """
 
 from __future__ import annotations

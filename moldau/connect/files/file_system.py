@@ -119,7 +119,7 @@ def is_folder(files: LogFiles, path: str) -> bool:
 
 
 def why_not_text(data: bytes) -> str | None:
-    """Return "compressed" or "binary" if a file that begins with `data` is not text, or None if it is text."""
+    """Classify a file by its first bytes, `data`. Return "compressed", "binary", or None for text."""
     if data.startswith(_COMPRESSED_HEADS):
         return "compressed"
     if b"\0" not in data[:SAMPLE_BYTES]:

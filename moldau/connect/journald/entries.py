@@ -1,7 +1,7 @@
 r"""Converts a journal entry, as `journalctl -o json` prints it, to a record value.
 
-In journalctl's output, a field is normally a string. It is a list of bytes if it is not printable, a list of values if
-it is repeated, and null if it is too large.
+In journalctl's output, a field is normally a string. An unprintable field is a list of bytes, and a repeated field is a
+list of values. A field that is too large is null.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Reads the new entries of a journal, with a separate journalctl process for each file.
 
-A single process over all files would skip entries that arrive late, because journalctl never returns an entry that is
-older than its last one. Separate processes also keep a damaged file from stopping the others.
+A single process over all files would skip entries that arrive late. The reason is that journalctl never returns an
+entry older than the previous entry. Separate processes also keep a damaged file from stopping the others.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Decodes OTLP log requests from JSON.
 
-If the fast decoder rejects a request, its parts are decoded separately, so that one invalid value does not fail the
-rest.
+If the fast decoder rejects a request, the request's parts are decoded separately. One invalid value then does not fail
+the rest.
 """
 
 from __future__ import annotations

@@ -141,7 +141,7 @@ class SyslogValues:
         return parsed is not None and parsed.fields["host"] == word
 
     def _without_header(self, text: str) -> ParsedLine:
-        """Parse a message that has no syslog header, using its leading priority if it has one.
+        """Parse a message that has no syslog header. The message may still start with a priority.
 
         Many libraries send only a priority, which RFC 3164 allows.
         """

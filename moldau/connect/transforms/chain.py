@@ -327,7 +327,7 @@ def _reshaped(records: SameKeyRecords, steps: Sequence[Step]) -> tuple[SameKeyRe
 
 
 def _look_at_columns(records: SameKeyRecords, steps: Sequence[Step]) -> None:
-    """Tell each transform which fields its input has, so that it does not warn that they are missing."""
+    """Show each transform the names of its input fields, to prevent false warnings about missing fields."""
     if any(step.missing_fields is not None and step.missing_fields.unseen for step in steps):
         fields = {name: Column(0) for name in msgspec.json.decode(records.values[0])}
         for step in steps:

@@ -57,7 +57,7 @@ class LineDecisions:
     def following_first(self, line: Hashable, step_name: str, apply: Apply, counts: Counter[str]) -> Apply:
         """Wrap a user's transform so that the later records of a split line are dropped or routed like the first.
 
-        If the line is kept, the transform still runs on each of its records, because it may have to mask data in them.
+        If the line is kept, the transform still runs on every record of the line, because any record may need masking.
         """
 
         def decide(record: Record) -> Outcome:

@@ -46,8 +46,8 @@ def load_user_object(target: str) -> Any:
 class FunctionTransform(MasksCopies):
     """Calls a user's function with each record.
 
-    If the function deletes a field of a log record, the field's value is masked wherever else it occurs in the record,
-    such as in the raw line.
+    If the function deletes a field of a log record, other occurrences of the field's value are masked. The raw line is
+    a typical example.
     """
 
     def __init__(self, function: Callable[[Record], Any], settings: Mapping[str, str]) -> None:

@@ -197,7 +197,7 @@ class Copy:
         return mappings
 
     def look_for_absent_columns(self) -> None:
-        """Check whether the sink has meanwhile added the columns that its table lacked, and use them if so."""
+        """Look again for columns that the target table lacked. Compare them too if the sink has added them since."""
         if self.absent and self.has_key:
             with self._target.database.snapshot():
                 table = self._target.database.find(self.name)

@@ -3,8 +3,8 @@
 It finds, as cheaply as possible, the rows that may differ.
 
 - If both databases sort the key alike, they compute a checksum for each range of keys.
-- If a checksum differs, the keys sort differently, or several tables share a target, the databases send a key and a
-  hash for each row.
+- If a checksum differs, the databases send a key and a hash for each row. They also do this if the keys sort
+  differently, or if several tables share a target.
 - If masks, transforms or a time zone change values, all rows are read and converted in Python.
 """
 

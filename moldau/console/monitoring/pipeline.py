@@ -50,7 +50,7 @@ def pipeline_view(context: PageContext) -> CachedValue[PipelineView]:
 
 
 def login_pipeline(site: Site, login: ClusterLogin) -> CachedValue[PipelineView]:
-    """Return the pipeline as a login sees it, and sample it again if it is old."""
+    """Return the pipeline graph that is visible to a login. Take a new sample if the cached graph is old."""
     if KEY not in login.store:
         login.store.setdefault(KEY, _LoginPipeline(site, login))
     pipeline: _LoginPipeline = login.store[KEY]

@@ -45,8 +45,8 @@ class LayeredGraph:
 def layered(count: int, edges: Sequence[Arc], wide: Collection[int] = ()) -> LayeredGraph:
     """Arrange a connected graph without self-loops in layers.
 
-    The nodes in `wide` are moved to the sides of the graph where possible. Such a node goes to the first layer if it
-    has no incoming edges, and to the last layer if it has no outgoing edges.
+    The nodes in `wide` are moved to the sides of the graph where possible. A wide node without incoming edges goes to
+    the first layer. A wide node without outgoing edges goes to the last layer.
     """
     for ranks in (_topological_ranks, _breadth_first_ranks):
         rank = ranks(count, edges)

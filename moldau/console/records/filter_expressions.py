@@ -3,8 +3,8 @@
     value["status"] == "failed" and "eu" in headers["region"]
 
 A filter does not fail on unexpected data: a missing field is None, and a comparison of incompatible types is false.
-Fields keep their types and numbers keep all their digits, so a filter that is created by clicking a value matches
-exactly that value.
+Fields keep their types and numbers keep all their digits. A filter that is created by clicking a value therefore
+matches exactly that value.
 
 Headers have no type, and neither do keys or values without a schema. A header with the text `3` therefore equals both
 the number `3` and the string `"3"` (see `Readings`).

@@ -43,7 +43,8 @@ def displayed(result: Result) -> QueryResult:
 def _texts(result: Result) -> Iterator[tuple[str | None, ...]]:
     """Yield the result's rows with every value cast to text by DuckDB.
 
-    Long values are cut to one character more than the cell limit, so that the caller can tell that they were too long.
+    Long values are cut to one character more than the cell limit. The extra character tells the caller that a value was
+    too long.
     """
     table = result.to_arrow().rename_columns([f"c{index}" for index in range(len(result.columns))])
     with duckdb.connect(config={"threads": 1}) as engine:

@@ -36,8 +36,8 @@ class CredentialsUnavailable(ConfigError):
 class ConfigProviders:
     """Resolves references with the config providers that are declared in the settings `texts`.
 
-    Connect sets `strict`, which rejects three things that the broker tolerates: a directory key that is not a plain
-    file name, a Latin-1 file in a directory, and a path in a reference to an environment variable.
+    Connect sets `strict`, which rejects three things that the broker tolerates. For the directory provider, these are
+    Latin-1 files and keys that are not plain file names. The third is a path in a reference to an environment variable.
     """
 
     def __init__(self, texts: Mapping[str, str], environment: Mapping[str, str], *, strict: bool = False) -> None:

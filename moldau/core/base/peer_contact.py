@@ -21,6 +21,10 @@ class PeerContact:
         self.proven_ms = self._read_ms = LONG_AGO_MS
 
     def record_request(self, now_ms: int) -> None:
-        """Record a request from the peer, which proves that it was alive when its earlier request was read."""
+        """Record a request from the peer.
+
+        A new request proves that the peer was still alive when the previous request was read. Requests within
+        `BURST_MS` count as one.
+        """
         if now_ms - self._read_ms >= BURST_MS:
             self.proven_ms, self._read_ms = self._read_ms, now_ms

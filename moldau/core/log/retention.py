@@ -1,8 +1,9 @@
 """Deletes a log's oldest segments according to `retention.bytes` and `retention.ms`.
 
 As in Kafka, retention applies only to committed segments of topics with `delete` in their cleanup policy. It checks the
-size first and then the age. A segment is deleted if the log is still at least `retention.bytes` large without it, or if
-its largest timestamp is older than `retention.ms`. If the active segment is deleted, an empty segment replaces it.
+size first and then the age. A segment is deleted if the log is still at least `retention.bytes` large without it. A
+segment is also deleted if its largest timestamp is older than `retention.ms`. If the active segment is deleted, an
+empty segment replaces it.
 
 A tiered log deletes local segments only after their upload, according to `local.retention.*`. The partition's upload
 task triggers these deletions.
@@ -99,7 +100,7 @@ def expired_local_copies(log: PartitionLog, now_ms: int) -> int:
 
 
 def roll_expired_segment(log: PartitionLog, now_ms: int) -> None:
-    """Close a tiered log's only segment if it is beyond the local retention, so that it can be uploaded.
+    """Close a tiered log's only segment once it exceeds the local retention. Only closed segments are uploaded.
 
     May raise OSError.
     """

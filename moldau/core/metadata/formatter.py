@@ -7,7 +7,7 @@
                     __cluster_metadata-0/self-formatted                                if formatted at startup
 
 The metadata directory is `metadata.log.dir`, or the first of `log.dirs`. The files match the output of Apache Kafka's
-`kafka-storage format --standalone`, except that Kafka adds partition.metadata at its first start and has no
+`kafka-storage format --standalone`, with two differences. Kafka adds partition.metadata at its first start, and has no
 self-formatted file.
 
 For crash safety, meta.properties is written last. A directory that has only the other files is formatted again.

@@ -227,7 +227,7 @@ class PartialFrame:
 
 
 class UnhandledBytes:
-    """Holds the bytes that one connection has received but not yet handled, and counts them against the budget."""
+    """Holds a connection's received bytes until they are handled. The bytes count against the receive budget."""
 
     __slots__ = ("_on_room", "_pool", "backlog", "partial")
 
@@ -272,8 +272,8 @@ class UnhandledBytes:
     def keep(self, rest: memoryview) -> None:
         """Keep unhandled frames for later.
 
-        The bytes are normally copied, because the shared buffer will be overwritten. If `rest` is already a view of
-        such a copy, it is not copied again until it has shrunk to half of that copy.
+        The bytes are normally copied, because the shared buffer will be overwritten. But `rest` may already be a view
+        of an earlier copy. Such a view is copied again only when it has shrunk to half of that copy.
         """
         if rest:
             whole = rest.obj

@@ -148,8 +148,8 @@ def missing_partitions(topic: str, directories: Sequence[str], count: int) -> li
     """Return the partitions that are absent from these directories but may have records elsewhere.
 
     A partition's files are created only with its first record, so an absent partition may simply be empty. It counts as
-    empty if two conditions hold: the metadata says that these directories have an in-sync replica of it, and no
-    checkpoint file shows that it was written to.
+    empty if two conditions hold. First, the metadata assigns an in-sync replica of the partition to these directories.
+    Second, no checkpoint file shows a write to the partition.
     """
     files, roots = OsFiles(), list(_roots(directories))
     present = {parse_partition_directory(name) for root in roots for name in os.listdir(root)}

@@ -165,7 +165,10 @@ class _Search:
             self._failures_left -= failures
 
     def _try(self, number: int, giver: int, taker: int) -> bool:
-        """Move a replica, or swap it with a lighter one, if that helps. Return whether it moved."""
+        """Try to even out the load by moving a replica, or by swapping it with a lighter replica.
+
+        Return whether the replica moved.
+        """
         layout = self._layout
         if not layout.may_move(number, giver, taker):
             return False

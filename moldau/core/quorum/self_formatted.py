@@ -1,8 +1,8 @@
 """Detects a node that formatted an empty directory by itself, but is a member of an existing cluster.
 
-Such a node has probably lost its disk. A node that formats itself writes the empty marker file `self-formatted`. If
-another cluster then treats the node as its member, the node writes that cluster's id into the file and refuses to start
-from then on.
+Such a node has probably lost its disk. A node that formats itself writes the empty marker file `self-formatted`.
+Another cluster may later treat the node as a member. The node then writes that cluster's id into the file, and refuses
+to start from then on.
 
 Crash safety: the file is written before meta.properties, and replaced atomically.
 """

@@ -1,8 +1,9 @@
 """Caches a broker's incremental fetch sessions (KIP-227).
 
-A request processes only the partitions of its session that are *due*. A partition is due if the request names it, if
-its last response had records or an error, or if its log has changed since that response. The other partitions cost
-nothing per request. They are registered in their `Partition.fetch_waiters`, and become due when notified.
+A request processes only the partitions of its session that are *due*. A partition is due if the request names it, or if
+its last response had records or an error. It is also due if its log has changed since that response. The other
+partitions cost nothing per request. They are registered in their `Partition.fetch_waiters`, and become due when
+notified.
 """
 
 from __future__ import annotations

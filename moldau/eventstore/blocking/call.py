@@ -76,7 +76,7 @@ class Call:
         return outcome.value
 
     def requests(self) -> Generator[Any]:
-        """Yield the task's requests until it finishes, and raise its exception if it fails.
+        """Yield the task's requests until the task ends. If the task fails, raise its exception.
 
         A request is answered when the iteration resumes. Leaving the iteration early, for example with Ctrl-C, cancels
         the task.

@@ -201,7 +201,10 @@ def _uses_environment(target: Any, seen: dict[int, Any]) -> bool:
 
 
 def _referenced(function: Any) -> Iterator[Any]:
-    """Yield the globals and closure variables that a function loads, and the attributes that it reads from them."""
+    """Yield the globals and closure variables that a function loads.
+
+    Also yield the attributes that the function reads from these objects.
+    """
     if (code := getattr(function, "__code__", None)) is None:
         return
     variables = dict(function.__globals__)

@@ -147,7 +147,9 @@ def _run_field_validators(owner: Any, name: str, mask: bytes) -> None:
 
 
 def _check_subjects(kind: type, outer: Mapping[str, _Rule], enclosing: frozenset[type]) -> None:
-    """Check the `subject` of each `Personal` marker, which names the field that says whose data it is.
+    """Check the `subject` of each `Personal` marker.
+
+    `subject` names the field that identifies the person whom the data is about.
 
     That field must be unencrypted, and must be in this class or an enclosing class. Otherwise, raise TypeError.
     """

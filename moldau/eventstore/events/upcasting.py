@@ -115,7 +115,7 @@ class Upcasters:
         )
 
     def _from_dict(self, fields: dict[str, Any], chain: tuple[str, ...], discreet: bool) -> Any:
-        """Decode a dict that an upcaster returned, or pass it to the next upcaster if its type is retired too."""
+        """Decode a dict that an upcaster returned. If the dict's type is also retired, call the next upcaster."""
         name, target = chain[-1], fields.get(self._tag_field)
         if not isinstance(target, str) or target not in self._targets:
             detail = "" if discreet or target is None else f" (it is {target!r})"

@@ -219,7 +219,7 @@ class StreamIndex:
         return next_offset or 0, start_offset or 0
 
     def version(self, stream: str) -> int:
-        """Return a stream's latest version, even if retention has deleted its events, or 0 if it is unknown."""
+        """Return a stream's latest version, or 0 for an unknown stream. The version survives retention."""
         query = "SELECT coalesce(max(version), 0) FROM trimmed WHERE log = ? AND stream = ?"
         return self._stored_version(stream) or self._database.execute(query, (self._identity, stream)).fetchone()[0]
 

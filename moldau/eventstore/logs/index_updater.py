@@ -1,7 +1,7 @@
 """Keeps a store's local index up to date with its log.
 
-A reader must see every append that was acknowledged before its call, so it needs a fetch that starts after the call.
-Concurrent readers share that fetch.
+A reader must see every append that was acknowledged before its call. The reader therefore needs a fetch that starts
+after the call. Concurrent readers share that fetch.
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ _IMPORTED = f'{{"{IMPORT_KEY}":'.encode()
 
 
 class EncodedEvent(NamedTuple):
-    """An event to be written: the name of its type, its JSON, and a JSON object of metadata, if it has any."""
+    """An event to be written: the name of its type, its JSON, and optional metadata as a JSON object."""
 
     type: str
     data: bytes
@@ -99,7 +99,8 @@ class StreamPage(NamedTuple):
     def basis(self) -> object:
         """A token that changes when the log loses records or its start offset moves.
 
-        While it stays equal, events that were read earlier are still in the log, unless their stream was deleted.
+        While the token is unchanged, events that were read earlier are still in the log. The events of deleted streams
+        are an exception.
         """
         return self.start_offset, self.history
 

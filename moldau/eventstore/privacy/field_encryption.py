@@ -50,7 +50,8 @@ class FieldEncryption:
     async def protect(self, stream: str, event: Any, encoded: EncodedEvent) -> EncodedEvent:
         """Return the encoded event with its personal fields encrypted.
 
-        Raise SubjectForgotten if it has a value of a forgotten subject, and InvalidEvent if it cannot be encrypted.
+        Raise SubjectForgotten if the event has a value of a forgotten subject. Raise InvalidEvent if the event cannot
+        be encrypted.
         """
         if type(event) not in self._codec.personal_types:
             return encoded
@@ -205,7 +206,7 @@ class FieldEncryption:
         return envelope.seal(data, keys)
 
     async def unseal(self, sealed: bytes) -> tuple[bytes, frozenset[str]] | None:
-        """Decrypt the result of `seal`. Return the data and its subjects, or None if one of them was forgotten.
+        """Decrypt the result of `seal`. Return the data and its subjects, or None if any subject was forgotten.
 
         Raise StoreError if the data is damaged.
         """

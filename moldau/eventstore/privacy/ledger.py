@@ -90,8 +90,8 @@ class Ledger:
     def _announcement(self, subject: str) -> str:
         """Return the name of the stream for a subject's `Forgotten` event.
 
-        The event has its own stream, so that it is never among the events from which a decider builds its state. The
-        name maps to the same partition as the stream named `subject`, so the events of both streams stay in order.
+        The event has its own stream, so that deciders never see it when they build their state. The name maps to the
+        same partition as the stream named `subject`, so the events of both streams stay in order.
         """
         partition = self._events.partition_of(subject)
         names = (f"{FORGOTTEN_TYPE}.{number}:{subject}" for number in itertools.count())

@@ -137,7 +137,7 @@ class Resumer:
         return None
 
     async def _missed_deletions(self, source: Source, gaps: Mapping[int, int]) -> list[Recorded]:
-        """Return the `Deleted` events that the view has passed without handling them, if it now has a handler.
+        """Return the `Deleted` events that the view skipped earlier, but now has a handler for.
 
         It is safe to apply them late, because a `Deleted` event is always the last event of its stream.
         """

@@ -5,7 +5,7 @@ prefix `moldau_HASH_vN_`. Each transaction of a build temporarily gives the stag
 that before it commits. Even raw SQL therefore reaches the staged tables, and other connections see no change.
 
 The switch keeps SQL views and the triggers of other tables. It fails if another table has a foreign key to one of the
-projection's tables, or if a SQL view does not work with the new tables.
+projection's tables. It also fails if a SQL view does not work with the new tables.
 """
 
 from __future__ import annotations

@@ -62,7 +62,7 @@ class Version:
             )
 
     def record(self, connection: Connection, topic: str | None = None, position: str | None = None) -> None:
-        """Store this version's table names, and the checkpoint of its build if it has one."""
+        """Store this version's table names, and optionally the checkpoint of its build."""
         values = {"tables": json.dumps(self._names), "topic": topic, "position": position}
         if connection.execute(VERSIONS.update().where(self._row).values(values)).rowcount == 0:
             connection.execute(VERSIONS.insert().values(name=self._view, version=self.number, **values))

@@ -3,8 +3,8 @@
 Only the database is read. The wait continues while the write is parked (set aside after a failure). It also continues
 if an older release of the projection is known to have skipped the write.
 
-If the view has read a different write at the same offset, the store must have lost one of the two writes, and
-`EventsLost` is raised.
+If the view has read a different write at the same offset, the store must have lost one of the two writes. `EventsLost`
+is then raised.
 """
 
 from __future__ import annotations

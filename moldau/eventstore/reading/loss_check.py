@@ -1,8 +1,8 @@
 """Checks that a partition still has the records that a reader has seen.
 
 After a restore from a backup, the topic id is the same, and new records can reuse old offsets and leader epochs. A
-reader therefore keeps an anchor, the checksum of the last record that it used, and looks that record up whenever it
-reconnects.
+reader therefore keeps an anchor: the checksum of the last record that it used. After each reconnect, the reader looks
+that record up.
 
 Without an anchor, a loss is detected only if the log ends before the reader's offset. A record that retention has
 deleted cannot be checked. A record of a deleted stream can be checked only if it was among the stream's last 10,000

@@ -115,8 +115,8 @@ class SnapshotLog:
     async def restore(self, settings: Snapshots, snapshot: Snapshot | None) -> Restored | None:
         """Decrypt and decode a snapshot, or return None if it is unusable.
 
-        It is unusable if personal data in it was erased, if the event types' fields have changed, or if it does not
-        decode.
+        A snapshot is unusable if it contains erased personal data or does not decode. A change to the fields of the
+        event types also makes it unusable.
         """
         if snapshot is None:
             return None

@@ -1,7 +1,8 @@
 """Encodes states for snapshots, and rejects a state that would not decode to an exact copy.
 
-The check is stricter than `==`. It rejects an `int` in a `float` field, a `defaultdict` declared as `dict`, a time with
-a `ZoneInfo`, an undeclared attribute, and a list that is referenced twice. The order of sets is not compared.
+The check is stricter than `==`. It rejects an `int` in a `float` field, a `defaultdict` declared as `dict`, and a time
+with a `ZoneInfo`. It also rejects an undeclared attribute, and a list that is referenced twice. The order of sets is
+not compared.
 """
 
 from __future__ import annotations

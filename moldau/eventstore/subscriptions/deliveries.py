@@ -200,7 +200,7 @@ class Deliveries:
             await asyncio.sleep(0)  # Let other tasks run, because reading a MemoryLog may never yield.
 
     async def _of_held(self, stored: StoredEvent) -> list[Delivery]:
-        """Return a record's deliveries during a replay. If its type is unknown, note that it was skipped."""
+        """Return a record's deliveries during a replay. Note a record of an unknown type as skipped."""
         if self.is_wanted(stored):
             return [self._backlog.as_held(delivery) for delivery in await self.of(stored)]
         if self.is_unknown(stored):

@@ -4,8 +4,8 @@ The marker stays in the stream forever. It names the stream's event types, so th
 affected.
 
 Each partition has one list of deleted streams. An entry holds up to 54 kB of checksums of the stream's events. Readers
-need them, because a reader detects data loss by checking that the last event it read still exists. If the log cleaner
-has removed that event, its checksum shows that it was deleted and not lost.
+need these checksums to detect data loss. A reader checks that its most recently read event still exists. If the log
+cleaner has removed that event, its checksum shows that it was deleted and not lost.
 """
 
 from __future__ import annotations

@@ -101,7 +101,7 @@ def validate_claims(
 
 
 def _tenant(claims: Mapping[str, Any], wanted: ExpectedClaims) -> str | None:
-    """Return the tenant that the token names, "" if it names none, or None if no tenant claim is configured."""
+    """Return the tenant that the token names, or "". Return None if no tenant claim is configured."""
     if not wanted.tenant_claim:
         return None
     tenant = _claim(claims, wanted.tenant_claim)

@@ -1,7 +1,7 @@
 """Verifies the signatures of JSON Web Tokens. The only module that uses python-jose.
 
 By itself python-jose accepts unknown `crit` headers, unexpected algorithms, keys that are not for signing, and any key
-of a set. So we parse the token first, pick exactly one key by its id, and ask the library only whether that key made
+of a set. So we parse the token first, and pick exactly one key by its id. The library checks only whether that key made
 this signature with this algorithm.
 
 Needs the `security` extra.

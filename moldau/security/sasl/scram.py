@@ -6,8 +6,8 @@
 Delegation tokens authenticate like passwords: `tokenauth=true` after the first nonce marks the name as a token id
 (KIP-48). As in Kafka, there is no channel binding.
 
-Clients must not find out which users exist. So an unknown user gets a stable fake salt that looks like a real one, goes
-through the whole exchange, and fails like a wrong password.
+Clients must not find out which users exist. So an unknown user gets a stable fake salt that looks real. The whole
+exchange runs, and then fails as it does for a wrong password.
 """
 
 from __future__ import annotations

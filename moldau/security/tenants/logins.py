@@ -2,7 +2,7 @@
 
 A client's tenant comes from a token claim or a certificate mapping rule, if its listener has one configured. The user
 name then cannot select a different tenant. Otherwise the name alone decides: `red/alice` belongs to `red` if that
-tenant exists, and is an ordinary user if it does not.
+tenant exists. Without such a tenant, `red/alice` is an ordinary user.
 
 This module does no I/O.
 """

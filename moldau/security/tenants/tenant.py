@@ -48,7 +48,7 @@ class Tenant:
     the name that this tenant uses to the stored name.
 
     `external_logins` allows PLAIN, OAuth and certificate logins. They have their own setting, because such credentials
-    are managed outside the cluster, and may be left over from an earlier tenant with the same name.
+    are managed outside the cluster. The credentials may be left over from an earlier tenant with the same name.
     """
 
     name: str

@@ -82,7 +82,7 @@ class ColumnNames:
         return {field: column for column in columns if (field := _name_after(column, self._pending)) is not None}
 
     def check(self, columns: dict[str, str]) -> None:
-        """Raise ColumnReplaced if a field's column is not the one that it had in earlier events."""
+        """Raise ColumnReplaced if a field's column has been replaced by a different column since earlier events."""
         for field, column in columns.items():
             related = _related(column, self._undeclared)
             if related and not related[-1].is_reread and _name_before(column, related) != field:

@@ -1,7 +1,7 @@
 """Provides Avro, JSON Schema and Protobuf schemas through one interface.
 
 This is pure logic that knows nothing of subjects, versions or ids. Referenced schemas are passed in as texts, and never
-fetched. The *writer's schema* is the one with which data was written, and the *reader's schema* is the one that a
+fetched. The *writer's schema* is the one with which data was written. The *reader's schema* is the schema that a
 consumer uses.
 
 Each format is imported on first use. JSON Schema and Protobuf need the `schema` extra.

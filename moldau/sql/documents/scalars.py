@@ -199,7 +199,7 @@ _TRUNCATING = {scalar: _truncating(scalar) for scalar in (TIMESTAMPTZ, TIMESTAMP
 
 
 def widened_scalar(scalar: Scalar, values: Sequence[Any]) -> Scalar:
-    """Return `scalar` if the values fit it, or else the narrowest wider type that they fit."""
+    """Return the type `scalar`, widened just enough to hold the values."""
     for candidate in _candidates(scalar, values):
         try:
             candidate.array(values)

@@ -67,7 +67,7 @@ def take_name(field: str, fields: Container[str], taken: set[str]) -> str:
 
 
 def widened(shape: Shape, values: Sequence[Any], depth: int = 0) -> Shape:
-    """Return the column type `shape` if the values fit it, or else a wider type that they fit."""
+    """Return the column type `shape`, widened if necessary to hold the values."""
     classes = set(map(type, values)) - {NoneType}
     if not classes or shape == JSON:
         return shape

@@ -196,7 +196,10 @@ def is_plain(reader: mi.StructType) -> bool:
 
 
 def _scalar(writer: AvroType, wanted: type | None) -> tuple[int, ...]:
-    """Return the operation and arguments that read a scalar as the type `wanted`, or skip it if that is None."""
+    """Return the operation and arguments that read a scalar as the type `wanted`.
+
+    If `wanted` is None, the operation skips the scalar.
+    """
     if wanted is None:
         return next(iter(_readings(writer).values()))
     logical = writer.logical

@@ -80,7 +80,7 @@ def _hex(data: Any, at: int) -> int:
 
 @scanner
 def _escape(data: Any, at: int) -> Any:
-    """Parse the JSON escape at `at`. Return its code point and the next position, which is -1 if it is invalid."""
+    """Parse the JSON escape at `at`. Return its code point and the next position (-1 for an invalid escape)."""
     if _ESCAPED[byte_at(data, at + 1)]:
         return np.int64(_ESCAPED[byte_at(data, at + 1)]), at + 2
     code = _hex(data, at + 1)
@@ -170,7 +170,7 @@ def _digits_value(word: Any, count: int) -> Any:
 
 @scanner
 def _number(data: Any, at: int) -> Any:
-    """Parse a JSON number, and return its kind, its value if it is an integer, and the next position.
+    """Parse a JSON number. Return its kind, its value (for integers only), and the next position.
 
     The position is -1 if the number is invalid or may be out of range.
     """

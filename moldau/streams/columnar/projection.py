@@ -131,7 +131,7 @@ def projection_of(root: Step) -> JsonProjection | None:
 
 
 def needed_fields(root: Step) -> list[str] | None:
-    """Return the fields that a source and its steps read, or None if they need whole values."""
+    """Return the fields that a source and its steps read, or None if whole values are needed."""
     assert isinstance(root.what, SourceNode)
     needed = _fields_before_processors(root) if passes_json(root) else fields_read_after(root)
     timestamp, schema = root.what.timestamp, root.value.schema

@@ -239,8 +239,8 @@ def named_floats(value: Any) -> Any:
 def key_of(values: Sequence[Any]) -> bytes:
     """Encode a group's values as a record key, so that equal values give the same key.
 
-    A single value is written without quotes if it is bytes, or if JSON has it as a string, like a UUID. Everything else
-    is written as JSON.
+    A single value is written without quotes if it is bytes or would be a JSON string. A UUID is an example. Everything
+    else is written as JSON.
     """
     if len(values) > 1:
         return to_json(values if _CANONICAL.issuperset(map(type, values)) else _canonical(values))

@@ -331,8 +331,8 @@ class App:
         """Read a table of a Faust application from its changelog topic.
 
         The table must use Faust's JSON codec, which is the default. String keys lose their quotes, and Records lose
-        their `__faust` field. If Faust has one key in several partitions, because its stream was not grouped by that
-        key, the table has only one of these rows.
+        their `__faust` field. Without grouping by key, Faust can store one key in several partitions. The table then
+        has only one row for that key.
 
         Args:
             app_id: The id of the Faust application.

@@ -1,8 +1,8 @@
 """Builds the steps of a table that is read from Debezium change events. Does not import polars.
 
 The events may be envelopes, or flattened by `ExtractNewRecordState`. The table's rows are always stored, because some
-events cannot be applied without them. A truncate removes the earlier rows, a new snapshot removes the rows that it does
-not contain, and an update may omit an unchanged large value.
+events cannot be applied without them. A truncate removes the earlier rows. A new snapshot removes the rows that it does
+not contain. An update may omit an unchanged large value.
 """
 
 from __future__ import annotations

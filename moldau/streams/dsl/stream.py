@@ -473,7 +473,7 @@ class Stream:
     def group_by(self, /, *fields: str, **named: str | Expr) -> Grouped:
         """Group the records by fields or expressions, for an aggregation or a processor.
 
-        A record is dropped and counted if one of its group's values is null, unless `Grouped.with_nulls` follows.
+        A record with a null group value is dropped and counted. `Grouped.with_nulls` keeps such records.
 
         Args:
             *fields: The names of the fields to group by. They become fields of an aggregation's results.

@@ -195,7 +195,7 @@ def _misuses_added(step: Step, added: set[str], kept: set[str]) -> bool:
 
 
 def _takes_whole_rows(what: AggregationNode | None) -> bool:
-    """Return whether a stage may store whole input rows. `what` is its aggregation, if it has one."""
+    """Return whether a stateful step may store whole input rows. `what` is the step's aggregation, or None."""
     if what is None or what.fields is None:
         return True
     return any(column.passes_values and column.of is None for column in what.aggregates.values())

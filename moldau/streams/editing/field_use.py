@@ -205,7 +205,7 @@ def renamed_fields(select: SelectNode) -> dict[str, str]:
 
 
 def _columns(step: Step, sent: Step) -> Iterable[str] | None:
-    """Return the columns that a step takes from its input `sent`, or None if it takes whole values."""
+    """Return the columns that a step takes from its input `sent`, or None if the step takes whole values."""
     if isinstance(sent.what, InputNode):
         return sent.what.fields
     return step.what.fields if isinstance(step.what, AggregationNode) else None

@@ -1,6 +1,6 @@
 """Finds the records that a rebuild replays, and checks that the topics still hold them.
 
-A rebuild is rejected if retention or compaction has removed records that it needs, or if their topic was recreated. It
+A rebuild is rejected if retention or compaction has removed needed records, or if the records' topic was recreated. It
 is also rejected if a step depends on the clock, because the time at which a record was processed is not stored.
 
 There is one exception. A stream's expired records may belong to closed windows, which need no rebuild. This module only

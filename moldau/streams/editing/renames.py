@@ -1,9 +1,9 @@
 """Detects steps that were renamed but are otherwise unchanged, so that they keep their state.
 
 A step's *stored name* is the name under which it first stored state. Its topics, progress reports and fingerprint (a
-hash of its definition) keep using that name, so a rename changes only the program's manifest. To detect a rename, the
-fingerprint of a new step is computed as if it had the stored name of an earlier step. If the result equals the earlier
-step's fingerprint, it is the same step.
+hash of its definition) keep using that name, so a rename changes only the program's manifest. To detect a rename, a new
+step is given the stored name of an earlier step. Its fingerprint is then computed with that name. If the result equals
+the earlier step's fingerprint, it is the same step.
 """
 
 from __future__ import annotations

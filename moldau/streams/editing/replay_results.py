@@ -1,4 +1,4 @@
-"""Collects the records that a replay writes, and finds which of them the output topics lack.
+"""Collects the records that a replay writes, and finds the records that the output topics lack.
 
 If an output topic holds a table, it needs the changed rows and tombstones for the removed keys. If an output topic
 holds a stream, its existing records stay. A replayed result is added only if no existing record has the same key and
@@ -203,7 +203,7 @@ class ReplayResults:
                 self._store.put(count_key, encode(max(0, decode(written) + sign)))
 
     def _output(self, topic: str) -> str:
-        """Return `topic` if it is a declared output, or ANY_TOPIC if its name was computed from a record."""
+        """Return `topic` if it is a declared output. Return ANY_TOPIC for a name that was computed from a record."""
         return topic if topic in self._declared else ANY_TOPIC
 
 

@@ -217,7 +217,7 @@ class StreamEngine:
         self._open_sent(topic, partition, logs)
 
     def _open_sent(self, topic: str, partition: int, logs: Logs) -> None:
-        """Restore the results that a task has already sent to later steps, so that it can retract them.
+        """Restore the results that a task has already sent to later steps. They are needed for retractions.
 
         Only the changelogs in `logs` are restored.
         """

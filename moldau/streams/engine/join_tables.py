@@ -95,7 +95,7 @@ class JoinTable:
         self.shape = table_shape(joins[0])
 
     def restore(self, log: Changelog) -> None:
-        """Load the table from its snapshot, if there is one, and from the later records of its topic."""
+        """Load the table's snapshot, if any. Then apply the later records of the table's topic."""
         if log.saved is not None:
             self._store.load_snapshot(log.saved)
             self.rows = RowHistory(self._store)

@@ -62,7 +62,7 @@ class _FieldSearch:
 
 
 class MissingFields:
-    """Checks the first records of each aggregation for fields that it reads but that no record has."""
+    """Detects that an aggregation reads a field that is missing from all of the first records."""
 
     def __init__(self) -> None:
         self._searches: dict[Step, list[_FieldSearch]] = {}

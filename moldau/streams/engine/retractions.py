@@ -64,7 +64,7 @@ Record = dict[str, Any]
 
 
 class SentResults:
-    """Stores what one task has sent to one later step, the receiver, so that it can be retracted.
+    """Stores the results that a task has sent to a later step (the receiver). They are needed for retractions.
 
     `place` is the changelog's topic and partition. Call `restore` first.
     """
@@ -191,8 +191,8 @@ class SentResults:
     def _old_values(self, records: Sequence[Record]) -> list[Any]:
         """Return the values of stored records.
 
-        If the receiving step is a stateful operator, JSON values are not decoded, because it may look them up by their
-        exact bytes.
+        If the receiving step is a stateful operator, JSON values are not decoded. The operator may look the values up
+        by their exact bytes.
         """
         if not self._stores_values:
             return [None] * len(records)

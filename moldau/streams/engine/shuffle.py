@@ -217,7 +217,11 @@ class ShuffleWriter:
                 self._send_chunk(ordered[start : min(start + rows, end)], target)
 
     def _send_chunk(self, frame: pl.DataFrame, target: int) -> None:
-        """Write rows as one record, or split them if that is too large. Report a single row that is rejected."""
+        """Write rows as one record.
+
+        If the record is too large or is rejected, send each half of the rows separately. A single rejected row is
+        reported to the error policy.
+        """
         data = shuffle_format.frame_to_bytes(frame)
         if len(data) <= CHUNK_BYTES or frame.height == 1:
             chunk = shuffle_format.encode(ShuffleChunk(self._what.index, self._partition, data))

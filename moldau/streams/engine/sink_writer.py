@@ -171,7 +171,7 @@ class SinkWriter:
 
 
 def _marking_json_strings(write: Callable[..., None], columns: Sequence[str]) -> Callable[..., None]:
-    """Wrap `write`, so that it adds a header that names the JSON columns whose values are strings."""
+    """Wrap `write` to add a header. The header names the JSON columns whose values are strings."""
 
     def marked(
         topic: str, key: bytes | None, value: bytes | None, time: int | None, partition: int, headers: Headers | None

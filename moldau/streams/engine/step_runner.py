@@ -301,7 +301,7 @@ def _settled(batch: ColumnBatch, step: Step) -> ColumnBatch:
 
 
 def _handed_over(batch: ColumnBatch, receiver: Step) -> ColumnBatch:
-    """Prepare the column ROW_KEY for a stateful step, or drop it if that step does not need it."""
+    """Prepare the column ROW_KEY for a stateful step. Drop the column if the step does not need it."""
     if ROW_KEY not in batch.frame.columns:
         return batch
     operator = receiver.what.operator.what if isinstance(receiver.what, InputNode) else None

@@ -214,8 +214,9 @@ class Subtopology:
     def _partial(self, aggregator: Aggregator, batch: ColumnBatch) -> PartialAggregates:
         """Compute the partial aggregates of a batch.
 
-        Each record becomes its own partial aggregate if a reduce function raises, if a reduce's input tolerates errors,
-        or if a sum is huge. The table then merges them in order, so that an error can name the record that fails.
+        Records are not combined if a reduce function raises, or if a sum may overflow. The same applies to a reduce
+        whose input tolerates errors. Each record then becomes its own partial aggregate. The table merges these
+        aggregates in order, so that an error can name the record that fails.
         """
         if not aggregator.what.reduces:
             parts = aggregator.partial(batch, places=self._places)

@@ -103,8 +103,8 @@ class Evaluator:
     def selected(self, what: SelectNode, value: ValueType, batch: ColumnBatch) -> ColumnBatch:
         """Apply a select to a batch: compute its new fields, and pass the other selected fields on.
 
-        A field that is passed on is copied from the batch's polars column, if that column holds it without loss.
-        Otherwise it is read from the record's original value.
+        A field that is passed on is copied from the batch's polars column. If the column would lose information, the
+        field is read from the record's original value instead.
         """
         compiled = {name: self._compile(expr, batch.value) for name, expr in what.computed.items()}
         inputs = batch.with_fields(dict.fromkeys(field for _, fields in compiled.values() for field in fields))
@@ -286,8 +286,8 @@ def _deletes_with_other_headers(batch: ColumnBatch) -> dict[int, StreamRecord[An
 def _clear_same_results(frame: pl.DataFrame, results: list[Any]) -> None:
     """Drop the results of updates that have no visible effect.
 
-    Such an update changed only a row's timestamp or headers, and the function returned the same keys and values for the
-    old and the new row.
+    Such an update changed only a row's timestamp or headers. In addition, the function returned the same keys and
+    values for the old and the new row.
     """
     is_pair = (frame[CHANGE] < 0) & (frame[CHANGE].shift(-1) > 0) & (frame[KEY] == frame[KEY].shift(-1))
     for at in (frame[SAME_VALUE] & is_pair).arg_true():

@@ -73,7 +73,7 @@ class DeduplicationOperator:
         return is_first
 
     def _schedule(self, ids: list[bytes], time: int) -> None:
-        """Index ids under the time at which they were seen, so that they can be deleted when they expire."""
+        """Index ids under the time at which they were seen. The index is used to delete expired ids."""
         self._store.put(_EXPIRY + time_key(time) + ids[-1], msgspec.msgpack.encode(ids))
 
     def _forget(self, before: int) -> int:

@@ -87,7 +87,7 @@ class FinalResults:
         return progress.combined if waiting is None else held_back(progress.combined, waiting[0])
 
     def _hold(self, sender: Sender, result: HeldResult) -> None:
-        """Store a result until its window closes, and index it so that a retraction can find it."""
+        """Store a result until its window closes. Also add an index entry, by which a retraction finds the result."""
         index = _index_key(sender, result)
         equal = self._store.get(index)
         self._store.put(index, _encode([*(_decode_numbers(equal) if equal else ()), self._next_number]))

@@ -50,7 +50,7 @@ class InputProgress(NamedTuple):
 
     A sender is an upstream task that writes to the operator. `combined.shown` is the watermark of all inputs together,
     and never decreases. It does not advance until every sender has reported its time. Once any sender of an input has
-    reported, `senders` lists all senders of that input, with unknown times for those that have not reported yet.
+    reported, `senders` lists all senders of that input. Senders that have not reported yet have unknown times.
     `is_complete` is true once every input has at least one sender that has reported.
 
     A record can still arrive with a stream time before the watermark in two cases: its topic has gained a partition, or

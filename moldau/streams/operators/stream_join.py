@@ -197,7 +197,7 @@ class StreamJoinOperator:
     def _insert(self, side: int, frame: pl.DataFrame) -> None:
         """Join new rows with the stored rows of the other side, and store them.
 
-        Results that were emitted without a partner are retracted if they now have one.
+        A stored row may already have been emitted as unmatched. If a new row matches it, that result is retracted.
         """
         order, other = row_order(frame), 1 - side
         stored = take_rows(self._stored(side, frame), order)

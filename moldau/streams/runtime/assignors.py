@@ -3,11 +3,11 @@
 There is a task for each partition of the input and repartition topics. With `range`, the group assigns every topic.
 With `cooperative-sticky`, the group assigns only the *anchor*, which is the input with the most partitions. The owner
 of the anchor's partition N runs partition N of all inputs. The anchor is needed because the sticky assignor only
-balances the total number of partitions, and could give the two sides of a join to different members.
+balances the total number of partitions. It could give the two sides of a join to different members.
 
 The broker fences offset commits by the member's generation, even for topics that the member does not subscribe to. But
 the broker cannot detect that members with different anchors would run the same tasks. So each member names its anchor
-in its client id, and a new member waits while any other member has a different anchor:
+in its client id. A new member waits while any other member has a different anchor:
 
     client.id  moldau+anchor=orders@10.0.0.5:8084
 """

@@ -1,6 +1,6 @@
 """Detects that an input topic has gained partitions, before any later work is committed.
 
-Without this check, windows would close without the records of the new partitions, and a key that moves to another
+Without this check, windows would close without the records of the new partitions. Also, a key that moves to another
 partition would have state in two tasks. The partition counts are checked every five seconds. A program with state also
 checks them before each commit that has records. After a change, all tasks restart from the last commit.
 """

@@ -53,7 +53,8 @@ class ProcessIdentity:
     def _claim(self, directory: str) -> None:
         """Lock the first free file in `directory`, and reuse the transactional id that an earlier process left there.
 
-        If that process was killed, the file also has its member id, which is remembered for `remove_predecessor`.
+        If that process was killed, the file also has its member id. The member id is remembered for
+        `remove_predecessor`.
         """
         state_dir.make(directory)
         _remove_expired(directory)

@@ -80,7 +80,7 @@ class _WorkerProcess(ChildProcess):
             super().__init__([*command, str(theirs.fileno())], pass_fds=[theirs.fileno()])
 
     def _wait(self) -> int:
-        """Send the child its settings, receive its reports until it ends, and return its exit code."""
+        """Send the child its settings, and receive reports until the child exits. Return the exit code."""
         with Channel(self._socket.detach()) as channel:
             with suppress(EOFError, OSError):
                 channel.send(self._spec)

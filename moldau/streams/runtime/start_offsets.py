@@ -82,7 +82,7 @@ class FirstStart:
         self._is_done = bool(topics)
 
     def _resolve(self, reader: BulkReader, places: list[PartitionKey]) -> dict[PartitionKey, int]:
-        """Return each partition's offset at the start time, or its end if it has no record that recent."""
+        """Return each partition's offset at the start time. If all records are older, use the end offset."""
         # Look up the ends first. Otherwise a record written between the two requests could be skipped.
         ends = reader.offsets(places, LATEST)
         if self._timestamp == LATEST:

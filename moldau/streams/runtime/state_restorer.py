@@ -1,7 +1,7 @@
 """Restores state from local snapshots and changelogs, and shows the progress.
 
-A partition starts from its snapshot, if it has one, and then reads the rest of its changelog. Records are read a batch
-at a time, so that the state can spill and the process stays in its group. A rebalance or a stop interrupts the restore.
+A partition starts from its snapshot, if any, and then reads the rest of its changelog. Records are read a batch at a
+time, so that the state can spill and the process stays in its group. A rebalance or a stop interrupts the restore.
 """
 
 from __future__ import annotations

@@ -18,7 +18,7 @@ from moldau.worker.tracing import tracer_from_environment
 
 
 class WorkerContext:
-    """Holds a worker's settings, and the resources that it keeps when it joins its group anew.
+    """Holds a worker's settings, and the resources that are kept when the worker rejoins its group.
 
     The constructor raises ConfigError if a setting is invalid.
     """

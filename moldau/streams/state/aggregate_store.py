@@ -118,7 +118,7 @@ class AggregateView:
         return rows.sort(names).head(most)
 
     def _key(self, values: Sequence[Any]) -> pl.DataFrame | None:
-        """Return the values as one row of the leading key columns, or None if they do not fit those types."""
+        """Return the values as one row of the leading key columns. Return None if a value does not fit its column."""
         columns = zip(self._aggregator.keys, self._aggregator.kinds, values, strict=False)
         try:
             key = pl.DataFrame(

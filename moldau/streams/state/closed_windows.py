@@ -100,7 +100,7 @@ class ClosedWindows:
     def _join_ranges(self, closed_before: int) -> None:
         """Merge adjacent ranges of expired windows.
 
-        If too many ranges remain, combine the oldest ranges into one, provided that it covers no open window.
+        If too many ranges remain, combine the oldest ranges into one. The combined range must not cover an open window.
         """
         joined: list[tuple[int, int]] = []
         for start, end in self.expired:

@@ -81,8 +81,8 @@ class RowHistory:
     def put_as_newest(self, key: bytes, time: int, value: bytes | None) -> None:
         """Add a version as the key's newest, and remove any versions with a later time.
 
-        This is used for database change events. They arrive in the correct order, but their times may be out of order,
-        because some events carry only the time at which they were sent.
+        This is used for database change events. The events arrive in the correct order, but their times may be out of
+        order. The reason is that some events carry only the time of sending.
         """
         while (latest := self.latest_time(key)) is not None and latest > time:
             self.forget(key, latest)

@@ -1,8 +1,9 @@
 """Distinguishes setup code, which runs only at import, from code that may run later.
 
 A variable that only setup code changes is treated as a constant, and its value is included in fingerprints. A function
-is setup code if only module bodies and other setup code call it, and it is never passed as a value, for example as a
-callback. When in doubt, a function is not treated as setup code, so that an unchanged program keeps its fingerprints.
+is setup code if only module bodies and other setup code call it. It must also never be passed as a value, for example
+as a callback. When in doubt, a function is not treated as setup code, so that an unchanged program keeps its
+fingerprints.
 """
 
 from __future__ import annotations
@@ -89,7 +90,10 @@ class SetupCode:
         return True
 
     def _uses(self, module: _Module, function: ast.FunctionDef) -> list[tuple[_Module, ast.AST]]:
-        """Return the places that refer to a function, in its module and in the user's modules that import it."""
+        """Return the places that refer to a function.
+
+        The search covers the function's module, and the user's modules that import it.
+        """
         file = module[0]
         owner, name = file.block(function), function.name
         if isinstance(owner, ast.ClassDef):

@@ -274,7 +274,8 @@ def _check_app(app: App) -> CheckResult:
 def _check_sql(spec: PartSpec, path: str, settings: Mapping[str, str]) -> CheckResult:
     """Check a SQL stream program, and return its topics or its problems.
 
-    The registry is not running yet. If the program needs a schema from it, its queries are checked only when it starts.
+    The registry is not running yet. If the program needs a schema from the registry, the queries are not checked until
+    the program starts.
     """
     from moldau.cli.sql.programs import SchemaMissing, declared_topics, load_sql, program_name
 

@@ -116,7 +116,7 @@ class SupervisedPart(ProcessSupervisor):
     async def stop_in_time(self) -> bool:
         """Stop the process, and return whether it stopped cleanly.
 
-        The result is False if it had to be killed, or if it is the broker and exited with an error.
+        A stop is unclean if the process had to be killed. For the broker, an exit with an error is also unclean.
         """
         self.state = PartState.STOPPING
         was_running = self.process.exit_code is None

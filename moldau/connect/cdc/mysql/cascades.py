@@ -118,7 +118,7 @@ class Cascades:
     def forget_keys(self, tables: Iterable[TableId] | None = None) -> None:
         """Clear the cached foreign keys.
 
-        If `tables` is given, clear them only if a key involves one of these tables.
+        If `tables` is given, clear the cache only if a foreign key involves one of these tables.
         """
         self._captured = None
         if tables is None or (self._keys is not None and not self._keys.tables.isdisjoint(tables)):

@@ -78,7 +78,7 @@ class Rights:
                     )
 
     def _lacks_columns(self, table: TableId) -> bool:
-        """Return True only if it is certain that the user may not read one of the table's captured columns.
+        """Return whether the user certainly lacks the right to read a captured column of the table.
 
         The catalog hides the names of unreadable columns. With `column.include.list` or `column.exclude.list`, it may
         therefore be unknown whether they are captured. In that case, return False. The check is repeated at the table's

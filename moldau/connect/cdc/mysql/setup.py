@@ -130,7 +130,7 @@ def _filtered_databases(server: Server, tables: Sequence[TableId]) -> str | None
 
 
 def _unlogged_replication(server: Server) -> str | None:
-    """Return an error message if the server is a replica that does not log the changes that it replicates."""
+    """Return an error message if the server is a replica that leaves replicated changes out of its binlog."""
     if not (server.omits_replica_updates and server.is_replicating()):
         return None
     option = "log_replica_updates" if "log_replica_updates" in server.variables else "log_slave_updates"

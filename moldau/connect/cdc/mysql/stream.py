@@ -191,7 +191,7 @@ class Stream:
     def _open(self, event: Event, gtid: str | None = None, commit_us: int | None = None) -> Transaction:
         """Begin a transaction at this event.
 
-        If the stored offset points into the transaction, record which events were already sent, so that they are
+        If the stored offset points into the transaction, record which events were already sent. These events will be
         skipped.
         """
         # If the previous transaction is still open, the server crashed while logging it and has rolled it back.

@@ -232,7 +232,11 @@ class Capture:
             self._pending += [PendingTable(table, False) for table in tables if table in self._captured]
 
     def _is_at_end(self) -> bool:
-        """Return whether a one-time run has finished its snapshots, and streamed the log that existed at its start."""
+        """Return whether a run with `--once` is finished.
+
+        All snapshots must be complete. A run that streams changes must also have reached the LSN at which the log ended
+        when the run started.
+        """
         decoder = self._decoder
         if not self._streams:
             return not self._pending
@@ -321,7 +325,10 @@ class Capture:
             try:
                 self._publication.require_readable([table])
             except ConfigError as error:
-                self._context.warn_once(f"{table} is not read again, although {_HIDDEN_KEY}: {error}")
+                self._context.warn_once(
+                    f"{table} needs a new snapshot, because {_HIDDEN_KEY}. "
+                    f"But {table} is not read again, because of this error: {error}"
+                )
                 continue
             if table in self._captured:
                 yield table

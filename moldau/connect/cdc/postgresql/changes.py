@@ -353,7 +353,8 @@ class ChangeDecoder:
     def _change(self, kind: int, messages: Sequence[bytes], index: int) -> list[SourceRecord]:
         """Return the records for the insert, update or delete in `messages[index]`.
 
-        The change is skipped if it is in the topics already, or if a running snapshot will still read its row.
+        The change is skipped if it is in the topics already. It is also skipped if a running snapshot has yet to read
+        the changed row.
         """
         data = messages[index]
         lsn, oid = read_change(data)

@@ -42,7 +42,10 @@ def identify(replication: Connection) -> ServerLog:
 
 
 def _timelines(replication: Connection, current: int) -> list[Timeline]:
-    """Return the timelines that led to the current one, oldest first, or an empty list if they are not available."""
+    """Return the timelines that led to the current timeline, oldest first.
+
+    The list is empty if they are unavailable.
+    """
     timelines, start = [], 0
     if current > 1:
         result = replication.pgconn.exec_(b"TIMELINE_HISTORY %d" % current)

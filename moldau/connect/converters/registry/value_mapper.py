@@ -135,7 +135,7 @@ class ValueMapper(ABC):
         return mapped
 
     def _union(self, schema: Schema, choose: Callable[[str, Any], Any]) -> Mapper:
-        """Return a function that checks that exactly one branch of a union is set, and maps its value."""
+        """Return a function that maps a union's value. The function requires exactly one branch to be set."""
         branches = {name: self.mapper(branch) for name, branch in schema.fields.items()}
 
         def mapped(value: Mapping[str, Any]) -> Any:

@@ -31,8 +31,8 @@ _EDGE_BYTES = 1 << 16  # how far from a file's start or end to look for its firs
 class LineReader:
     """Reads blocks of lines from followed files.
 
-    If a file no longer has the content that was read from it, its read state (`TrackedFile`) is dropped. The next scan
-    finds the file again.
+    If content that was already read has disappeared from a file, the file's read state (`TrackedFile`) is dropped. The
+    next scan finds the file again.
     """
 
     def __init__(self, context: FollowContext, losses: Losses) -> None:
@@ -58,7 +58,7 @@ class LineReader:
             tracker.held_line = self._guarded(tracker, self._unterminated)
 
     def verify(self, tracker: TrackedFile) -> None:
-        """Stop tracking a file if it no longer has the content that was read from it."""
+        """Stop tracking a file if content that was already read has disappeared from the file."""
         self._guarded(tracker, lambda _tracker, _handle: None)
 
     def resume(self, tracker: TrackedFile, handle: int, generation: str) -> None:
@@ -75,8 +75,8 @@ class LineReader:
     def is_not_text(self, path: str, stat: FileStat) -> bool:
         """Return whether an earlier read found that this file is binary or compressed.
 
-        The file is examined again if it now has another name or a smaller size, or if it was shorter than the sample
-        and has grown.
+        The file is examined again if it now has another name or a smaller size. A file that was shorter than the sample
+        is also examined again when it grows.
         """
         name, size = self._not_text.get(stat.id, ("", 0))
         return name == path and (stat.size == size or stat.size > size >= SAMPLE_BYTES)

@@ -136,8 +136,8 @@ class CsvHeaders:
     def _chosen(self, head: bytes, encoding: str, newline: str, known: str) -> FileHeader:
         """Return the header for a CSV file that begins with `head`.
 
-        `known` is the header that was used so far. It is kept if the file begins with a data row that fits its columns.
-        Otherwise the file's own header is used.
+        `known` is the header that was used so far. This header is kept if the file begins with a data row that fits the
+        known columns. Otherwise the file's own header is used.
         """
         block = LineBlock("", "", head, 0, encoding, newline)
         parser = self._parser.with_header(*block.texts())

@@ -1,8 +1,8 @@
 """Handles file content that disappears before it is known to be fully read.
 
-A *generation* identifies one file's content, even after the file is renamed. If a log's newest content can no longer be
-found in any file, the source first waits for a copy, such as a rotated file, to appear. If none appears, it reports
-that lines may be lost.
+A *generation* identifies one file's content, even after the file is renamed. A log's newest content may disappear from
+all files. The source then waits for a copy to appear, such as a rotated file. If none appears, it reports that lines
+may be lost.
 
 An overwritten file may have had a last line that was still waiting for its line end. If no copy has that line, it is
 sent from memory.

@@ -4,8 +4,8 @@
 2. That file's new name shows how rotated files are named. Any newer file with such a name has not been read.
 
 The search covers the log's folder, the folder of its symlink target, and their subfolders. If the most recently read
-file is not there, it also covers the parent folder, the sibling folders, and configured folders that have rotated files
-of a log with the same name. If the file is still missing, a possible loss is reported.
+file is not there, the search extends to the parent folder and the sibling folders. It then also covers configured
+folders with rotated files of a log of the same name. If the file is still missing, a possible loss is reported.
 """
 
 from __future__ import annotations

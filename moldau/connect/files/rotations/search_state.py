@@ -148,7 +148,7 @@ class SearchedLog:
 
 @dataclass(slots=True)
 class ExaminedFiles:
-    """The files that one search considers, and the errors that occurred when it read them."""
+    """The files that one search considers, and the errors from reading these files."""
 
     _log: SearchedLog
     stats: dict[str, FileStat] = field(default_factory=dict)  # by path, from the directory listings

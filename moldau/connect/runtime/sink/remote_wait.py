@@ -34,7 +34,7 @@ _WAITING = "waiting for remote storage"
 class RemoteWait:
     """Checks whether partitions that deliver no records are waiting for remote storage.
 
-    If they are, it names them in the `trace` field of the task's status.
+    The waiting partitions are named in the `trace` field of the task's status.
     """
 
     def __init__(self, connection: Connection, task: WorkerTask) -> None:

@@ -40,7 +40,7 @@ class _Count:
 
 
 class SinkDelivery:
-    """Delivers batches to a sink and tracks which of them it has accepted, during one run of a task."""
+    """Delivers batches to a sink and tracks which batches the sink has accepted, during one run of a task."""
 
     def __init__(
         self, sink: SinkConnector, task: WorkerTask, dead: DeadLetterQueue, target: Outage, tracer: Tracer | None

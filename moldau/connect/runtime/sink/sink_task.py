@@ -628,7 +628,7 @@ class SinkTask:
             self._task.working()
 
     def _open(self) -> None:
-        """Tell the sink its new partitions, and read them from the offsets that it returns."""
+        """Open the newly assigned partitions in the sink. If the sink returns stored offsets, consume from there."""
         places, stored = self._unopened, {}
         try:
             with self._delivery.calls:

@@ -61,7 +61,7 @@ _PURGED = frozenset({KafkaError._PURGE_QUEUE, KafkaError._PURGE_INFLIGHT})
 def transactional_id(worker: WorkerSettings, connector: str, index: int = 0) -> str:
     """Return a source task's transactional id.
 
-    It is stable, so that a restarted task fences its predecessor and aborts its open transaction.
+    The id is stable, so a restarted task fences the previous task. Fencing also aborts any open transaction.
     """
     return f"{worker.group}-{connector}-{index}"
 

@@ -80,8 +80,8 @@ class TypeHeaders:
     def prepared(self, record: SourceRecord) -> tuple[Any, Any, _Headers]:
         """Return a record's key, value and headers, ready for the converters.
 
-        A value that the format cannot hold is replaced by the nearest one that it can hold. The exact value and the
-        types are added as headers.
+        A value that the format cannot hold is replaced by the nearest supported value. The exact value and the types
+        are added as headers.
         """
         plan = self._plans.get(record.value_schema).get(record.key_schema)
         headers = (*record.headers, *plan.headers) if plan.headers else record.headers

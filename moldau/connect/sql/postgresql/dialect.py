@@ -395,7 +395,7 @@ class PostgreSQL(Database):
         self._queue(table, [f"{into} VALUES ({', '.join(map(literal, row))})" for row in rows])
 
     def upsert(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
-        """Insert or update rows, in bulk if that gives the same result as writing them one by one."""
+        """Insert or update rows. Use a bulk write if the result is the same as with single writes."""
         traits, absent = table.traits, table.columns.keys() - set(columns)
         # INSERT checks constraints before it detects a duplicate key. It could therefore reject a row that omits some
         # columns, even if the existing row has values for them. Such rows need an UPDATE.

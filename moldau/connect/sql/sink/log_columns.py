@@ -1,8 +1,8 @@
 """Adapts log records to their table, so that an unexpected field does not stop the sink.
 
 Log lines can have any fields, and new releases of the log parsers add more. If a log field has no column, the settings
-decide whether it gets a typed column, gets a text column, or is left out with a warning. If two field names differ only
-in case, one gets an underscore, as in `Message_`. None of this applies to records that are not logs.
+decide what happens. The field gets a typed column or a text column, or is left out with a warning. If two field names
+differ only in case, one gets an underscore, as in `Message_`. None of this applies to records that are not logs.
 
 Fields such as `level` and `time` are called "repeated", because the parser has copied their content to `severity`,
 `timestamp` or `message`. A repeated field is also left out if its column cannot store the value, or is used for
@@ -66,8 +66,8 @@ class LogColumns:
     ) -> Collection[str]:
         """Return the fields that must have a column, and try to add columns for the optional ones.
 
-        A field can be optional only if it is not in the key, and all the records that have it are log records.
-        `types_of` takes field names and returns their column types.
+        A field can be optional only if it occurs in log records alone. Key fields are never optional. `types_of` takes
+        field names and returns their column types.
         """
         table = self._tables.get(name)
         missing = _without_column(table, fields)

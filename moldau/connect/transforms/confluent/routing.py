@@ -70,7 +70,7 @@ class ExtractTopicFromHeader(ExtractTopic):
 
     def prepare(self) -> None:
         if not self.field:
-            raise BadSettings({"field": "missing required setting. The header with the topic's name."})
+            raise BadSettings({"field": "missing required setting. Set it to the header that holds the topic name."})
 
     def _topic_of(self, record: Record) -> str | None:
         header = record.header(self.field)

@@ -127,7 +127,7 @@ def _alike(left: Any, right: Any) -> tuple[Any, Any]:
 
 
 def comparison(compare: Binary) -> Binary:
-    """Wrap `compare` so that it accepts values of any types, and gives False if they cannot be compared."""
+    """Wrap `compare` to accept values of any types. The result is False for values that cannot be compared."""
 
     def compared(left: Any, right: Any) -> bool:
         try:

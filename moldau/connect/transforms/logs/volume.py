@@ -1,7 +1,7 @@
 """Implements `Sample`, `Deduplicate` and `Throttle`, which reduce the volume of logs but never drop tombstones.
 
 `Sample` chooses by a hash, so each run and each worker keeps the same records of the same input. The other two use the
-records' own times by default, so a backlog that is read at full speed is treated as if it arrived live.
+records' own times by default. A backlog that is read at full speed is therefore treated as if it arrived live.
 
 The state is in one task's memory and is empty after a restart. Records that are read again after a failure are
 therefore not mistaken for duplicates.

@@ -16,7 +16,7 @@ from moldau.connect.transforms.logs.paths import field_or_parts, readable
 
 
 class EarlierValues:
-    """Collects, for one batch, the old values of fields that one transform changes and a later one removes."""
+    """Collects the old values of fields that are first changed and later removed by transforms. It covers one batch."""
 
     def __init__(self) -> None:
         self._by_origin: defaultdict[int, list[tuple[str, Any]]] = defaultdict(list)

@@ -117,7 +117,7 @@ class MasksCopies(Transform):
 class FieldRemoval:
     """Masks the values of removed fields wherever else they occur in a record, for one transform.
 
-    `mask` is the replacement text if the transform masks its fields, and None if it drops them.
+    `mask` is the transform's replacement text. It is None for a transform that drops fields.
     """
 
     def __init__(self, transform: MasksCopies, copies: str, named: NamedValues, mask: str | None = None) -> None:

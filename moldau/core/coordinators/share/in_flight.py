@@ -443,7 +443,7 @@ class InFlightRecords:
             self._finish(run, AVAILABLE)
 
     def _fail(self, run: _Run) -> None:
-        """Stop delivering records: queue them for the dead-letter topic, or archive them if it is unset."""
+        """Stop delivering records, and queue them for the dead-letter topic. Without such a topic, archive them."""
         self.totals["rejected"] += run.last - run.first + 1
         self._finish(run, ARCHIVING if self.settings.dead_letter_topic else ARCHIVED)
 

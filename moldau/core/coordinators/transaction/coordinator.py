@@ -277,7 +277,7 @@ class TransactionCoordinator:
         return result
 
     def _with_id(self, ask: Callable[[int], CoordinatorReply[Any]]) -> CoordinatorReply[Any]:
-        """Run the request `ask`. If it needs a new producer id, allocate one and run it again."""
+        """Run the request `ask`. If a new producer id is needed, allocate the id and repeat the request."""
         first = ask(NO_ID)
         if not isinstance(first, Pending) and first is not RetryWith.FRESH_ID:
             return first

@@ -99,7 +99,7 @@ def needs_id(old: TransactionMetadata | None, caller: ProducerIdAndEpoch) -> boo
 def _is_known(old: TransactionMetadata, caller: ProducerIdAndEpoch) -> bool:
     """Return whether the caller's producer id is acceptable for InitProducerId.
 
-    It may be unset, the current id, or the previous id if that one ran out of epochs.
+    An unset id and the current id are accepted. The previous id is accepted if it ran out of epochs.
     """
     if caller.producer_id in (NO_ID, old.producer_id):
         return True

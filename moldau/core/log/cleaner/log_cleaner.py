@@ -362,8 +362,8 @@ class LogCleaner:
     def _is_obsolete(self, running: _ActiveRound) -> bool:
         """Return whether the round's result must be discarded.
 
-        That is the case if the log was deleted, truncated or taken offline, if retention removed the segments being
-        cleaned, or if the round may remove records that must now be kept.
+        That is the case if the log was deleted, truncated or taken offline, or if retention removed the segments being
+        cleaned. The result is also discarded if the round may remove records that must now be kept.
         """
         log = running.log
         if log.deleted or log.offline or log.fencing.generation != running.generation or _removes_too_much(running):

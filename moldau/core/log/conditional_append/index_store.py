@@ -437,15 +437,15 @@ class VersionIndexStore:
     def _has_moved(self) -> bool:
         """Whether the log has moved to another directory.
 
-        The index files do not move with it, but they stay readable while they are open.
+        The index files do not move with the log. Open index files stay readable.
         """
         return any(run.path.rpartition("/")[0] != self._log.directory for run in self.runs)
 
     def _needs_rewrite(self) -> bool:
         """Return whether all index files should be rewritten as one.
 
-        The reasons are that the log has moved, the cleaner needs an outdated file, the keys must be recounted, or more
-        than half of the covered offsets have been trimmed.
+        A rewrite is needed if the log has moved, or if the cleaner needs a file that is outdated. It is also needed if
+        the keys must be recounted, or if more than half of the indexed offsets were deleted from the log.
         """
         log, floor = self._log, self.runs[0].scope.floor
         if self._has_moved or (self._outdated and self.last_marker >= 0):

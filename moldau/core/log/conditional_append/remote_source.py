@@ -104,8 +104,8 @@ class RemoteSource:
     def _best_copy(self, local_end: int, upto: int | None) -> IndexCopy | None:
         """Return the newest usable copy of the index in the bucket that reaches beyond `local_end`, or None.
 
-        A follower can use only a copy that ends at or before its committed offset, `upto`. If it must catch up before
-        it can use any copy, raise NotCached so that it tries again later.
+        A follower can use only a copy that ends at or before its committed offset, `upto`. Raise NotCached if the
+        follower must catch up before any copy is usable. The follower then tries again later.
         """
         log, listed = self._log, self._remote.loaded_manifest().stream_indexes
         copies = [

@@ -1,7 +1,7 @@
 """Reads and encodes runs: the sorted, immutable files of the stream index.
 
-A run has the index entries that were committed between two offsets of a partition. An entry's name is what it is looked
-up by, such as the hash of a stream's key. `RunScope` explains the footer's fields. The layout is:
+A run has the index entries that were committed between two offsets of a partition. An entry's name is its lookup key,
+such as the hash of a stream's key. `RunScope` explains the footer's fields. The layout is:
 
     file      section* | footer | footer size (uint32) | crc32c of the footer (uint32)
     section   up to 32 blocks of up to 128 entries | page

@@ -285,7 +285,7 @@ class VersionIndex:
     def check_claims(self, claims: Sequence[VersionClaim], producer_id: int = NO_PRODUCER) -> Refusal | int | None:
         """Check the versions in a batch's records against the current versions of their keys.
 
-        Return None if the batch may be appended, its original base offset if it is a duplicate, and otherwise a
+        Return None if the batch may be appended. For a duplicate, return the original base offset. Otherwise return a
         Refusal. Pass `producer_id` only for a transactional batch. Such a batch never counts as a duplicate, because
         the rest of its transaction may differ from the earlier attempt.
         """

@@ -123,9 +123,9 @@ class LogManager:
 
         A new partition (`size` is None) gets the first directory with the fewest partitions.
 
-        A partition that is moved here gets the directory that will be the least full, because the move was planned with
-        only the broker's total disk space in mind. If its `size` is 0, which means unknown, partitions are spread in
-        proportion to free space.
+        A partition that is moved here gets the directory that will be the least full. This matters because the plan for
+        the move considered only the broker's total disk space. If its `size` is 0, which means unknown, partitions are
+        spread in proportion to free space.
         """
         candidates = sorted(self.available or self.all, key=lambda home: len(home.logs) - (METADATA in home.logs))
         return candidates[0] if size is None else min(candidates, key=lambda home: self._load_with(home, size))

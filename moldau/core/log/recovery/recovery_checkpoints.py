@@ -14,9 +14,9 @@ A checkpoint runs these steps strictly in order:
 A crash between two steps leaves the older points, and every file that they refer to.
 
 A "page-cache log" is a log whose durability is `page-cache`: it acknowledges records without syncing them.
-If such a log has only a few new batches, the index and snapshot files are not rewritten, and recovery scans the
-headers of these batches instead. With a thousand logs, rewriting the files would cost more than writing the records.
-The file of the written points looks like this:
+If such a log has only a few new batches, the index and snapshot files are not rewritten. Recovery scans the headers of
+these batches instead. With a thousand logs, rewriting the files would cost more than writing the records. The file of
+the written points looks like this:
 
     0                                   version, as in Kafka's checkpoints
     3                                   number of lines

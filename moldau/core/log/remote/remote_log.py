@@ -85,7 +85,10 @@ class RemoteLog:
         self.size = sum(segment.size for segment in manifest.segments)
 
     def loaded_manifest(self) -> Manifest:
-        """Return the manifest. Request it and raise NotCached if it is not loaded, or KafkaError if it is damaged."""
+        """Return the manifest.
+
+        If the manifest is not loaded, request it and raise NotCached. Raise KafkaError if the manifest is damaged.
+        """
         if self.manifest is None:
             if isinstance(self.manifest_failure, DamagedObject):
                 raise read_error(self.manifest_failure)

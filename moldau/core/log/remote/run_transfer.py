@@ -15,7 +15,7 @@ from moldau.core.log.remote.manifest import RemoteRun, run_piece
 
 
 class LocalRun(NamedTuple):
-    """A local file of the stream index, and the folder name that it gets if it is uploaded."""
+    """A local file of the stream index, and the folder name to use for its upload."""
 
     path: str
     name: str

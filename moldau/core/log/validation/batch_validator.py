@@ -84,7 +84,10 @@ def single_batch_size(batch: Buffer) -> Refusal | int:
 
 
 def _batch_size(batch: Buffer, start: int) -> Refusal | int:
-    """Return the size of the batch at `start`, 0 if it is incomplete, or a Refusal if it is malformed."""
+    """Return the size of the batch at `start`.
+
+    Return 0 for an incomplete batch, and a Refusal for a malformed batch.
+    """
     available = len(batch) - start
     if available < LENGTH_FROM:
         return 0

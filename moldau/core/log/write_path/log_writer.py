@@ -178,8 +178,8 @@ class LogWriter:
 
         The event loop writes up to `inline_write_bytes` in total, and the write thread writes the rest.
 
-        A write that creates a file also uses the thread, because a new file takes about 0.3 ms and a new partition
-        directory about 0.6 ms.
+        A write that creates a file also uses the thread. A new file takes about 0.3 ms and a new partition directory
+        about 0.6 ms.
         """
         self._scheduled = False
         if self.offline:

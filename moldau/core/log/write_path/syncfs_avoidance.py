@@ -2,8 +2,8 @@
 
 syncfs also writes all other dirty pages of the file system, including the pages of page-cache topics and of other
 processes. This is harmless if syncfs is called all the time, because few pages become dirty between two calls. But a
-rare call may have to write gigabytes, and every producer of the directory waits for it. So if it is rare that several
-files are dirty at once, they are synced separately.
+rare call may have to write gigabytes, and every producer of the directory waits for it. So the files are synced
+separately if syncfs would be called only rarely.
 """
 
 from __future__ import annotations

@@ -5,9 +5,9 @@ another replica is in sync. When the broker is unfenced, it leads its remaining 
 After a clean shutdown, its replicas remain eligible leaders (KIP-966). After a crash, a replica remains eligible only
 if its directory still exists and its topic syncs each record to disk before acknowledging it.
 
-A second process with the same broker id is rejected while the first has a valid session. But it is accepted if it uses
-a log directory of the first process: directories are locked, so the first process must have exited. This exception does
-not apply to a delayed request from a process that has already been replaced.
+A second process with the same broker id is rejected while the first has a valid session. The exception is a process
+that uses a log directory of the first process. Directories are locked, so the first process must have exited. This
+exception does not apply to a delayed request from a process that has already been replaced.
 """
 
 from __future__ import annotations

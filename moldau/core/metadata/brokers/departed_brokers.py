@@ -7,8 +7,8 @@ The data is stored as dynamic configs, which Apache Kafka and earlier releases k
     DIRECTORIES   per broker     the log directories of a node that was removed
 
 A removed node's registration is rejected until the node explicitly asks to rejoin (`server/cluster/departure.py`). The
-controller enforces this even for a node that was running when it was removed, because the node may have crashed before
-it learned of the removal. The node is identified by its log directories, because its id may have been reused.
+controller enforces this even for a node that was running when it was removed. Such a node may have crashed before it
+learned of the removal. The node is identified by its log directories, because its id may have been reused.
 """
 
 from __future__ import annotations

@@ -114,7 +114,7 @@ def key_names(manifest: Manifest, abandoned: Iterable[Manifest] = ()) -> list[st
 
 
 def _load(bucket: Bucket, partitions_max: int, path: str) -> Manifest | str | None:
-    """Return a partition's manifest, an error message if it is unusable, or None if it is missing."""
+    """Return a partition's manifest. Return an error message for an unusable manifest, and None if there is none."""
     try:
         stored = bucket.manifest(path)
     except DamagedObject as error:

@@ -33,10 +33,12 @@ class EpochStart:
 
 @struct
 class ReplicaLogEnd:
-    """A Moldau extension that reports where a replica's log ends while its partition has no leader in `leader_epoch`.
+    """Reports where a replica's log ends. This struct is a Moldau extension.
 
-    `confirmed` means that the replica has been in sync since its last crash. `damaged` means that it has records that
-    it cannot read. `epochs` lists the newest leader epochs in the log.
+    It is sent while the partition has no leader in `leader_epoch`.
+
+    `confirmed` means that the replica has been in sync since its last crash. `damaged` means that the replica has
+    unreadable records. `epochs` lists the newest leader epochs in the log.
     """
 
     topic_id: bytes = uuid()

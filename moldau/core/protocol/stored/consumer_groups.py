@@ -1,8 +1,8 @@
 """The records of `__consumer_offsets` for KIP-848 consumer groups.
 
-Each declaration gives its record type: 3 is a group's epoch, 4 its topics (until Kafka 4.0), 5 a member, 6 the epoch of
-the target assignment, 7 a member's target assignment, 8 its current assignment, and 16 the topics that a regular
-expression matches.
+Each declaration gives its record type. Type 3 is a group's epoch, 4 its topics (until Kafka 4.0), and 5 a member. Type
+6 is the epoch of the target assignment. Types 7 and 8 are a member's target and current assignment. Type 16 lists the
+topics that a regular expression matches.
 """
 
 from __future__ import annotations

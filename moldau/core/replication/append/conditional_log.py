@@ -8,7 +8,7 @@ A new leader has already built most of the `VersionIndex` as a follower. It load
 appends until loading is complete. The index is also reloaded if one of its files is damaged. On a tiered topic, loading
 may need downloads.
 
-Lookups run on the loop. A caller first tries without blocking; if a block is not in the page cache, a thread reads what
+Lookups run on the loop. A caller first tries without blocking. If a block is not in the page cache, a thread reads what
 the request needs, and the lookup is repeated. That second lookup may block, so a request always makes progress.
 """
 
@@ -260,7 +260,8 @@ class ConditionalLog:
     def _check(self, claims: list[VersionClaim], producer_id: int, may_block: bool) -> Refusal | int | None:
         """Check a batch against the index's memory limits and versions.
 
-        Return None if it may be appended, its original base offset if it is a duplicate, and otherwise a Refusal.
+        Return None if the batch may be appended. For a duplicate, return the original base offset. Otherwise return a
+        Refusal.
         """
         memory = self._keeper.memory
         if memory.entries >= memory.entries_max:

@@ -203,7 +203,7 @@ def create_topics(handler: Handler, ctx: RequestContext, request: CreateTopicsRe
 def delete_topics(handler: Handler, ctx: RequestContext, request: DeleteTopicsRequest, version: int) -> Any:
     """Require DELETE on the cluster or the topic.
 
-    If a topic is given by id, the error reveals its name only to a client that has DESCRIBE on it.
+    If a topic is given by id, the error reveals the name only to clients with DESCRIBE on the topic.
     """
     ask = AccessCheck(ctx)
     everywhere = ask.cluster(AclOperation.DELETE)

@@ -147,8 +147,8 @@ class ClusterMembership:
     def _may_vote(self) -> bool:
         """Return whether this node may become a voter.
 
-        It must support the cluster's features, and its broker, if it has one, must be registered. A node may not become
-        a voter while its id is unconfirmed, or after it was asked to leave.
+        The node must support the cluster's features. If the node is also a broker, the broker must be registered. A
+        node may not become a voter while its id is unconfirmed, or after it was asked to leave.
         """
         if self._is_id_proposed or self.departure.is_requested:
             return False

@@ -1,8 +1,8 @@
 """CreatePartitions v0-3: adds partitions to existing topics. v2: flexible.
 
-Responds once they are committed. v3: topics over the client's `controller_mutation_rate` are rejected; older versions
-are throttled. Deviations: results are in request order; more than 10,000 new partitions in one request are rejected
-with POLICY_VIOLATION, where Kafka returns UNKNOWN_SERVER_ERROR and creates some of them.
+Responds once the new partitions are committed. v3: topics over the client's `controller_mutation_rate` are rejected;
+older versions are throttled. Deviations: results are in request order. More than 10,000 new partitions in one request
+are rejected with POLICY_VIOLATION. Kafka instead returns UNKNOWN_SERVER_ERROR, and creates some of the partitions.
 """
 
 from __future__ import annotations

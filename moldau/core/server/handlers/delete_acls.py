@@ -1,7 +1,7 @@
 """DeleteAcls v1-3: deletes the ACLs that match filters. v2: flexible. v3: resources of type user.
 
-Each filter's result lists the ACLs that it matched, including those that an earlier filter matched too. Without an
-authorizer all fail with SECURITY_DISABLED. Deviations: none known.
+Each filter's result lists all matching ACLs, even if an earlier filter matched them too. Without an authorizer, all
+filters fail with SECURITY_DISABLED. Deviations: none known.
 """
 
 from __future__ import annotations

@@ -9,7 +9,7 @@ available or `max_wait_ms` expires. An error in a partition ends the wait, but a
 Session epoch 0 opens a session, later epochs name only what changed, and epoch -1 uses no session.
 
 A follower reads up to the log end offset, and its fetch offset reports its progress. A consumer that names its rack may
-be redirected to another replica, which it can read up to that replica's high watermark (KIP-392).
+be redirected to another replica (KIP-392). The consumer can then read up to that replica's high watermark.
 
 A request with the tagged field `stream_queries` reads individual event streams: see `stream_fetch`.
 

@@ -4,8 +4,8 @@ v0 uses the session timeout as the rebalance timeout. v4: a new member gets an i
 static members. v6: flexible. v7: protocol type in the response, null for no protocol. v8: a reason, which Kafka only
 logs. v9: a returning static leader is told to skip the assignment.
 
-Deviations: a join that is rejected for its protocols does not create the group; if a member joins again while its first
-request waits, the first gets REBALANCE_IN_PROGRESS.
+Deviations: a join that is rejected for its protocols does not create the group. If a member joins again while its first
+request waits, the first request gets REBALANCE_IN_PROGRESS.
 """
 
 from __future__ import annotations

@@ -107,7 +107,8 @@ def _update_session(ctx: RequestContext, session: ShareSession, request: ShareFe
 class ShareFetch(Pending[ShareFetchResponse]):
     """One ShareFetch request in progress.
 
-    It completes once its acknowledgements are stored, and it has acquired records or its wait is over.
+    The request waits until it has acquired records or its wait time is over. It also waits until its acknowledgements
+    are stored.
     """
 
     __slots__ = ("_ctx", "_is_fetching", "_parts", "_request", "_session", "_timer", "_unconfirmed", "_watched")

@@ -1,8 +1,8 @@
 """Generates the `/metrics` response in Prometheus' text format.
 
 Values are read from the components that already keep them. The response is generated in small pieces, each taking a
-fraction of a millisecond, so that the broker keeps serving clients during a scrape of ten thousand partitions. The
-values of one scrape are therefore not from a single instant.
+fraction of a millisecond. The broker thus keeps serving clients during a scrape of ten thousand partitions. The values
+of one scrape are not from a single instant.
 """
 
 from __future__ import annotations

@@ -5,8 +5,8 @@
     /readyz             200 while the broker can serve clients, otherwise 503
     /readyz/replicas    like /readyz, but 503 until all of the broker's replicas have caught up
 
-`/readyz/replicas` is meant for rolling restarts. It checks the replicas only until they have caught up once, so a
-replica that falls behind later does not make the broker unready.
+`/readyz/replicas` is meant for rolling restarts. It checks the replicas only until they have caught up once. A replica
+that falls behind later does not make the broker unready.
 """
 
 from __future__ import annotations

@@ -4,8 +4,8 @@ A request is handled in the call that received it. A pending response (long poll
 requests; their responses are queued up to a limit, and then reading pauses. Reading also pauses while the client is not
 reading its responses, or while the receive budget is used up.
 
-After an error that no response can carry (a malformed frame, an unsupported API, a failed acks=0 produce), no more
-requests are handled, and the connection closes once all earlier responses are sent.
+Some errors cannot be reported in a response: a malformed frame, an unsupported API, or a failed acks=0 produce. After
+such an error, no more requests are handled. The connection closes once all earlier responses are sent.
 """
 
 from __future__ import annotations
@@ -161,7 +161,10 @@ class ClientSession(asyncio.BufferedProtocol):
         self._table = self.login.enter_tenant(self._mute) or self._connections.table
 
     def tenants_changed(self) -> None:
-        """Close the connection if its principal has joined or left a tenant, or its tenant no longer admits it."""
+        """Close the connection if its principal has joined or left a tenant.
+
+        Also close the connection if the tenant no longer allows this login.
+        """
         if why := self.login.tenant_problem():
             log.info("closing %s: %s", self.peer_host, why)
             self.close()

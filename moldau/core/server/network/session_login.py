@@ -23,7 +23,7 @@ class SessionLogin:
         self._certificate_ends_ms = 0  # wall-clock expiry of the client certificate; 0 if there is none
 
     def accept_certificate(self, ends_ms: int, principal: str | None, tenant: str | None) -> None:
-        """Record a client certificate's expiry, and log in as its principal if it names one."""
+        """Record a client certificate's expiry. If the certificate names a principal, log in as that principal."""
         self._certificate_ends_ms = ends_ms
         if principal is None:
             return

@@ -50,9 +50,11 @@ class FolderStore:
             raise RemoteError(f"{path} differs from what was written")
 
     def replace(self, key: str, content: bytes, version: str | None) -> str:
-        """Write an object if it still has `version` (None if new), and return its new version.
+        """Write an object, and return its new version.
 
-        Raise Conflict if another writer has changed it.
+        The stored object must still have `version`. Pass None for a new object.
+
+        Raise Conflict if another writer has changed the object.
         """
         with self._request("write", key) as path:
             if version is None:

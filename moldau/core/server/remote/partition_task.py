@@ -1,8 +1,8 @@
 """Keeps one tiered replica consistent with its manifest, the list of its segments in remote storage.
 
 The work happens in rounds. A round reads the manifest and compares it with the local log. The leader then expires old
-segments and uploads new segments. Every replica deletes its expired local segments, but only if the manifest that it
-has just read lists them.
+segments and uploads new segments. Every replica deletes its expired local segments. A local segment is deleted only if
+this round's manifest lists it.
 
 A round is a generator that yields jobs. It can be cut off at any job, so a round assumes nothing about earlier rounds.
 """

@@ -88,7 +88,7 @@ class CleanerProcess:
         self._report(report)
 
     def _ended(self, process: ChildPipes) -> None:
-        """Poll until a child that closed its output has exited, and fail its job if that was unexpected."""
+        """Poll for the exit of a child process that has closed its output. An unexpected exit fails the current job."""
         self._ending.add(process)
         code = process.popen.poll()
         if code is None:

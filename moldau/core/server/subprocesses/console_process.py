@@ -1,4 +1,4 @@
-"""Runs the web console as a child process if `moldau.console.listener` is set, and restarts it if it dies.
+"""Runs the web console as a child process if `moldau.console.listener` is set. The child is restarted if it dies.
 
 The console is an ordinary client of the broker; the broker never imports it.
 """

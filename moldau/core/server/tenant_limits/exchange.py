@@ -83,8 +83,8 @@ class UsageExchange:
     def retain(self, is_current: Callable[[str], bool]) -> None:
         """Drop the usage of the tenants that do not pass `is_current`.
 
-        A dropped tenant may really be a new one that this broker does not know yet. To get its usage back in that case,
-        each broker that reported it is asked for a full report next time.
+        A dropped tenant may really be a new tenant that this broker does not know yet. Each broker that reported the
+        tenant is therefore asked for a full report next time, which restores the usage.
         """
         self._published = {key: entry for key, entry in self._published.items() if is_current(key)}
         for peer in self._peers.values():

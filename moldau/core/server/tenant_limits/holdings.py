@@ -64,7 +64,7 @@ class _PartitionSize:
 def _remote_size(partition: Partition) -> int:
     """Return a partition's bytes in remote storage.
 
-    Segments whose records are all deleted do not count, although the manifest lists them until its next update.
+    Segments whose records are all deleted do not count. The manifest still lists such segments until its next update.
     """
     log, remote = partition.log, partition.log.remote
     if partition.closed or remote is None or remote.manifest is None:

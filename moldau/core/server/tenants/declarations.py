@@ -220,7 +220,7 @@ def mappers(key: int, version: int) -> tuple[MessageMapper | None, MessageMapper
 
 
 def _mapped_handler(mapping: ApiMapping, version: int, view: TenantView, handler: Handler) -> Handler:
-    """Wrap a handler so that it sees names with the tenant's prefix, while the client sees them without it."""
+    """Wrap a handler to add the tenant's prefix to the names in requests, and remove the prefix in responses."""
     api, response, inside, outside = mapping.api, mapping.api.response, mapping.inside, mapping.outside
     inward, outward = mappers(api.key, version)
     if not (inward or outward or inside or outside):

@@ -194,8 +194,8 @@ class IntentWriter:
     async def _verify_unchanged(self, plan: Plan) -> None:
         """Raise Interrupted if a partition that was only read has grown since the plan was made.
 
-        This check runs after the transaction's own writes. So if two transactions each read a partition that the other
-        one writes, at least one of them detects the conflict.
+        This check runs after the transaction's own writes. Suppose that two transactions each read a partition that the
+        other writes. This order ensures that at least one transaction detects the conflict.
         """
         read = [partition for partition in plan.positions if partition not in plan.batches]
         ends = await _all(self._streams.high_watermark(partition, plan.positions[partition]) for partition in read)

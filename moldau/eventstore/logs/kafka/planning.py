@@ -79,7 +79,7 @@ def plan_group(requests: Iterable[WriteRequest], index: StreamIndex, partition_o
 
 
 def _outcome(request: WriteRequest, index: StreamIndex, partition_of: Callable[[str], int]) -> Ends | StoreError | None:
-    """Return a request's result or error if the committed events already decide it, or None if it needs a write."""
+    """Return a request's result or error, judging only by the committed events. Return None if a write is needed."""
     stream, expected, events = request.writes[-1]
     if request.history != index.history:
         return HistoryChanged(*request.writes[0][:2])

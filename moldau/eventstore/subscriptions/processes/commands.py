@@ -1,4 +1,4 @@
-"""Sends the commands of a process manager, so that each has one outcome however often it is sent.
+"""Sends the commands of a process manager. A command has one outcome, however often it is sent.
 
 A command is a transaction with a deterministic id. A rejected transaction stores nothing, so the same command could be
 accepted when it is sent again. To make a rejection final, a receipt record is written with the command's id. Only one

@@ -254,8 +254,8 @@ class ProcessSteps:
     async def _fired_before(self, id: str, head: Head, trigger: Trigger, event: Revealed | None) -> Trigger | None:
         """Return a timeout that looks pending but had really fired before `event`, or None.
 
-        After a data loss, the step that handled a timeout may be gone, although the commands that it sent have taken
-        effect. Such a timeout must fire again before the event is handled, because the event could cancel it.
+        After a data loss, the step that handled a timeout may be gone. The step's commands may still have taken effect.
+        Such a timeout must fire again before the event is handled, because the event could cancel it.
         """
         if not self.is_recovering or event is None or head.step is None or not head.step.done:
             return None
@@ -521,7 +521,7 @@ class ProcessSteps:
 
 
 def _is_only_command(step: Step, process: Process[Any]) -> bool:
-    """Return whether the stored `step` had one kind of command, and its rerun sends one command of that class."""
+    """Return whether a rerun of `step` sends a single command, of the only command class that `step` recorded."""
     return len(process.commands) == 1 and [name for _, name in step.command_names] == [
         type(process.commands[0].command).__name__
     ]

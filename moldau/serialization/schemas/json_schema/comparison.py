@@ -414,8 +414,8 @@ class _ReaderConstraints:
     def _is_covered(self, branches: list[SchemaNode], fitting: int, types: frozenset[str]) -> bool:
         """Return whether another branch of a `oneOf` overlaps the branch at index `fitting`.
 
-        Another branch overlaps if all its values also match the branch `fitting`. It also overlaps if all its values of
-        one type do, for example all its strings. Such values match two branches, which `oneOf` forbids.
+        Another branch overlaps if all its values also match the branch `fitting`. A match for one type is enough, for
+        example if all its strings match. Such values match two branches, which `oneOf` forbids.
         """
         comparison, reader = self.comparison, branches[fitting]
         _, accepted = comparison.discriminators_of(reader)
@@ -429,7 +429,7 @@ class _ReaderConstraints:
         )
 
     def _parts(self, branch: SchemaNode, types: frozenset[str]) -> Iterator[tuple[SchemaNode, ...]]:
-        """Yield a union's branch, followed by one variant of it for each of `types` that allows only that type.
+        """Yield a union's branch, and then its variants. Each variant restricts the branch to one of `types`.
 
         A branch with `anyOf`, `oneOf` or `if` gets no variants, because a variant might allow no value at all.
         """

@@ -42,7 +42,7 @@ class SchemaNode(NamedTuple):
         return self._replace(schema=schema)
 
     def child(self, schema: Any) -> SchemaNode:
-        """Return the node of a subschema. If it has an id, its references are resolved relative to that id."""
+        """Return the node of a subschema. The subschema's id, if any, becomes the base for its references."""
         if not isinstance(schema, dict):
             return self.at(schema)
         resolver = self.resolver.in_subresource(self.specification.create_resource(schema))

@@ -305,7 +305,7 @@ class Aggregator:
     def has_huge_sum(self, parts: pl.DataFrame) -> bool:
         """Return whether an integer sum is so large that merging it is likely to overflow.
 
-        If so, the caller merges the records one by one, so that only the record that causes the overflow fails.
+        If so, the caller merges the records one by one. Then only the record that causes the overflow fails.
         """
         sums = (parts[name].to_numpy() for name in self._integer_sums)
         return any(column.max(initial=0) > _HUGE_SUM or column.min(initial=0) < -_HUGE_SUM for column in sums)

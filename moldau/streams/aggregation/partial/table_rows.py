@@ -56,7 +56,8 @@ class TableRows:
     def emit(self, old: pl.DataFrame | None, changed: pl.DataFrame, headers: bytes | None = None) -> None:
         """Emit the results of the changed rows.
 
-        With `emits_old_values`, each result directly follows the UPDATE_BEFORE of its row in `old`, if it has one.
+        With `emits_old_values`, a row that is also in `old` emits two results. The old result comes first, marked as
+        UPDATE_BEFORE.
         """
         aggregator = self.aggregator
         results = aggregator.finish(changed, self._fail_group)

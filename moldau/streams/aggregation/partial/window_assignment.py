@@ -5,8 +5,8 @@ overlap, a pane is a window and its id is the window's start. A pane of hopping 
 
     number of its last window * overlap + how many earlier windows it belongs to
 
-where window N starts at N * every. If some of a record's windows have closed, it goes into the pane that belongs to
-only its open windows.
+where window N starts at N * every. If some of a record's windows have closed, the record must count only in the open
+windows. It goes into the pane that belongs to exactly these windows.
 """
 
 from __future__ import annotations

@@ -254,7 +254,7 @@ class DynamicWindows(ABC):
         """Close the windows that end at or before `until`, for about `most` keys. Return the number of keys.
 
         Event time has really passed the windows that end at or before `passed`. Later windows close only because the
-        input is idle. Their state is kept, so that records that still arrive can correct their results.
+        input is idle. Their state is kept, so that further records can still correct the results.
         """
         keys = self._close_timers.take(until, most)
         if closed := list(self._close(keys, until)):

@@ -47,7 +47,7 @@ class LongSessions:
     """Stores a session window's collected values as separate entries, once they take up too much space.
 
     The aggregates count_distinct, quantile and collect need these values. `is_used` is true if the aggregation has one
-    of these aggregates, or may have had one in a column that was since removed.
+    of these aggregates. It is also true if a removed column may have had such an aggregate.
     """
 
     def __init__(self, what: AggregationNode, parts: NumberedParts, store: KeyedStore, layout: ColumnLayout) -> None:

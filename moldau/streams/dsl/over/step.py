@@ -277,7 +277,10 @@ def _check_time(node: OverNode, source: Step) -> None:
         # The timestamp is allowed here, because a retraction repeats the original record's timestamp.
         is_repeated = node.is_timed and _is_timestamp(expr)
         if not is_repeated and any(name.startswith(RECORD_MARK) for name in fields_of(expr)):
-            raise ValueError(f"rows in {node.name} can change, so {expr!r} must be a field: use with_columns() first")
+            raise ValueError(
+                f"{node.name} cannot use a record's key, timestamp or headers, because its input rows can be updated. "
+                f"Call with_columns() first to store {expr!r} in a field"
+            )
 
 
 def _is_timestamp(expr: Expr) -> bool:

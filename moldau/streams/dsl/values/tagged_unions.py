@@ -107,7 +107,8 @@ def _members(annotation: Any) -> list[Any]:
 def _merged(fields: Sequence[ValueField], class_count: int) -> ValueField:
     """Merge the declarations of one field in the classes of a union.
 
-    The field becomes optional if a class lacks it, and `MixedType` if the classes disagree on its type.
+    The field becomes optional if a class lacks it. If the classes declare different types, the field's type is
+    `MixedType`.
     """
     first = fields[0]
     if all(field.type == first.type for field in fields):

@@ -250,7 +250,7 @@ class TableChanges:
         return writer, None
 
     def _progress(self, record: _Record, writer: int, mark: SnapshotMark, counted: int) -> _Record:
-        """Return a message that reports `counted` rows of a snapshot, and its total if it has ended."""
+        """Return a message that reports `counted` rows of a snapshot. For a finished snapshot, include the total."""
         total = mark.rows if mark.state in _ENDED else None
         # A truncate is reported as a snapshot without rows. Use the snapshot's id, which is a timestamp, as its time.
         # The record that reports the truncate may have been written much later.
@@ -259,7 +259,7 @@ class TableChanges:
         return _message(record, None, SnapshotProgress(origin, counted, total))
 
     def _change(self, record: _Record, writer: int, mark: SnapshotMark | None) -> list[_Record]:
-        """Return the message for one change event, if it needs one. Raise Broken if the event is invalid."""
+        """Return the message for one change event, if any. Raise Broken if the event is invalid."""
         if _capture_headers(record.cell).is_carrier:
             return []
         key, event = self._decoder.decode(record)

@@ -165,7 +165,7 @@ class AsofJoin:
     def _sort_keys(self, side: int, frame: pl.DataFrame, values: list[Any]) -> list[bytes | None]:
         """Return the sort key of each row's compared value, or None for null.
 
-        If the values are event times, also check that they fit the timestamps and that both sides use the same unit.
+        If the values are event times, also check that they fit the timestamps. Both sides must also use the same unit.
         """
         batch = numbered_batch(frame, self._node.sides[side].value, values)
         columns = batch.with_fields(dict.fromkeys(fields_of(self._node.order[side])))
@@ -215,7 +215,10 @@ class AsofJoin:
         return None
 
     def _remove_right(self, place: bytes, row: AsofRow) -> str | None:
-        """Remove a right row. Return EXPIRED if it is not stored, or LATE if final results may depend on it."""
+        """Remove a right row.
+
+        Return EXPIRED if the row is not stored. Return LATE if final results may depend on the row.
+        """
         entry = next((entry for entry, value in self._starting(_RIGHT + place) if value == row.value), None)
         if entry is None:
             return EXPIRED

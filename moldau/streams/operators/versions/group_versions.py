@@ -106,8 +106,8 @@ class GroupVersions(VersionsOperator):
     def _apply(self, before: int, most: int) -> int:
         """Aggregate up to `most` pending changes before a time, and return the number handled.
 
-        A group's changes must be applied in time order. If a pending change is older than changes that its group has
-        already applied, this call only undoes those newer changes. A later call then applies them all in order.
+        A group's changes must be applied in time order. A pending change may be older than changes that were already
+        applied. This call then only undoes the newer changes. A later call applies all of the changes in order.
         """
         entries = islice(self._store.range(_PENDING, _PENDING + time_key(before)), most)
         changes = [(entry[1:], _decode(row)) for entry, row in entries]

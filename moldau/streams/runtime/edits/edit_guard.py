@@ -149,7 +149,7 @@ class EditGuard:
     def explaining(self) -> Iterator[None]:
         """Insert suggested commands, such as the command for a rebuild, into errors from the `with` block.
 
-        If a step could not use its stored state, also record that fact, so that the next rebuild includes the step.
+        If a step could not use its stored state, also record the failure. The next rebuild then includes the step.
         """
         try:
             yield

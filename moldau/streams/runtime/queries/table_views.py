@@ -163,7 +163,7 @@ class TableView:
         return rows
 
     def resolved(self, table: QueriedTable, query: RowQuery) -> RowQuery:
-        """Check a query, and return it with the latest window filled in if it needs one.
+        """Check a query and return it. If necessary, fill in the latest window.
 
         For internal use.
 

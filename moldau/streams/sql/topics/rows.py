@@ -225,7 +225,7 @@ class SqlRows:
         return struct, lambda row: struct(*self._written(row, writers).values())
 
     def _written(self, row: Any, writers: Mapping[str, ValueWriter]) -> dict[str, Any]:
-        """Return a row as a dict, with each column converted by its writer, if it has one."""
+        """Return a row as a dict. Convert the columns that have an entry in `writers`."""
         fields = dict(zip(self.columns, astuple(row), strict=True))
         for column, write in writers.items():
             fields[column] = write(fields[column])

@@ -71,7 +71,7 @@ class StreamSource:
         return Relation(stream, self._changes, key or None, times, grace=self._grace, grows=grows)
 
     def _carried(self, columns: list[str]) -> tuple[Stream, Mapping[str, str]]:
-        """Convert these columns to the representation that SQL steps use, if they need it.
+        """Convert these columns to the representation that SQL steps use, where necessary.
 
         Return the stream, and the name of each column in its values.
         """

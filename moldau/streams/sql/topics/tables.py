@@ -162,7 +162,7 @@ class DeclaredTable:
         return RECORD_COLUMNS[column][1]
 
     def _take_format(self) -> str:
-        """Return the table's format. If it is "text", remove it from `options`, because the DSL does not know it."""
+        """Return the table's format. The DSL does not know the format "text", so remove that format from `options`."""
         if (form := str(self.options.get("format", JSON))) == TEXT:
             if len(self._statement.columns) != len(self.primary_key) + 1 or "changes" in self.options:
                 reason = "format = 'text' needs one column besides the key, as in (line TEXT), and no 'changes' option"

@@ -155,7 +155,7 @@ def _json(has_json_text: bool, value: Any, types: ColumnType) -> str | None:
 
 
 def _scalar(convert: Callable[[Any], Any], kind: str, value: Any, types: ColumnType) -> Any:
-    """Decode a scalar's logical type, if it has one, and convert it. Raise ValueError if it does not fit."""
+    """Decode a scalar's logical type, if any, and convert the value. Raise ValueError if the value does not fit."""
     if value is None:
         return None
     try:

@@ -117,7 +117,8 @@ def _keep_for_queries(name: str, relation: Relation, result: QueryResult, keep: 
     """Add a step that keeps a view's recent rows for queries.
 
     For results of tumbling or hopping windows, the step needs the window size. A result's timestamp is the last
-    millisecond of its window, so the size is the distance from the window's start field to the timestamp, plus one.
+    millisecond of its window. The size is therefore the distance from the window's start field to the timestamp, plus
+    one.
     """
     start_offset_ms = max(relation.times.values(), default=0) if relation.changes is Changes.CORRECTIONS else 0
     window_ms = start_offset_ms + 1 if start_offset_ms > 0 else None

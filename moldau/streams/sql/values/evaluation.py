@@ -98,7 +98,7 @@ class DuckDbFunction:
         parameters: Mapping[str, DuckDBPyType],
         result: DuckDBPyType,
     ) -> None:
-        """Prepare one query that computes the results, and one that finds the rows that fail."""
+        """Prepare two queries. The first computes the results, and the second finds the failing rows."""
         self._connection = connection
         self._kind = field_type(result)
         self._input = _Input(pa.schema({name: arrow_type(field_type(kind)) for name, kind in parameters.items()}))

@@ -2,8 +2,9 @@
 
 A *reader* is a function that takes the bytes and an offset, and returns a value and the offset after it.
 
-The decoders of mysql-replication are not used, because they change values: the year 0 becomes 1900, negative times with
-a fraction are wrong, an empty SET becomes NULL, BINARY loses its padding, and latin1 differs from the server's latin1.
+The decoders of mysql-replication are not used, because they change values. The year 0 becomes 1900, and negative times
+with a fraction are wrong. An empty SET becomes NULL, BINARY loses its padding, and latin1 differs from the server's
+latin1.
 """
 
 from __future__ import annotations

@@ -198,7 +198,7 @@ class TableWatch:
         return entry is not None and (entry.state is not None or entry.checksum is not None or entry.is_gone)
 
     def _changing(self, table: TableId) -> _Entry:
-        """Return a table's entry for modification, creating it if needed, and clear the caches that depend on it."""
+        """Return a table's entry for modification, creating it if needed. Clear the caches built from the entries."""
         self._packed = self._names = None
         return self._entries.setdefault(table, _Entry(table))
 

@@ -1,7 +1,7 @@
 """Finds the tables whose changes would lack a part of their key, and the statements that fix this.
 
-PostgreSQL logs a row's old key only if the replica identity includes the key columns. A key column is missing
-altogether if it is generated and not published, or if the publication's column list leaves it out.
+PostgreSQL logs a row's old key only if the replica identity includes the key columns. A key column can also be missing
+from all changes. This happens if the column is generated and not published, or is not in the publication's column list.
 """
 
 from __future__ import annotations
@@ -96,7 +96,8 @@ class KeyChecks:
 def _unsent_key_fix(table: Table, facts: TableFacts, key: Sequence[str], sent: Collection[str]) -> str | None:
     """Return the fix for a key with a generated column that PostgreSQL does not replicate, or None for other keys.
 
-    The fix replaces that key column with the columns from which it is computed, because they also distinguish the rows.
+    The fix replaces that key column with the columns from which it is computed. These columns also distinguish the
+    rows.
     """
     unsent = [name for name in key if name not in sent and facts.columns[name].is_generated]
     if not unsent:

@@ -400,8 +400,8 @@ class RenamedColumns:
     def _clear(self, table: SqlTable | None, migrations: Migrations, batch: _Batch) -> None:
         """Prepare the column of one field that the source has dropped and then added again.
 
-        The column is dropped, converted to the field's new type, or set to NULL. It is left unchanged if that would be
-        unsafe, or if the source sends all of its values again.
+        The column is dropped, converted to the field's new type, or set to NULL. Nothing is done if the change would be
+        unsafe, or if the source sends all of the column's values again.
         """
         field = next((field for field in migrations.dropped if field in batch.fields), None)
         if field is None:

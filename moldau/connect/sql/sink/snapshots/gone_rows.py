@@ -457,7 +457,10 @@ class GoneRows:
         followed.pending += records
 
     def _flush(self, followed: _Followed, write: Write) -> None:
-        """Write the pending records. If required, store their keys, so that their rows survive the current snapshot."""
+        """Write the pending records. If required, also store their keys.
+
+        Rows with a stored key are not deleted when the current snapshot ends.
+        """
         records, followed.pending = self._without_repeats(followed.copy, followed.pending), []
         if not records:
             return
@@ -500,7 +503,10 @@ class GoneRows:
             self._keep(followed, f"the helper table with the snapshot's keys is missing; {_READ_AGAIN}")
 
     def _remove(self, followed: _Followed) -> None:
-        """Finish a snapshot by deleting the rows that were not written during it, if that is still safe."""
+        """Finish a snapshot by deleting the rows that were not written during the snapshot.
+
+        The rows are kept if deleting has become unsafe, for example because the table's key has changed.
+        """
         copy, progress = followed.copy, followed.noting
         if progress is None:
             return

@@ -58,7 +58,7 @@ class SnapshotProgress(msgspec.Struct, omit_defaults=True):
         """Return whether a record from before the snapshot must be skipped.
 
         After the snapshot has deleted the stale rows, every such record is skipped. While the snapshot is in progress,
-        a record is skipped only if its row may have moved to another partition, because it could then overwrite newer
+        a record is skipped only if its row may have moved to another partition. Such a record could overwrite newer
         data. Rows move if the key's fields or types change, or if partitions are added.
         """
         if self.phase is not Phase.NOTING:

@@ -54,7 +54,8 @@ def restore(members: ClassicMembership, value: GroupMetadataValue) -> list[str]:
     """Update `members` to match a group metadata record, and return the ids of removed members.
 
     The record holds only the chosen protocol, and no waiting requests. An existing member therefore keeps its waiting
-    requests. It also keeps its full list of protocols, if that list has the recorded protocol with the same metadata.
+    requests. The member's full list of protocols is kept too, if the list includes the recorded protocol with the same
+    metadata.
     """
     kept = {stored.member_id for stored in value.members}
     gone = [member_id for member_id in members.by_id if member_id not in kept]

@@ -4,7 +4,8 @@
     lacks some     -> gets the free ones; UNRELEASED_PARTITIONS while other members still own the rest
     has its target -> STABLE, at the target epoch
 
-A partition belongs to a member until it confirms the revocation or is removed, so no partition ever has two owners.
+A partition belongs to a member until the member confirms the revocation or is removed. So no partition ever has two
+owners.
 """
 
 from __future__ import annotations

@@ -32,8 +32,8 @@ def missing(group: ShareGroup, image: MetadataImage, topics: Iterable[bytes] | N
     """Return a start offset for each partition that has no share state yet.
 
     `topics` defaults to the subscribed topics. A new partition starts at 0, so that `share.auto.offset.reset=latest`
-    does not skip its first records. A partition is new if it was added to one of the group's topics, or if its topic
-    was created after a member subscribed. All other partitions get UNSET.
+    does not skip its first records. A partition is new if it was added to one of the group's topics. It is also new if
+    its topic was created after a member subscribed. All other partitions get UNSET.
     """
     initialized = group.initialized
     known_names = {topic.topic_name for topic in group.topics.initialized_topics}

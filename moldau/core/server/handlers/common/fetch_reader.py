@@ -390,7 +390,10 @@ class FetchReader:
             throttle.record(size, self.ctx.services.replicas.now_ms)
 
     def _preferred_read_replica(self, partition: LocalReplica, part: FetchPartition) -> PartitionData | None:
-        """Redirect a consumer to a replica in its rack that has the fetch offset, if there is one (KIP-392)."""
+        """Try to redirect a consumer to a replica in the same rack (KIP-392).
+
+        The replica must have the fetch offset.
+        """
         peers = self.ctx.services.replicas.peers
         assert peers is not None
         replica = peers.preferred_read_replica(partition, self.request.rack_id, part.fetch_offset)

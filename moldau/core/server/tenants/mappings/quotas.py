@@ -44,8 +44,8 @@ def _with_entity(entry: Any, names: Names, part: type[Any]) -> Any:
 def _describe(scope: TenantScope, request: DescribeClientQuotasRequest, serve: Serve) -> Any:
     """Serve a tenant's DescribeClientQuotas.
 
-    Fetch all user quotas, keep those that belong to the tenant, and convert their names to the form that the tenant
-    sees. Then apply the client's filter.
+    Fetch all user quotas, and keep only the tenant's quotas. Convert the names to the form that the tenant sees. Then
+    apply the client's filter.
     """
     components = [(part.entity_type, part.match_type, part.match) for part in request.components]
     wanted = quota_filter(components, strict=request.strict)

@@ -121,5 +121,5 @@ class AggregateCall:
 
 
 def boxed(value: exp.Expr) -> exp.Expr:
-    """Wrap a value in a one-item list, so that the DSL's aggregates do not ignore it if it is null."""
+    """Wrap a value in a one-item list. The DSL's aggregates ignore a null, but not a list that holds a null."""
     return formula("list_value(x)", x=value)

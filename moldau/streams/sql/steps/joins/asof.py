@@ -91,9 +91,9 @@ class _Versions:
 def build_asof_join(node: Join, needed: set[str], translation: Translation) -> Relation:
     """Add the steps of an ASOF JOIN, and return its relation.
 
-    If the right side is a keyed table and the inequality is not on its key, each left row is looked up in that table's
-    row versions. Otherwise the DSL's `join_asof` is used. That join keeps all rows forever, unless it compares the
-    event times of both sides with >= or >.
+    The right side may be a keyed table, with the inequality on a column outside the key. Each left row is then looked
+    up in that table's row versions. In all other cases, the DSL's `join_asof` is used. That join keeps all rows
+    forever, unless it compares the event times of both sides with >= or >.
     """
     if node.kind not in ("inner", "left"):
         raise SqlError("ASOF RIGHT JOIN and ASOF FULL JOIN are not supported: use ASOF LEFT JOIN", node.at)

@@ -82,8 +82,9 @@ def _partition(node: Over, columns: WindowColumns) -> list[str]:
 def _window(partition: Sequence[str], source: Relation) -> Tumbling | None:
     """Return a tumbling window that contains all rows of each SQL partition, or None if there is none.
 
-    If PARTITION BY names no window bound, but a time field of rows with CORRECTIONS (such as window results), all rows
-    of a partition have the same timestamp. The returned window is then one millisecond long.
+    Usually PARTITION BY names a window bound, which gives the window's size. If the input consists of window results,
+    PARTITION BY may name an event-time field instead. All rows of a partition then have the same timestamp, so a window
+    of one millisecond is enough.
     """
     sizes_ms = [source.windows[name].size_ms for name in partition if name in source.windows]
     sizes_ms = sizes_ms or [1 for name in partition if name in source.times and source.changes is Changes.CORRECTIONS]
@@ -116,9 +117,9 @@ def _growth(node: Over, functions: Collection[WindowFunction], *, keeps_few: boo
 def _key(node: Over, partition: Sequence[str], needed: set[str], relation: Relation) -> tuple[str, ...] | None:
     """Return the fields that identify a row after an OVER step, or None if rows may repeat.
 
-    For a top-1 by `row_number`, these are the PARTITION BY fields. For a top-N by `row_number`, they are the PARTITION
-    BY fields and the row number, provided that the query uses that number or the input has no key. In all other cases,
-    the input's key is kept.
+    For a top-1 by `row_number`, these are the PARTITION BY fields. A top-N by `row_number` uses these fields and the
+    row number. The top-N rule applies only if the query uses the row number or the input has no key. In all other
+    cases, the input's key is kept.
     """
     if node.limit is None or node.calls[node.limit[0]].name != "row_number":
         return relation.key
