@@ -241,3 +241,4 @@ nav:
           - internals/decisions/017-quickstart-embeds-its-worker.md
           - internals/decisions/018-duckdb-evaluates-scalar-functions.md
           - internals/decisions/019-rebuild-in-rounds.md
+          - internals/decisions/020-mirrors-keep-epochs.md

@@ -32,7 +32,7 @@ from moldau.core.log.file_names import snapshot_path
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.producer_state import transactions
 from moldau.core.log.producer_state.state_manager import ProducerStateManager
-from moldau.core.log.segments.batch_scan import PRODUCER_ID, BatchScan
+from moldau.core.log.segments.batch_scan import LEADER_EPOCH, PRODUCER_ID, BatchScan
 from moldau.core.log.segments.log_segment import LogSegment
 
 logger = logging.getLogger(__name__)
@@ -145,6 +145,7 @@ class AsyncTruncation:
         if known is not None:
             producers.load_snapshot(log.files.read_file(snapshot_path(log.directory, known)))
         start = log.segments[0].base_offset if known is None else known
+        producers.leader_epoch = log.leader_epochs.epoch_at(start - 1)
         first = log.segment_of(start).base_offset
         for segment in [candidate for candidate in log.segments if first <= candidate.base_offset < end]:
             if not segment.size:
@@ -160,6 +161,7 @@ class AsyncTruncation:
                 scan = BatchScan(log.files, file.handle, begin, segment.size, check=False, below=end)
                 seen, seen_to = 0, begin
                 for position, size, header in scan:
+                    producers.enter_epoch(header[LEADER_EPOCH])
                     if header[PRODUCER_ID] >= 0:
                         content = partial(transactions.content_at, log.files, file.handle, position, size)
                         transactions.replay_batch(producers, scratch, header, content)

@@ -19,6 +19,7 @@ from moldau.core.base.options import (
 )
 from moldau.core.base.sync_method import FILES_MAX, METHODS
 from moldau.core.base.sync_method import SETTING as SYNC_METHOD
+from moldau.core.protocol.mirrors import FORCED_EPOCH, MIRROR
 
 SYNCED = "synced"
 PAGE_CACHE = "page-cache"
@@ -251,6 +252,13 @@ class LogConfig:
         at_most=1 << 30,
         internal=True,
         doc="The first leader epoch of a restored topic. It is higher than all epochs in the remote segments.",
+    )
+    mirror: str = option(MIRROR, "", internal=True, doc="The mirror that writes this topic. Clients can only read it.")
+    forced_epoch: int = int32_option(
+        FORCED_EPOCH,
+        0,
+        internal=True,
+        doc="The first leader epoch after `moldau mirror promote --force`. Earlier transactions may be incomplete.",
     )
     durability: str = option(
         "moldau.durability",

@@ -340,7 +340,8 @@ class PartitionLog(LogReader):
         """Apply a new config, starting with the next append."""
         self.config = config
         self.durable = config.durable or self.topic == METADATA_TOPIC
-        self._max_bytes = min(config.max_message_bytes, config.segment_size)
+        # A limit of 0 sends all appends of a mirrored topic to the slow path, which rejects them.
+        self._max_bytes = 0 if config.mirror else min(config.max_message_bytes, config.segment_size)
         self.producers.allow_gaps(config.conditional)
         self._time_limit = timestamp_validator.BELOW_ALL  # the next append recomputes it
         self._roll_at = config.segment_size
@@ -438,6 +439,10 @@ class PartitionLog(LogReader):
         if not self._buffered:
             self._begin(position)
         segment = self._active
+        if epoch > self._epoch:
+            self.enter_epoch(epoch)
+            self.leader_epochs.assign(epoch, base)
+            self._epoch = epoch
         if producer_id >= 0:
             transactions.replay_replicated(self.producers, segment, header, tail)
         if max_timestamp > segment.max_timestamp:
@@ -445,13 +450,21 @@ class PartitionLog(LogReader):
             segment.max_timestamp_offset = last
         if position >= self._index_at:
             self._index(position, last, max_timestamp)
-        if epoch > self._epoch:
-            self.leader_epochs.assign(epoch, base)
-            self._epoch = epoch
         self._buffered += (head, tail)
         self._position = position + size
         self.end_offset = last + 1
         return None
+
+    def append_marker(self, marker: bytes, leader_epoch: int) -> Refusal | None:
+        """Append a transaction marker without validation, even if the topic is a read-only mirror."""
+        _, length, _, magic, crc, *_ = _unpack_header(marker)
+        head, tail = _pack_head(self.end_offset, length, leader_epoch, magic, crc), marker[CRC_FROM:]
+        return self.append_checked(_unpack_header(head + tail), head, tail)
+
+    def enter_epoch(self, leader_epoch: int) -> None:
+        """Prepare the producer state for the first batch of a leader epoch."""
+        self.producers.leader_epoch = self._epoch
+        self.producers.enter_epoch(leader_epoch)
 
     def begin_at(self, offset: int) -> None:
         """Set the start offset of a new log that was never written."""
@@ -619,6 +632,9 @@ class PartitionLog(LogReader):
         if self._refusal is not None:
             return self._refusal
         config = self.config
+        if config.mirror:
+            text = f"The topic is read-only until mirror {config.mirror} is promoted. Write to the mirror's source."
+            return Refusal(ErrorCode.POLICY_VIOLATION, text)
         size = batch_validator.validate_batch(
             batch, config.max_message_bytes, config.segment_size, internal=internal, transactional=transactional
         )

@@ -27,6 +27,8 @@ ELIGIBLE_REPLICAS_VERSION = "eligible.leader.replicas.version"  # 1: KIP-966
 LOG_ENDS_VERSION = "moldau.log.ends.version"
 # A broker advertises this feature if it has tiered storage. The feature is never finalized.
 REMOTE_STORAGE_VERSION = "moldau.remote.storage.version"
+# A broker advertises this feature if it supports mirrors. The feature is never finalized.
+MIRROR_VERSION = "moldau.mirror.version"
 
 # The level of metadata.version 4.3-IV0. All records are written in this format.
 METADATA_LEVEL = 30
@@ -45,6 +47,7 @@ SUPPORTED = {
 # All features that this release supports. `node_features` selects the ones that a node registers with.
 NODE_FEATURES = {**SUPPORTED, TENANT_VERSION: FeatureRange(0, 1)}
 LOG_ENDS = {LOG_ENDS_VERSION: FeatureRange(0, 1)}  # added to the features in a broker's registration
+MIRRORS = {MIRROR_VERSION: FeatureRange(0, 1)}
 REMOTE_STORAGE = {REMOTE_STORAGE_VERSION: FeatureRange(0, 1)}
 
 UNSUPPORTED_FEATURES = ("streams.version",)  # features that only Apache Kafka has

@@ -102,6 +102,7 @@ class Partition(LocalReplica):
         self.gate: ValidationQueue | None = None  # set if the topic validates records before storing them
         if gates is not None:
             self._set_gate(gates)
+        partition_log.enter_epoch(leader_epoch)
         partition_log.listen(self)
         partition_log.replica.mark_replicated(LONG_MAX)  # lift any limit left from this replica's time as a follower
 

@@ -56,7 +56,8 @@ class PeerBrokers:
         self._clock = clock
         self.config = config
         self._reader = FetchingBroker(node_id, broker_epoch, clock.monotonic_ms)
-        self._fetchers: dict[tuple[int, bool, bool], ReplicaFetcher] = {}  # by leader, durability and `is_moving`
+        # The fetchers by leader, durability and `is_moving`.
+        self._fetchers: dict[tuple[int, bool, bool], ReplicaFetcher[Follower]] = {}
         self._brokers: Mapping[int, BrokerImage] = {}
         self.changes = AlterPartitionManager(node_id, controller, broker_epoch)
         self.isr_timeouts = IsrTimeouts(config.lag_time_max_ms, config.silence_max_ms)

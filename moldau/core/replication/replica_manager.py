@@ -26,6 +26,7 @@ from moldau.core.metadata.image.metadata_image import (
     ResourceType,
     TopicImage,
 )
+from moldau.core.metadata.mirrors.mirrored_topics import mirror_of
 from moldau.core.metadata.topics.topic_names import INTERNAL_TOPICS
 from moldau.core.replication.append.conditional_log import ConditionalLog
 from moldau.core.replication.append.rejected_batches import RejectedBatches
@@ -243,15 +244,15 @@ class ReplicaManager:
             self.peers.tick(now_ms)
 
     def _read_versions(self) -> None:
-        """Continue indexing the versions of event streams in the partitions that this broker follows."""
+        """Continue indexing the versions of event streams in the partitions that this broker follows or mirrors."""
         for key, standby in list(self._standbys.items()):
-            follower = self.followed.get(key)
-            if follower is None:
+            replica = self.replica_by_name_or_id(*key)
+            if replica is None:
                 del self._standbys[key]
-            elif follower.log is not standby.log:  # the log was replaced
-                self._standbys[key] = standby.for_new_log(follower.log)
+            elif replica.log is not standby.log:  # the log was replaced
+                self._standbys[key] = standby.for_new_log(replica.log)
             else:
-                standby.follow(follower.high_watermark)
+                standby.follow(replica.high_watermark)
 
     def _delete_removed_replicas(self, now_ms: int) -> None:
         """Delete the logs of removed or outdated replicas whose grace period is over.
@@ -390,10 +391,14 @@ class ReplicaManager:
             # in another directory.
             self.directories.delete_log(topic.name, index)
             partition = None
+        if partition is not None and partition.log.config.mirror != mirror_of(image, topic.name):
+            # The topic has become read-only or writable. That changes how an event topic's index is maintained.
+            partition = self._stop_leading(partition)
         if partition is None:
             return self._create_leader(image, topic, index)
         if partition.leader_epoch != state.leader_epoch:
             partition.leader_epoch = state.leader_epoch
+            partition.log.enter_epoch(state.leader_epoch)
             self._update_replication(partition, state, partition.high_watermark)
             partition.notify_fetchers()
         elif partition.in_sync is not None and len(state.replicas) > 1:
@@ -472,16 +477,21 @@ class ReplicaManager:
         follower.is_resumed = key in self._first_copies.resumed and self.node_id not in state.isr
         if (leader := image.brokers.get(state.leader)) is not None:
             follower.leader_lacks_remote = REMOTE_STORAGE_VERSION not in leader.features
-        if partition_log.config.conditional and key not in self._standbys:
-            in_background = partial(self.in_background, topic.name, index)
-            self._standbys[key] = StandbyVersions(
-                partition_log, len(topic.partitions), in_background, self.index_memory
-            )
+        self._start_standby_index(partition_log, topic)
         self._report_directory(topic, index, state)
         if partition_log.damage is not None and self.node_id not in state.isr:
             follower.retry_at_ms = peers.now_ms + DAMAGED_FOLLOWER_DELAY_MS
         if state.leader != NO_LEADER:
             peers.follow(follower)
+
+    def _start_standby_index(self, partition_log: PartitionLog, topic: TopicImage) -> None:
+        """Start indexing an event topic's log whose batches were checked by another broker."""
+        key = (topic.id, partition_log.partition)
+        if partition_log.config.conditional and key not in self._standbys:
+            in_background = partial(self.in_background, topic.name, partition_log.partition)
+            self._standbys[key] = StandbyVersions(
+                partition_log, len(topic.partitions), in_background, self.index_memory
+            )
 
     def _stop_following(self, follower: Follower) -> None:
         if self.peers is not None:
@@ -566,7 +576,9 @@ class ReplicaManager:
         partition = Partition(partition_log, state.leader_epoch, internal=internal, gates=gates, refused=self.refused)
         self._update_replication(partition, state, partition_log.replica.last_watermark)
         home = self.directories.directory_of(topic.name, index)
-        if partition_log.config.conditional:
+        if partition_log.config.mirror:
+            self._start_standby_index(partition_log, topic)
+        elif partition_log.config.conditional:
             in_background = partial(self.in_background, topic.name, index)
             partition.appends = ConditionalLog(
                 partition_log,

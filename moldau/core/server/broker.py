@@ -36,6 +36,7 @@ from moldau.core.server.config.dynamic_config import DynamicBrokerConfig
 from moldau.core.server.config.node_config import NodeConfig, options
 from moldau.core.server.config.sasl_config import described_listener_options
 from moldau.core.server.config.tls_config import dynamic_tls_options
+from moldau.core.server.mirror.manager import MirrorManager
 from moldau.core.server.monitoring.diagnostics import process_diagnostics
 from moldau.core.server.monitoring.status_log import BrokerStatus, StatusLog
 from moldau.core.server.node.coordinators import Coordinators
@@ -119,6 +120,7 @@ class BrokerServer:
         self.coordinators = Coordinators(env, self.controller, self.replicas, view)
         self.replicas.on_became_leader = self.coordinators.on_partition_led
         self._make_remote_log_manager()
+        self.mirrors = MirrorManager(env, self.controller, self.replicas)
         self.controller.on_image.append(self._image_changed)
 
         self.controller.writer.load()
@@ -278,6 +280,7 @@ class BrokerServer:
             self.env, self.live, self.controller, self.member, self.replicas, self.coordinators, stored
         )
         self.handling.services.remote = self.remote
+        self.handling.services.mirrors = self.mirrors
         self.listeners = Listeners(self.env, self.live.current, self.handling, self.storage.cleaner.stats)
         if CONTROLLER in self.configs.broker.process_roles:
             self.member.enable_local_requests(self.handling.services)
@@ -293,6 +296,7 @@ class BrokerServer:
         ticks += [self.replicas.tick, *self.coordinators.ticks, self.env.links.tick, handling.tenant_limits.tick]
         ticks += [self._tick, listeners.tls.tick, handling.logins.tick, status_log.tick, listeners.monitoring.tick]
         ticks += [self.storage.cleaner.tick, handling.services.load.tick, handling.services.balancer.tick]
+        ticks.append(self.mirrors.tick)
         if self.remote is not None:
             ticks.append(self.remote.tick)
         if handling.auditor is not None:
@@ -353,6 +357,7 @@ class BrokerServer:
             self.listeners.clients.apply_quotas(image.quotas)
         self.coordinators.image_changed(image, before)
         self.replicas.apply(image, before)
+        self.mirrors.image_changed(image, before)
         if self.remote is not None:
             self.remote.image_changed(image)
 
@@ -384,6 +389,7 @@ class BrokerServer:
             self._ticker.stop()
         if self.remote is not None:
             self.remote.close()
+        self.mirrors.close()
         await self.storage.stop_background_work()
         self.listeners.stop_listening()
         clients.quiesce()

@@ -28,6 +28,8 @@ from moldau.core.base.options import LONG_MAX
 
 SEQUENCE_MASK = 0x7FFF_FFFF
 BATCHES_KEPT = 5
+# A restore or a mirror's promotion raises the leader epoch by at least this much. Stored logs depend on this value.
+HISTORY_GAP = 10_000
 SNAPSHOT_VERSION = 1
 
 _PRELUDE = struct.Struct(">hI")
@@ -99,7 +101,17 @@ class ProducerStateManager:
     safe for topics with conditional appends, where each record has a version.
     """
 
-    __slots__ = ("_looked_ms", "_newest", "_states", "gaps", "rolled_back", "transactions", "undo", "unstable")
+    __slots__ = (
+        "_looked_ms",
+        "_newest",
+        "_states",
+        "gaps",
+        "leader_epoch",
+        "rolled_back",
+        "transactions",
+        "undo",
+        "unstable",
+    )
 
     def __init__(self) -> None:
         self._states: dict[int, ProducerStateEntry] = {}
@@ -108,6 +120,7 @@ class ProducerStateManager:
         self._newest: Mapping[int, int] = _NOTHING
         self._looked_ms: int | None = None
         self.gaps = False
+        self.leader_epoch = -1  # the epoch that `enter_epoch` compares with
         self.undo: list[ProducerUndo] = []
         # The sequences that the last rollback undid, by producer id: (epoch, first sequence, end sequence).
         self.rolled_back: dict[int, tuple[int, int, int]] = {}
@@ -297,13 +310,14 @@ class ProducerStateManager:
 
     def _roll_back_transaction(self, producer_id: int, old: ProducerTxnState | None) -> None:
         """Restore a producer's transaction state to `old`, after a failed write."""
-        now = self.transactions.pop(producer_id)
+        now = self.transactions.pop(producer_id, None)  # `enter_epoch` may have removed it
         if old is not None:
             self.transactions[producer_id] = old
             if old.first_offset >= 0:
                 self.unstable[old.first_offset] = OPEN
                 return
-        self.unstable.pop(now.first_offset, None)
+        if now is not None:
+            self.unstable.pop(now.first_offset, None)
 
     def before(self, offset: int) -> list[ProducerUndo]:
         """Return the undo entries that restore the producer state from before the batch at `offset`.
@@ -346,6 +360,16 @@ class ProducerStateManager:
         self.undo.clear()
         self.transactions.clear()
         self.unstable.clear()
+
+    def enter_epoch(self, leader_epoch: int) -> None:
+        """Note the leader epoch of the next batch, and expire all producers if that epoch starts a new history.
+
+        Earlier batches may come from another cluster, whose producer ids can equal those of new producers. The rule
+        depends only on the log, so followers and recovery reach the same state as the leader.
+        """
+        if leader_epoch - self.leader_epoch >= HISTORY_GAP:
+            self.expire_all()
+        self.leader_epoch = leader_epoch
 
     def expire_all(self) -> None:
         """Expire all producers without an open transaction."""

@@ -338,7 +338,7 @@ class LogLoader:
         `indexed` is the position of the last batch that was indexed before.
         """
         interval = self._log.config.index_interval_bytes
-        latest, newest = self._epochs.latest, segment.max_timestamp
+        epoch, newest = -1, segment.max_timestamp
         scan.offsets = range(segment.base_offset, segment.base_offset + INT_MAX + 1)  # the range that the indexes allow
         check_header = self._headers.add
         for position, size, header in scan:
@@ -351,9 +351,9 @@ class LogLoader:
                 segment.offsets.append(header[BASE_OFFSET] + header[LAST_OFFSET_DELTA], position)
                 segment.times.append(segment.max_timestamp, segment.max_timestamp_offset)
                 indexed = position
-            if header[PRODUCER_ID] >= 0 or header[LEADER_EPOCH] > latest:
+            if header[PRODUCER_ID] >= 0 or header[LEADER_EPOCH] != epoch:
                 self._replay_batch(header, segment, position, size)
-                latest = self._epochs.latest
+                epoch = header[LEADER_EPOCH]
         return indexed
 
     def _load_indexes(self, segment: LogSegment, trusted: int) -> int:
@@ -394,6 +394,7 @@ class LogLoader:
                 continue
             self._replayed_to = self._snapshot = offset
             break
+        log.producers.leader_epoch = self._epochs.epoch_at(self._replayed_to - 1)
         for segment in segments:
             # Aborts before the snapshot come from the files; later ones are replayed.
             segment.aborted.load()
@@ -421,6 +422,8 @@ class LogLoader:
     def _replay_batch(self, header: BatchHeader, segment: LogSegment, position: int, size: int) -> None:
         """Apply a scanned batch to the producer state and the leader epochs."""
         offset, epoch = header[BASE_OFFSET], header[LEADER_EPOCH]
+        if offset >= self._replayed_to:
+            self._log.producers.enter_epoch(epoch)
         # Replay batches below the log start offset too. They may have newer sequence numbers than the producer
         # snapshot.
         if header[PRODUCER_ID] >= 0 and offset >= self._replayed_to:

@@ -93,7 +93,8 @@ def source_of(log: PartitionLog, name: str, offsets: tuple[int, int], chunk_byte
     first = log.segments[0].base_offset
     snapshots = sorted(offset for offset in log.checkpoint.snapshot_offsets if first <= offset <= offsets[1])
     files = [LocalFile(segment.base_offset, segment.size) for segment in log.segments]
-    return SegmentSource(name, uuid_text(log.topic_id), log.directory, *offsets, files, snapshots[::-1], chunk_bytes)
+    topic_id, epochs = uuid_text(log.topic_id), tuple(log.leader_epochs.entries)
+    return SegmentSource(name, topic_id, log.directory, *offsets, files, snapshots[::-1], chunk_bytes, epochs)
 
 
 def starting_at(manifest: Manifest, offset: int) -> Manifest:

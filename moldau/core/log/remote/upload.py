@@ -29,6 +29,7 @@ from moldau.core.log.segments.batch_scan import (
     ATTRIBUTES,
     BASE_OFFSET,
     LAST_OFFSET_DELTA,
+    LEADER_EPOCH,
     MAX_TIMESTAMP,
     PRODUCER_ID,
     BatchHeader,
@@ -60,6 +61,7 @@ class SegmentSource(NamedTuple):
     segments: list[LocalFile]
     snapshots: list[int]
     chunk_bytes: int
+    epochs: tuple[tuple[int, int], ...] = ()  # the log's leader epochs and their start offsets
 
 
 class _Batch(NamedTuple):
@@ -124,7 +126,10 @@ def _replayer(files: Files, producers: ProducerStateManager, since: int) -> Call
     unused = LogSegment(files, "", 0)
 
     def replay(batch: _Batch) -> None:
-        if batch.header[PRODUCER_ID] >= 0 and batch.header[BASE_OFFSET] >= since:
+        if batch.header[BASE_OFFSET] < since:
+            return
+        producers.enter_epoch(batch.header[LEADER_EPOCH])
+        if batch.header[PRODUCER_ID] >= 0:
             content = partial(transactions.content_at, files, batch.handle, batch.position, batch.size)
             transactions.replay_batch(producers, unused, batch.header, content)
 
@@ -142,6 +147,7 @@ def _load_snapshot(files: Files, source: SegmentSource) -> tuple[ProducerStateMa
             producers.load_snapshot(files.read_file(snapshot_path(source.directory, offset)))
         except (FileNotFoundError, CorruptData):
             continue
+        producers.leader_epoch = max((epoch for epoch, start in source.epochs if start < offset), default=-1)
         return producers, offset
     return producers, source.segments[0].base_offset
 

@@ -36,6 +36,7 @@ from moldau.core.metadata.image.metadata_image import (
     PartitionImage,
     TopicImage,
 )
+from moldau.core.metadata.mirrors import mirrored_topics
 from moldau.core.metadata.partitions import leader_changes
 from moldau.core.metadata.partitions.partition_change import (
     LeaderCandidates,
@@ -134,7 +135,7 @@ def _features_problem(image: MetadataImage, request: BrokerRegistrationRequest) 
         return Refusal(ErrorCode.INVALID_REGISTRATION, f"Request features do not contain '{METADATA_VERSION}'")
     if image.tenants and TENANT_VERSION not in ranges:
         return Refusal(ErrorCode.UNSUPPORTED_VERSION, NEEDS_TENANTS)
-    if problem := remote_topics.broker_problem(image, ranges):
+    if problem := remote_topics.broker_problem(image, ranges) or mirrored_topics.broker_problem(image, ranges):
         return problem
     for name in {**ranges, **image.features}:
         level = image.features.get(name, 0)

@@ -28,6 +28,7 @@ from moldau.core.metadata.configs.dead_letters import DeadLetterPolicy
 from moldau.core.metadata.configs.resource_configs import NO_LIMITS, client_metrics_problem, group_problem
 from moldau.core.metadata.decision import Decision, MetadataRecord, combine
 from moldau.core.metadata.image.metadata_image import CLUSTER_DEFAULT, MetadataImage, ResourceType
+from moldau.core.metadata.mirrors import mirrored_topics
 from moldau.core.metadata.partitions import eligible_leader_replicas
 from moldau.core.metadata.partitions.partition_change import default_settings
 from moldau.core.metadata.topics import placement_constraints
@@ -164,7 +165,8 @@ def _alter(
     lists = {ResourceType.TOPIC: topic_options(), ResourceType.BROKER: brokers}.get(ResourceType(kind), {})
     after = apply_alteration(before, alteration, lists)
     if kind == ResourceType.TOPIC and not isinstance(after, Refusal):
-        after = policy.bound_settings(name, remote_topics.origin(before) | after if alteration.whole else after, before)
+        managed = remote_topics.origin(before) | mirrored_topics.managed_configs(before)
+        after = policy.bound_settings(name, managed | after if alteration.whole else after, before)
     if isinstance(after, Refusal):
         return after
     problem = group_problem(name, after, group_limits) if kind == ResourceType.GROUP else None
@@ -212,6 +214,7 @@ def _topic_change_problem(
     added = {key: value for key, value in after.items() if key not in before}
     replicas = {replica for partition in image.topics_by_name[name].partitions for replica in partition.replicas}
     problem = remote_topics.change_problem(image, name, after, policy.defaults)
+    problem = problem or mirrored_topics.change_problem(image, before, after)
     return problem or placement_constraints.constraint_problem(image, added, sorted(replicas))
 
 

@@ -25,8 +25,9 @@ from moldau.core.metadata.controller import controller_client
 from moldau.core.metadata.controller.cluster_control import ClusterControlManager
 from moldau.core.metadata.controller.config import ControllerConfig
 from moldau.core.metadata.controller.metadata_writer import COMMIT_TIMEOUT_MS, MetadataWriter
-from moldau.core.metadata.decision import Decision, MetadataRecord, MutationQuotaCheck, in_chunks, unlimited
+from moldau.core.metadata.decision import Decision, MetadataRecord, MutationQuotaCheck, combine, in_chunks, unlimited
 from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.metadata.mirrors.mirror_alteration import alter_mirror
 from moldau.core.metadata.partitions import (
     eligible_leader_replicas,
     leader_changes,
@@ -46,6 +47,7 @@ from moldau.core.metadata.topics.tenant_policy import TenantTopicPolicy, ignore_
 from moldau.core.metadata.topics.topic_creation import NewTopic, RandomBytes, TopicCreationResults, TopicDefaults
 from moldau.core.metadata.topics.topic_records import TopicDeletionResult, TopicToDelete
 from moldau.core.net.node_client import ControllerChannel
+from moldau.core.protocol.mirrors import MIRROR_RESOURCE
 from moldau.core.quorum.driver import QuorumDriver
 from moldau.security.acl import AclBinding, AclFilter
 from moldau.security.tenants.limit_reached import LimitReached
@@ -158,7 +160,7 @@ class QuorumController:
         if timeout_ms <= 0:
             return completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
         decision = topic_creation.decide_creation(
-            self.latest, wanted, self.settings.defaults, self._random, admit, self._topic_policy(), self._nearly_full()
+            self.latest, wanted, self.settings.defaults, self._random, admit, self.topic_policy(), self._nearly_full()
         )
         if validate_only:
             return self.writer.submit(Decision([], decision.answer), timeout_ms)
@@ -176,7 +178,7 @@ class QuorumController:
         if timeout_ms <= 0:
             return completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
         decision = partition_creation.decide_partition_creation(
-            self.latest, growths, self._random, admit, self._topic_policy(), self._nearly_full()
+            self.latest, growths, self._random, admit, self.topic_policy(), self._nearly_full()
         )
         if validate_only:
             decision = Decision([], decision.answer)
@@ -280,11 +282,15 @@ class QuorumController:
         """Alter configs, with one result per resource. `brokers` has the broker options by key."""
         of_tenants = [alteration.resource_type == TENANT_RESOURCE for alteration in alterations]
         voters = set(self.quorum.voters.ids) - {self.quorum.me.id}
-        if not any(of_tenants):
+        if any(alteration.resource_type == MIRROR_RESOURCE for alteration in alterations):
+            if len(alterations) > 1:
+                return completed(Refusal(ErrorCode.INVALID_REQUEST, "Each mirror needs a separate request."))
+            decision = combine([alter_mirror(self.latest, alterations[0], self._clock.wall_ms())])
+        elif not any(of_tenants):
             config = dead_letter_config(self.settings.node_settings(self.latest))
             dead_letters = DeadLetterPolicy(self.latest, self.settings.topics, config, voters)
             decision = decide_alterations(
-                self.latest, alterations, brokers, self.settings.group_limits, self._topic_policy(), dead_letters
+                self.latest, alterations, brokers, self.settings.group_limits, self.topic_policy(), dead_letters
             )
         elif all(of_tenants):
             around = tenant_alteration.Surroundings(voters, self._random)
@@ -378,7 +384,8 @@ class QuorumController:
         """Return the ids of the brokers whose disks are too full for new partitions."""
         return self.membership.loads.nearly_full(self.latest.brokers, self.disk_limit)
 
-    def _topic_policy(self) -> TenantTopicPolicy:
+    def topic_policy(self) -> TenantTopicPolicy:
+        """Return the tenants' limits for topics, as of the latest metadata."""
         return TenantTopicPolicy(self.latest, self.settings.topics(self.latest, ""), self.on_limit_reached)
 
     def _submit_within_caps(self, decision: Decision[A], *, validate_only: bool = False) -> Pending[A | Refusal]:

@@ -7,9 +7,12 @@ from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.log.producer_state.state_manager import HISTORY_GAP
 from moldau.core.metadata.configs.config_records import is_conditional
 from moldau.core.metadata.decision import Decision, MetadataRecord, MutationQuotaCheck, unlimited
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType, TopicImage
+from moldau.core.metadata.mirrors.mirrored_topics import mirror_of
+from moldau.core.metadata.partitions.new_history import highest_epoch
 from moldau.core.metadata.topics import placement_constraints, replica_placer
 from moldau.core.metadata.topics.tenant_policy import TenantTopicPolicy
 from moldau.core.metadata.topics.topic_creation import DUPLICATE_TOPIC, TOO_MANY_PARTITIONS, RandomBytes, new_partition
@@ -27,6 +30,7 @@ class NewPartitions(NamedTuple):
     name: str
     partitions: int
     assignments: Sequence[Sequence[int]] | None = None
+    by_mirror: bool = False
 
 
 # By topic name, in request order; None means success.
@@ -93,6 +97,8 @@ def _add_partitions(
         return Refusal(ErrorCode.INVALID_REPLICA_ASSIGNMENT, text)
     if is_conditional(image.config(ResourceType.TOPIC, growth.name)):
         return Refusal(ErrorCode.INVALID_PARTITIONS, CONDITIONAL)
+    if not growth.by_mirror and (mirror := mirror_of(image, growth.name)):
+        return Refusal(ErrorCode.POLICY_VIOLATION, f"Mirror {mirror} copies this topic. Add partitions at its source.")
     if more > room:
         return TOO_MANY_PARTITIONS
     refused = policy.partitions_refusal(growth.name, more) or admit(more)
@@ -102,7 +108,12 @@ def _add_partitions(
     if isinstance(placed, Refusal):
         return placed
     live = {broker.id for broker in image.live_brokers()}
-    return [new_partition(image, topic.id, count + number, replicas, live) for number, replicas in enumerate(placed)]
+    # After a restore or a promotion, a lost partition with the same number may have used the low epochs.
+    epoch = highest_epoch([topic])
+    epoch = epoch if epoch >= HISTORY_GAP else 0
+    return [
+        new_partition(image, topic.id, index, replicas, live, epoch) for index, replicas in enumerate(placed, count)
+    ]
 
 
 def _place_replicas(

@@ -20,6 +20,7 @@ from moldau.core.metadata.configs.config_records import topic_config_problem
 from moldau.core.metadata.configs.dead_letters import mixed_cluster_problem
 from moldau.core.metadata.decision import Decision, MetadataRecord, MutationQuotaCheck, unlimited
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
+from moldau.core.metadata.mirrors import mirrored_topics
 from moldau.core.metadata.tenants.shares import taken_by_share
 from moldau.core.metadata.topics import placement_constraints, replica_placer
 from moldau.core.metadata.topics.tenant_policy import TenantTopicPolicy
@@ -41,6 +42,8 @@ class NewTopic(NamedTuple):
     replication_factor: int = DEFAULT
     assignments: Sequence[tuple[int, Sequence[int]]] = ()
     configs: Sequence[tuple[str, str | None]] = ()
+    source_id: bytes = b""  # set only by a mirror, whose topics keep their ids
+    leader_epoch: int = 0
 
 
 class CreatedTopic(NamedTuple):
@@ -170,6 +173,8 @@ def _create(
     defaults = defaults._replace(replication_factor=policy.default_factor(topic.name, defaults.replication_factor))
     problem = topic_config_problem(configs) or mixed_cluster_problem(image, configs)
     problem = problem or remote_topics.creation_problem(image, topic.name, configs, policy.defaults)
+    if not topic.source_id:
+        problem = problem or mirrored_topics.change_problem(image, {}, configs)
     if problem is not None:
         return Refusal(ErrorCode.INVALID_CONFIG, problem)
     placed = (
@@ -185,14 +190,14 @@ def _create(
     problem = placement_constraints.constraint_problem(image, configs, chain.from_iterable(placed))
     if problem is not None:
         return Refusal(ErrorCode.INVALID_REPLICA_ASSIGNMENT, problem)
-    id = random_uuid(random(16))
+    id = topic.source_id or random_uuid(random(16))
     records: list[MetadataRecord] = [TopicRecord(name=topic.name, topic_id=id)]
     records += [
         ConfigRecord(resource_type=ResourceType.TOPIC, resource_name=topic.name, name=key, value=value)
         for key, value in configs.items()
     ]
     live = {broker.id for broker in image.live_brokers()}
-    epoch = int(configs.get(RESTORE_EPOCH, 0))
+    epoch = int(configs.get(RESTORE_EPOCH, topic.leader_epoch))
     records += [new_partition(image, id, index, replicas, live, epoch) for index, replicas in enumerate(placed)]
     return CreatedTopic(id, len(placed), len(placed[0]), configs), records
 

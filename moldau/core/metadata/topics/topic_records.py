@@ -261,20 +261,25 @@ def dump(image: MetadataImage) -> Iterator[MetadataRecord]:
     for topic in image.topics_by_id.values():
         yield TopicRecord(name=topic.name, topic_id=topic.id)
         for index, partition in enumerate(topic.partitions):
-            yield PartitionRecord(
-                partition_id=index,
-                topic_id=topic.id,
-                replicas=list(partition.replicas),
-                isr=list(partition.isr),
-                removing_replicas=list(partition.removing),
-                adding_replicas=list(partition.adding),
-                leader=partition.leader,
-                leader_recovery_state=partition.recovery_state,
-                leader_epoch=partition.leader_epoch,
-                partition_epoch=partition.partition_epoch,
-                directories=list(partition.directories),
-                eligible_leader_replicas=list(partition.eligible) or None,
-                last_known_elr=list(partition.last_known_eligible) or None,
-                original_replicas=list(partition.original),
-                move=[] if partition.last_move is None else [_move_details(partition.last_move)],
-            )
+            yield partition_record(topic.id, index, partition)
+
+
+def partition_record(topic_id: bytes, index: int, partition: PartitionImage) -> PartitionRecord:
+    """Return the record that holds the whole state of a partition."""
+    return PartitionRecord(
+        partition_id=index,
+        topic_id=topic_id,
+        replicas=list(partition.replicas),
+        isr=list(partition.isr),
+        removing_replicas=list(partition.removing),
+        adding_replicas=list(partition.adding),
+        leader=partition.leader,
+        leader_recovery_state=partition.recovery_state,
+        leader_epoch=partition.leader_epoch,
+        partition_epoch=partition.partition_epoch,
+        directories=list(partition.directories),
+        eligible_leader_replicas=list(partition.eligible) or None,
+        last_known_elr=list(partition.last_known_eligible) or None,
+        original_replicas=list(partition.original),
+        move=[] if partition.last_move is None else [_move_details(partition.last_move)],
+    )

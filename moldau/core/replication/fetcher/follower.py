@@ -10,12 +10,11 @@ from moldau.core.log.config import LogConfig
 from moldau.core.log.follower_append import append_replicated, first_offsets, lacks_offsets
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.protocol.messages.fetch import FetchPartition, PartitionData
-from moldau.core.replication.fetcher.truncation import truncation_offset
+from moldau.core.replication.fetcher.truncation import OutOfRangeAction, after_out_of_range, truncation_offset
 from moldau.core.replication.replica import LocalReplica
 
 log = logging.getLogger("moldau.replication")
 
-FIRST_BACKOFF_MS = 50
 
 _LOG_IS_MOVING = Refusal(ErrorCode.REQUEST_TIMED_OUT, "The log is being moved, and cannot be truncated meanwhile")
 
@@ -81,7 +80,7 @@ class Follower(LocalReplica):
         return self.own_end == self.log.end_offset and not self.log.file_pending
 
     @property
-    def truncating(self) -> bool:
+    def paused(self) -> bool:
         """Whether a truncation is still running, so that fetching must wait."""
         return self.log.truncation is not None
 
@@ -94,6 +93,10 @@ class Follower(LocalReplica):
     def has_committed(self) -> bool:
         """Whether everything below the leader's high watermark is stored here."""
         return self._heard and self.own_end >= self._committed
+
+    @property
+    def position(self) -> tuple[int, ...]:
+        return self.log.end_offset, self.log.earliest_offset, self.leader_epoch
 
     def ask(self, bytes_max: int) -> FetchPartition:
         """Return this partition's entry for the next Fetch request."""
@@ -108,10 +111,8 @@ class Follower(LocalReplica):
             replica_directory_id=self.directory_id,
         )
 
-    def delay(self, now_ms: int, backoff_max_ms: int) -> None:
-        """Postpone the next fetch after a failure. Each consecutive failure doubles the wait."""
-        self.backoff_ms = min(max(2 * self.backoff_ms, FIRST_BACKOFF_MS), backoff_max_ms)
-        self.retry_at_ms = now_ms + self.backoff_ms
+    def note_error(self, why: str) -> None:
+        """Ignore a failed fetch. The leader notices a lagging follower, and removes it from the ISR."""
 
     # -- applying responses
 
@@ -155,6 +156,15 @@ class Follower(LocalReplica):
             # offset.
             self.reset(span[0])
         return append_replicated(self.log, records, self.leader_epoch)
+
+    def out_of_range(self, leader_start: int, leader_end: int) -> bool:
+        """Truncate or restart the log so that it ends within the leader's log, and return True."""
+        step = after_out_of_range(self.log.end_offset, leader_start, leader_end)
+        if step.action is OutOfRangeAction.TRUNCATE:
+            self.truncate_to(step.offset, leader_start)
+        elif step.action is OutOfRangeAction.RESET:
+            self.reset(step.offset)
+        return True
 
     def truncate_to(self, offset: int, leader_start: int = 0) -> None:
         """Truncate the log to `offset`. If the log starts after `offset`, empty it and restart it at `leader_start`."""

@@ -14,9 +14,10 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, Generic, NamedTuple, Protocol, Self, TypeVar
 
 from moldau.core.base.errors import ErrorCode, MoldauError, Refusal
+from moldau.core.log.partition_log import PartitionLog
 from moldau.core.net.node_client import RequestFailure
 from moldau.core.protocol.messages.fetch import (
     FetchPartition,
@@ -33,8 +34,6 @@ from moldau.core.protocol.messages.list_offsets import (
 )
 from moldau.core.replication.config import ReplicationConfig
 from moldau.core.replication.fetcher.fetch_session_client import FetchSessionClient, Key
-from moldau.core.replication.fetcher.follower import FIRST_BACKOFF_MS, Follower
-from moldau.core.replication.fetcher.truncation import OutOfRangeAction, after_out_of_range
 from moldau.core.replication.throttle import ReplicationThrottle
 
 log = logging.getLogger("moldau.replication")
@@ -42,7 +41,7 @@ log = logging.getLogger("moldau.replication")
 LATEST, EARLIEST, EARLIEST_LOCAL = -1, -2, -4
 
 Send = Callable[[Any, Callable[[Any], None], int], None]
-ThrottleOf = Callable[[Follower], ReplicationThrottle | None]
+FIRST_BACKOFF_MS = 50
 
 # These errors are normal while a metadata change propagates, so they are not logged.
 _TRANSIENT_ERRORS = frozenset(
@@ -71,27 +70,79 @@ class FetchingBroker(NamedTuple):
     now_ms: Callable[[], int]  # monotonic
 
 
-class ReplicaFetcher:
+class FetchTarget(Protocol):
+    """A log that a fetcher fills: a follower, or the leader of a mirrored partition."""
+
+    topic: str
+    topic_id: bytes
+    index: int
+    leader_epoch: int  # the epoch of the broker that is fetched from
+    failed: bool  # whether storing the last records failed
+    backoff_ms: int
+    retry_at_ms: int
+    on_settled: Callable[[Self], None] | None
+    on_log_start_moved: Callable[[Self], None] | None
+
+    @property
+    def log(self) -> PartitionLog: ...
+
+    @property
+    def settled(self) -> bool:
+        """Whether the last records are stored. Until then, the fetcher sends no request."""
+
+    @property
+    def paused(self) -> bool:
+        """Whether the fetcher must leave this partition out for now."""
+
+    @property
+    def position(self) -> tuple[int, ...]:
+        """The values of `ask` that can change. An incremental fetch repeats the partition when they do."""
+
+    def ask(self, bytes_max: int) -> FetchPartition:
+        """Return this partition's entry for the next Fetch request."""
+
+    def take(self, answer: PartitionData) -> Refusal | None:
+        """Apply a successful response. Return a Refusal to fetch again after a backoff."""
+
+    def out_of_range(self, leader_start: int, leader_end: int) -> bool:
+        """Handle a fetch offset outside the leader's log. Return whether to fetch again at once."""
+
+    def note_error(self, why: str) -> None:
+        """Take note of a failed fetch, which will be retried."""
+
+
+T = TypeVar("T", bound=FetchTarget)
+
+
+class ReplicaFetcher(Generic[T]):
     """Fetches all followed partitions from one leader, using `send(request, callback, timeout_ms)`."""
 
     def __init__(
-        self, leader: int, send: Send, reader: FetchingBroker, config: ReplicationConfig, throttle_of: ThrottleOf
+        self,
+        leader: int,
+        send: Send,
+        reader: FetchingBroker,
+        config: ReplicationConfig,
+        throttle_of: Callable[[T], ReplicationThrottle | None],
+        limit: ReplicationThrottle | None = None,
     ) -> None:
+        """Create an idle fetcher. `throttle_of` returns a partition's throttle, and `limit` covers all partitions."""
         self.leader = leader
+        self._limit = limit
         self._send = send
         self._reader = reader
         self._config = config
         self.response_max_bytes = config.fetch_response_max_bytes
         self._throttle_of = throttle_of
-        self._followers: dict[Key, Follower] = {}
+        self._followers: dict[Key, T] = {}
         self._asked = FetchSessionClient()
         # The next two fields are used to detect outdated responses. This field holds each partition's position as it
         # was last sent.
-        self._positions: dict[Key, tuple[int, int, int]] = {}
+        self._positions: dict[Key, tuple[int, ...]] = {}
         self._named: dict[Key, int] = {}  # the number of the request that sent each position
         self._sent = 0
-        self._delayed: dict[Key, Follower] = {}
-        self._unsettled: dict[Key, Follower] = {}
+        self._delayed: dict[Key, T] = {}
+        self._unsettled: dict[Key, T] = {}
         self._waiting = 0  # requests in flight
         self._generation = 0  # rises when the requests in flight become obsolete
         self._failures = 0
@@ -105,7 +156,7 @@ class ReplicaFetcher:
         """Whether there is no partition to fetch and no request in flight."""
         return not self._followers and not self._waiting
 
-    def add(self, follower: Follower) -> None:
+    def add(self, follower: T) -> None:
         """Add a partition. Call `maybe_fetch` after adding all."""
         key = _key(follower)
         self._followers[key] = follower
@@ -116,7 +167,7 @@ class ReplicaFetcher:
         else:
             self._schedule_fetch(key, follower)
 
-    def remove(self, follower: Follower) -> None:
+    def remove(self, follower: T) -> None:
         follower.on_settled = follower.on_log_start_moved = None
         key = _key(follower)
         if self._followers.get(key) is follower:
@@ -126,7 +177,7 @@ class ReplicaFetcher:
                 waiting.pop(key, None)
             self.maybe_fetch()
 
-    def repeat(self, follower: Follower) -> None:
+    def repeat(self, follower: T) -> None:
         """Send a partition's offsets again with the next request.
 
         This is needed if its log start offset has moved, or if the leader may have stale offsets.
@@ -143,27 +194,27 @@ class ReplicaFetcher:
                 self._schedule_fetch(key, follower)
         self.maybe_fetch()
 
-    def _schedule_fetch(self, key: Key, follower: Follower) -> None:
-        """Include the partition in the next request, or postpone it during a truncation or throttling.
+    def _schedule_fetch(self, key: Key, follower: T) -> None:
+        """Include the partition in the next request, or postpone it while it is paused or throttled.
 
         If its last records are not stored yet, the whole request waits for them. An offline log is no longer fetched.
         """
         if follower.log.offline:
             self._asked.forget(key)
-        elif follower.truncating:
+        elif follower.paused:
             self._asked.forget(key)
             self._positions.pop(key, None)
-            self._delayed[key] = follower  # until the truncation is done
+            self._delayed[key] = follower
         elif not follower.settled:
             self._unsettled[key] = follower
         elif (throttle := self._throttle_of(follower)) is not None and throttle.exceeded(self._reader.now_ms()):
             self._asked.forget(key)
             self._positions.pop(key, None)
             self._delayed[key] = follower  # until the throttle allows more
-        elif self._positions.get(key) != _position_of(follower):
+        elif self._positions.get(key) != follower.position:
             self._asked.want(key)
 
-    def _settled(self, follower: Follower) -> None:
+    def _settled(self, follower: T) -> None:
         """Resume fetching a partition whose last records are stored, or back off if writing them failed."""
         key = _key(follower)
         if self._unsettled.pop(key, None) is not None:
@@ -180,6 +231,8 @@ class ReplicaFetcher:
             return
         if self._waiting > 1 or (self._waiting and not self._asked.has_new):
             return
+        if self._limit is not None and self._limit.exceeded(self._reader.now_ms()):
+            return
         config, reader = self._config, self._reader
         request = FetchRequest(
             replica_state=ReplicaState(reader.node_id, reader.broker_epoch()),
@@ -195,7 +248,7 @@ class ReplicaFetcher:
     def _ask(self, key: Key) -> FetchPartition:
         """Return a partition's entry for the Fetch request, and remember which offsets were sent."""
         follower = self._followers[key]
-        self._positions[key], self._named[key] = _position_of(follower), self._sent
+        self._positions[key], self._named[key] = follower.position, self._sent
         return follower.ask(self._config.fetch_max_bytes)
 
     # -- responses
@@ -217,7 +270,7 @@ class ReplicaFetcher:
                 follower = self._followers.get(key)
                 if follower is None or key in self._delayed:
                     continue
-                if self._named.get(key, number + 1) > number or self._positions.get(key) != _position_of(follower):
+                if self._named.get(key, number + 1) > number or self._positions.get(key) != follower.position:
                     continue  # the partition changed after the request was sent, so it is fetched again
                 take = partial(self._take, key, follower, answer)
                 if alone:  # write immediately, because there is no other partition to group the write with
@@ -240,7 +293,7 @@ class ReplicaFetcher:
         if self._failures == 1:
             log.info("replicas cannot be fetched from broker %d, trying again: %s", self.leader, why.name)
 
-    def _take(self, key: Key, follower: Follower, answer: PartitionData) -> None:
+    def _take(self, key: Key, follower: T, answer: PartitionData) -> None:
         """Apply one partition's response and schedule its next fetch, or handle its error."""
         code = ErrorCode(answer.error_code) if answer.error_code else ErrorCode.NONE
         if code in (ErrorCode.OFFSET_OUT_OF_RANGE, ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE):
@@ -258,25 +311,27 @@ class ReplicaFetcher:
             except (MoldauError, OSError) as error:
                 refusal = Refusal(ErrorCode.KAFKA_STORAGE_ERROR, str(error))
             if refusal is None:
-                if answer.records and (throttle := self._throttle_of(follower)) is not None:
+                if answer.records and (throttle := self._limit or self._throttle_of(follower)) is not None:
                     throttle.record(len(answer.records), self._reader.now_ms())
                 self._schedule_fetch(key, follower)
                 return
             code, why = refusal.code, refusal.message or refusal.code.name
+        follower.note_error(why)
         if code not in _TRANSIENT_ERRORS and not follower.backoff_ms:
             log.warning("%s-%d cannot be copied from broker %d: %s", follower.topic, follower.index, self.leader, why)
         self._delay(key, follower)
 
-    def _delay(self, key: Key, follower: Follower) -> None:
-        """Remove a partition from the fetch session until its backoff has passed."""
+    def _delay(self, key: Key, follower: T) -> None:
+        """Remove a partition from the fetch session for a time that doubles with each consecutive failure."""
         self._asked.forget(key)
         self._positions.pop(key, None)
-        follower.delay(self._reader.now_ms(), self._config.fetch_backoff_ms)
+        follower.backoff_ms = min(max(2 * follower.backoff_ms, FIRST_BACKOFF_MS), self._config.fetch_backoff_ms)
+        follower.retry_at_ms = self._reader.now_ms() + follower.backoff_ms
         self._delayed[key] = follower
 
     # -- offsets that the leader does not have locally
 
-    def _list_offset(self, key: Key, follower: Follower, timestamp: int, then: Callable[[int], None]) -> None:
+    def _list_offset(self, key: Key, follower: T, timestamp: int, then: Callable[[int], None]) -> None:
         """Ask the leader for the offset at `timestamp` and pass it to `then`. Back off if the request fails."""
 
         def responded(outcome: ListOffsetsResponse | RequestFailure) -> None:
@@ -292,25 +347,23 @@ class ReplicaFetcher:
         request = ListOffsetsRequest(self._reader.node_id, topics=[ListOffsetsTopic(follower.topic, [part])])
         self._send(request, responded, self._config.socket_timeout_ms)
 
-    def _continue_remote(self, key: Key, follower: Follower, leader_local_start: int) -> None:
+    def _continue_remote(self, key: Key, follower: T, leader_local_start: int) -> None:
         """Ask tiered storage to restart the follower's log at or after the leader's local start offset."""
         self._delay(key, follower)
         if follower.log.remote is not None:
             follower.log.remote.on_offset_moved(leader_local_start)
 
-    def _find_range(self, key: Key, follower: Follower) -> None:
+    def _find_range(self, key: Key, follower: T) -> None:
         """Get the leader's log start and end offsets, then truncate or restart the log to match."""
         ask = partial(self._list_offset, key, follower)
 
         def go_on(leader_end: int, leader_start: int) -> None:
-            step = after_out_of_range(follower.log.end_offset, leader_start, leader_end)
             try:
-                if step.action is OutOfRangeAction.TRUNCATE:
-                    follower.truncate_to(step.offset, leader_start)
-                elif step.action is OutOfRangeAction.RESET:
-                    follower.reset(step.offset)
+                may_fetch = follower.out_of_range(leader_start, leader_end)
             except (MoldauError, OSError) as error:
                 log.warning("%s-%d cannot be truncated: %s", follower.topic, follower.index, error)
+                may_fetch = False
+            if not may_fetch:
                 self._delay(key, follower)
                 return
             self._schedule_fetch(key, follower)
@@ -319,13 +372,5 @@ class ReplicaFetcher:
         ask(LATEST, lambda leader_end: ask(EARLIEST, lambda leader_start: go_on(leader_end, leader_start)))
 
 
-def _key(follower: Follower) -> Key:
+def _key(follower: FetchTarget) -> Key:
     return follower.topic_id, follower.index
-
-
-def _position_of(follower: Follower) -> tuple[int, int, int]:
-    """Return a follower's end offset, start offset and leader epoch.
-
-    An incremental fetch must send the partition again when any of them changes.
-    """
-    return follower.log.end_offset, follower.log.earliest_offset, follower.leader_epoch

@@ -22,6 +22,7 @@ from moldau.core.protocol.messages.elect_leaders import (
 )
 from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
 from moldau.core.protocol.messages.list_config_resources import ConfigResource, ListConfigResourcesResponse
+from moldau.core.protocol.mirrors import MIRROR_RESOURCE
 from moldau.core.protocol.schema import schema_of
 from moldau.core.server.authorization.access_check import DENIED, AccessCheck, Guard
 from moldau.core.server.dispatch.api_registry import Handler
@@ -190,10 +191,12 @@ def configs(operation: AclOperation) -> Guard:
 def _open_to(tenant: Tenant | None, operation: AclOperation, resource: Any) -> bool:
     """Return whether a tenant may access a config resource, such as a broker, that is not a topic or a group.
 
-    A tenant may only describe such resources, and may not describe other tenants.
+    A tenant may only describe such resources, and may not describe mirrors or other tenants.
     """
     if tenant is None:
         return True
+    if resource.resource_type == MIRROR_RESOURCE:
+        return False
     return operation == AclOperation.DESCRIBE_CONFIGS and (
         resource.resource_type != TENANT_RESOURCE or resource.resource_name == tenant.name
     )

@@ -18,6 +18,7 @@ from moldau.core.metadata.controller.quorum_controller import QuorumController
 from moldau.core.metadata.features import (
     LOG_ENDS,
     METADATA_VERSION,
+    MIRRORS,
     REMOTE_STORAGE,
     downgrade_hint,
     node_features,
@@ -275,7 +276,7 @@ class ClusterMembership:
             config.node_id,
             self._env.random(16),
             tuple(endpoints),
-            {**node_features(has_authorizer=bool(config.authorizer_class_name)), **LOG_ENDS, **remote},
+            {**node_features(has_authorizer=bool(config.authorizer_class_name)), **LOG_ENDS, **MIRRORS, **remote},
             directories.online_ids,
             config.broker_rack or None,
             directories.cordon(config.cordoned_log_dirs),

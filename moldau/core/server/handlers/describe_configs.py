@@ -1,7 +1,7 @@
 """DescribeConfigs v1-4: returns the settings of resources. v3: types and documentation. v4: flexible.
 
 A resource is a topic, this broker, the cluster-wide broker defaults, this broker's loggers, a group, a client metrics
-subscription or a tenant. A null or empty key list means all keys. Unknown keys are left out.
+subscription, a tenant or a mirror. A null or empty key list means all keys. Unknown keys are left out.
 
 Deviations: an unknown resource type fails only its own entry, whereas Kafka fails the whole request. Settings that have
 no effect say so in their documentation. Kafka broker settings that Moldau does not define are not listed.
@@ -16,6 +16,7 @@ from moldau.core.base.errors import ErrorCode, Refusal, invalid_request
 from moldau.core.metadata.configs import resource_entries
 from moldau.core.metadata.configs.config_view import ConfigEntry, ConfigSource, ConfigType
 from moldau.core.metadata.image.metadata_image import CLUSTER_DEFAULT, ResourceType
+from moldau.core.metadata.mirrors.mirror_alteration import unknown_mirror
 from moldau.core.metadata.tenants.tenant_settings import tenant_entries
 from moldau.core.metadata.topics.topic_names import topic_name_problem
 from moldau.core.protocol.messages.describe_configs import (
@@ -27,6 +28,7 @@ from moldau.core.protocol.messages.describe_configs import (
     DescribeConfigsResult,
     DescribeConfigsSynonym,
 )
+from moldau.core.protocol.mirrors import MIRROR_RESOURCE, REPORT
 from moldau.core.server.dispatch.api_registry import handles
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.monitoring import log_levels
@@ -84,6 +86,8 @@ def _rows(ctx: RequestContext, resource: DescribeConfigsResource) -> list[Config
     stored = ctx.image.config(kind, name)
     if kind == TENANT_RESOURCE:
         return tenant_entries(stored) + _usage_rows(ctx, name) if stored else unknown_tenant(name)
+    if kind == MIRROR_RESOURCE:
+        return _mirror_rows(ctx, resource) if stored else unknown_mirror(name)
     if kind == ResourceType.CLIENT_METRICS:
         if not name:
             return invalid_request("Client metrics subscription name must not be empty")
@@ -93,6 +97,18 @@ def _rows(ctx: RequestContext, resource: DescribeConfigsResource) -> list[Config
             return invalid_request("Group name must not be empty")
         return resource_entries.group_entries(stored, ctx.config_view.broker_rows(ctx.image))
     return invalid_request(f"Unexpected resource type UNKNOWN for resource {name}")
+
+
+def _mirror_rows(ctx: RequestContext, resource: DescribeConfigsResource) -> list[ConfigEntry]:
+    """Return a mirror's settings, or this broker's report on the mirror if the request asks for that."""
+    entries = list(ctx.image.config(MIRROR_RESOURCE, resource.resource_name).items())
+    if REPORT in (resource.configuration_keys or ()) and ctx.services.mirrors is not None:
+        import msgspec  # imported late, because most brokers have no mirror
+
+        # Escape other characters than ASCII, so that each piece also fits when it is counted in bytes.
+        text = json.dumps(msgspec.to_builtins(ctx.services.mirrors.report(resource.resource_name)))
+        entries = [(REPORT, text[start : start + STRING_MAX]) for start in range(0, len(text), STRING_MAX)]
+    return [ConfigEntry(key, value, ConfigSource.DEFAULT, True, ConfigType.STRING, [], "") for key, value in entries]
 
 
 def _usage_rows(ctx: RequestContext, tenant: str) -> list[ConfigEntry]:

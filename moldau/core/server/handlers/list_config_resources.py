@@ -3,7 +3,7 @@
 v0: client metrics subscriptions only. v1: a filter by resource type, where an empty filter means all types.
 
 Topics, brokers and broker loggers are always listed. Groups and subscriptions are listed only if they have settings.
-Tenants are listed only if the filter names their resource type, because Kafka's clients do not know that type.
+Tenants and mirrors are listed only if the filter names their types, because Kafka's clients do not know them.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from moldau.core.protocol.messages.list_config_resources import (
     ListConfigResourcesRequest,
     ListConfigResourcesResponse,
 )
+from moldau.core.protocol.mirrors import MIRROR_RESOURCE
 from moldau.core.server.dispatch.api_registry import handles
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.security.tenants.settings import TENANT_RESOURCE
@@ -27,7 +28,7 @@ def list_config_resources(
     ctx: RequestContext, request: ListConfigResourcesRequest, version: int
 ) -> ListConfigResourcesResponse:
     kinds = set(request.resource_types) if version else {int(ResourceType.CLIENT_METRICS)}
-    if not kinds <= {*ResourceType, TENANT_RESOURCE}:
+    if not kinds <= {*ResourceType, TENANT_RESOURCE, MIRROR_RESOURCE}:
         return ListConfigResourcesResponse(error_code=ErrorCode.UNSUPPORTED_VERSION)
     image = ctx.image
     resources = [
@@ -38,10 +39,12 @@ def list_config_resources(
     ]
     if TENANT_RESOURCE in kinds:
         resources += [ConfigResource(name, TENANT_RESOURCE) for name in sorted(image.tenants)]
+    if MIRROR_RESOURCE in kinds and ctx.tenant is None:
+        resources += [ConfigResource(name, MIRROR_RESOURCE) for name in sorted(_names(image, MIRROR_RESOURCE))]
     return ListConfigResourcesResponse(config_resources=resources)
 
 
-def _names(image: MetadataImage, kind: ResourceType) -> Iterator[str]:
+def _names(image: MetadataImage, kind: int) -> Iterator[str]:
     """Yield the names of the config resources of one type."""
     if kind == ResourceType.TOPIC:
         yield from image.topics_by_name

@@ -16,7 +16,7 @@ from moldau.core.base.executors import DoneCallback, Executor, ThreadExecutor
 from moldau.core.base.files import Files, OsFiles
 from moldau.core.base.pending import Pending
 from moldau.core.log.log_dirs.log_directory import DirectoryExecutors, LogDirectory
-from moldau.core.net.network_client import NetworkClient
+from moldau.core.net.network_client import NetworkClient, NodeLogin
 from moldau.core.server.authentication.inter_node_login import inter_node_logins
 from moldau.core.server.subprocesses.planner_process import PlannerProcess
 from moldau.core.server.subprocesses.recompression_pool import RecompressionPool
@@ -59,6 +59,10 @@ class NodeEnvironment:
     def later(self, delay_ms: int, call: Callable[[], None]) -> None:
         """Run `call` after a delay."""
         self.loop.call_later(delay_ms / 1000, call)
+
+    def connect(self, client_id: str, login: NodeLogin) -> NetworkClient:
+        """Return a client for the brokers of another cluster. The caller must close it."""
+        return NetworkClient(self.loop, client_id, lambda _listener: login)
 
     def worker(self, name: str, threads: int = 1) -> Executor:
         """Start a thread pool."""

@@ -109,6 +109,8 @@ class TxnMarkerWriter:
         if topic_id not in (partition.topic_id, ZERO_UUID):
             # The topic was recreated, and one of the two brokers does not know yet. The coordinator retries.
             return completed(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        if partition.log.config.mirror:
+            return completed(ErrorCode.NONE)  # only the markers from the mirror's source end transactions in this log
         known = partition.log.producers.transactions.get(marker.producer_id)
         is_late = known is not None and known.first_offset >= 0 and marker.epoch <= known.epoch < EPOCH_MAX
         if marker.version >= TV2 and is_late:

@@ -324,7 +324,7 @@ def test_others_are_copied_while_a_long_log_is_cut(monkeypatch: pytest.MonkeyPat
     copies.rig.settle()
     follower = copies.follow()
     copies.answer(PartitionData(0, 0, 0, diverging_epoch=EpochEndOffset(4, 1)))
-    assert (follower.truncating, list(copies.sent)) == (True, [])
+    assert (follower.paused, list(copies.sent)) == (True, [])
     copies.follow(1)
     assert copies.asked() == {1: 0}
     copies.answer(data(1))
@@ -332,7 +332,7 @@ def test_others_are_copied_while_a_long_log_is_cut(monkeypatch: pytest.MonkeyPat
     assert (log.end_offset, copies.request().topics) == (3, [])
     copies.rig.settle()
     copies.wait(10)
-    assert (log.end_offset, follower.truncating) == (1, False)
+    assert (log.end_offset, follower.paused) == (1, False)
     assert copies.sent.pop()[0].topics[0].partitions[0].fetch_offset == 1
 
 
@@ -347,7 +347,7 @@ def test_closing_a_follower_finishes_its_pending_truncation(monkeypatch: pytest.
     copies.rig.background.run(1)  # the files are to be shortened next
     copies.stream.remove(follower)
     follower.close()
-    assert (copies.rig.log().end_offset, follower.truncating) == (1, False)
+    assert (copies.rig.log().end_offset, follower.paused) == (1, False)
 
 
 @pytest.mark.parametrize("outcome", [RequestFailure.LOST, offsets(-1), offsets(5, ErrorCode.FENCED_LEADER_EPOCH)])

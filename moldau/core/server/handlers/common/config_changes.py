@@ -10,7 +10,7 @@ import logging
 from collections.abc import Sequence
 from typing import Any
 
-from moldau.core.base.errors import ErrorCode, Refusal, code_and_message
+from moldau.core.base.errors import ConfigError, ErrorCode, Refusal, code_and_message
 from moldau.core.base.pending import Pending
 from moldau.core.metadata.configs.config_alteration import (
     AlterConfigOp,
@@ -22,8 +22,10 @@ from moldau.core.metadata.configs.config_records import ineffective_configs
 from moldau.core.metadata.image.metadata_image import ResourceType
 from moldau.core.metadata.tenants.tenant_alteration import is_creation
 from moldau.core.metadata.tenants.tenant_resources import overlap_refusal
+from moldau.core.protocol.mirrors import MIRROR_RESOURCE
 from moldau.core.server.config import dynamic_config
 from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER, parse_super_users
+from moldau.core.server.config.cluster_config import parse_address
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.dispatch.forwarding import forward_to_controller, is_active_controller
 from moldau.core.server.monitoring import log_levels
@@ -33,7 +35,14 @@ from moldau.security.tenants.tenant import Tenant
 log = logging.getLogger("moldau.server")
 
 _PERSISTED = frozenset(
-    {ResourceType.TOPIC, ResourceType.BROKER, ResourceType.CLIENT_METRICS, ResourceType.GROUP, TENANT_RESOURCE}
+    {
+        ResourceType.TOPIC,
+        ResourceType.BROKER,
+        ResourceType.CLIENT_METRICS,
+        ResourceType.GROUP,
+        TENANT_RESOURCE,
+        MIRROR_RESOURCE,
+    }
 )
 
 
@@ -104,8 +113,21 @@ def _validate_locally(ctx: RequestContext, alteration: ConfigAlteration, *, vali
         return refusal or log_levels.alter(alteration.changes, validate_only=validate_only)
     if kind == TENANT_RESOURCE:
         return _tenant_problem(ctx, alteration)
+    if kind == MIRROR_RESOURCE:
+        return _mirror_problem(alteration)
     if kind not in _PERSISTED:
         return Refusal(ErrorCode.INVALID_REQUEST, f"Unknown resource type {kind}")
+    return None
+
+
+def _mirror_problem(alteration: ConfigAlteration) -> AlterConfigResult:
+    """Return an error if a change to a mirror sets a malformed address."""
+    try:
+        for name, _, text in alteration.changes:
+            for address in text.split(",") if text and name == "bootstrap.servers" else ():
+                parse_address(name, address.strip())
+    except ConfigError as error:
+        return Refusal(ErrorCode.INVALID_CONFIG, str(error))
     return None
 
 

@@ -1,0 +1,108 @@
+"""Leads a mirror through its promotion. All I/O is behind `MirrorControl`, so that the simulation can run this too.
+
+A mirror cannot stop the source's producers, because it has only a reader's rights there. So a promotion without
+`force` waits until the copy is complete and the source has stopped changing. The progress is stored in the mirror's
+state, and an interrupted promotion continues when it is started again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Protocol
+
+from moldau.client.mirrors.status import MirrorStatus
+from moldau.core.base.errors import MoldauError, some_of
+from moldau.core.protocol.mirrors import MIRRORING, PROMOTED, SEALED, STOPPING
+
+POLL_S = 0.2
+QUIET_S = 3.0
+
+
+class PromotionBlocked(MoldauError):
+    """The mirror cannot be promoted without losing records."""
+
+
+class MirrorControl(Protocol):
+    """The operations on one mirror that a promotion needs."""
+
+    def status(self) -> MirrorStatus: ...
+
+    def alter(self, settings: Mapping[str, str]) -> None:
+        """Change the mirror's settings, and return once that is committed."""
+
+    def unique_text(self) -> str:
+        """Return a text that no earlier promotion has used."""
+
+    def wait(self, seconds: float, reasons: list[str]) -> None:
+        """Pause the promotion for the given reasons. Raise an error to give up."""
+
+    def cap_offsets(self, ends: Mapping[tuple[str, int], int]) -> None:
+        """Move the offsets of all groups and share groups back to these ends, where they are higher."""
+
+
+def promote(control: MirrorControl, *, force: bool, quiet_s: float = QUIET_S) -> MirrorStatus:
+    """Make a mirror's topics writable, and return its last status before that.
+
+    Without `force`, first wait until the source has received no record for `quiet_s`. Raise PromotionBlocked if the
+    copy cannot become complete.
+    """
+    status, complete_offsets = control.status(), None
+    if status.state == PROMOTED:
+        return status
+    if status.state == MIRRORING and not force:
+        complete_offsets = _wait_for_quiet_source(control, quiet_s)
+    control.alter({"state": STOPPING, **({"forced": "true"} if force else {})})
+    status = _wait_until(control, _unsealed)
+    if complete_offsets is not None and complete_offsets != status.copied_offsets:
+        control.alter({"forced": "true"})
+        raise PromotionBlocked(
+            "the source received more records while the mirror stopped, so some may be missing here; "
+            "repeat the command with --force to accept that"
+        )
+    control.cap_offsets(status.copied_offsets)
+    control.alter({"state": PROMOTED})
+    _wait_until(control, lambda now: [] if now.state == PROMOTED else ["a broker has not seen the promotion yet"])
+    return status
+
+
+def _wait_for_quiet_source(control: MirrorControl, quiet_s: float) -> dict[tuple[str, int], int]:
+    """Wait until the copy is complete at the same offsets twice in a row, and return these offsets."""
+    offsets, reason = _wait_until_complete(control), "checking that nobody writes to the source"
+    while True:
+        control.wait(quiet_s, [reason])
+        earlier, offsets = offsets, _wait_until_complete(control)
+        if offsets == earlier:
+            return offsets
+        topics = sorted({topic for (topic, _), _ in offsets.items() ^ earlier.items()})
+        reason = f"the source still receives records in {some_of(topics)}; stop its producers"
+
+
+def _wait_until_complete(control: MirrorControl) -> dict[tuple[str, int], int]:
+    """Wait until the copy has everything that the source has now, and return the end offsets."""
+    check = control.unique_text()
+    control.alter({"check": check})
+
+    def missing(status: MirrorStatus) -> list[str]:
+        if status.conflicts and all(job.check == check for job in status.jobs):
+            raise PromotionBlocked(f"the mirror cannot copy {some_of(status.conflicts)}; see `moldau mirror status`")
+        return status.missing(check)
+
+    return _wait_until(control, missing).copied_offsets
+
+
+def _unsealed(status: MirrorStatus) -> list[str]:
+    """Return the reasons why the logs of a stopping mirror are not final yet."""
+    if status.state == MIRRORING:
+        return ["a broker is still copying"]
+    return [
+        f"{partition.topic}-{partition.partition}: {partition.problem or 'waiting for its replicas'}"
+        for partition in status.partitions
+        if partition.state != SEALED
+    ]
+
+
+def _wait_until(control: MirrorControl, obstacles: Callable[[MirrorStatus], list[str]]) -> MirrorStatus:
+    """Poll the mirror's status until `obstacles` finds none, and return that status."""
+    while reasons := obstacles(status := control.status()):
+        control.wait(POLL_S, reasons)
+    return status

@@ -1,0 +1,1 @@
+"""The metadata of mirrors: their settings, their topics, and their promotion."""

@@ -1,0 +1,81 @@
+"""Finds mirrors and their topics in the metadata, and protects these topics from changes by clients."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.options import parse, table
+from moldau.core.metadata.features import MIRROR_VERSION
+from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType, TopicImage
+from moldau.core.protocol.mirrors import FORCED_EPOCH, MIRROR, MIRROR_RESOURCE, PROMOTED, MirrorConfig
+from moldau.security.tenants.tenant import NAME_SEPARATOR
+
+# The prefixes of topic configs that are never copied, because they depend on a cluster's own brokers and bucket.
+_LOCAL_CONFIGS = (
+    *("min.insync.replicas", "unclean.leader.", "leader.replication.", "follower.replication."),
+    *("remote.", "local.retention.", "moldau.remote."),
+)
+
+
+def mirror_config(settings: Mapping[str, str]) -> MirrorConfig:
+    """Parse a mirror's stored settings, and skip any that a later release has added."""
+    return parse(MirrorConfig, {key: text for key, text in settings.items() if key in table(MirrorConfig)})
+
+
+def active_mirrors(image: MetadataImage) -> dict[str, MirrorConfig]:
+    """Return the settings of all mirrors that are not promoted, by name."""
+    return {
+        name: mirror_config(settings)
+        for (kind, name), settings in image.configs.items()
+        if kind == MIRROR_RESOURCE and settings.get("state") != PROMOTED
+    }
+
+
+def mirror_of(image: MetadataImage, topic: str) -> str:
+    """Return the name of the mirror that writes a topic, or an empty string."""
+    return image.config(ResourceType.TOPIC, topic).get(MIRROR, "")
+
+
+def topics_of(image: MetadataImage, mirror: str) -> list[TopicImage]:
+    """Return the topics that a mirror writes."""
+    return [topic for name, topic in image.topics_by_name.items() if mirror_of(image, name) == mirror]
+
+
+def name_prefix(config: MirrorConfig) -> str:
+    """Return the text that a mirror puts before the names of the source's topics and groups."""
+    return config.tenant and config.tenant + NAME_SEPARATOR
+
+
+def is_copied(config: MirrorConfig, key: str) -> bool:
+    """Return whether a mirror takes the topic config `key` from its source."""
+    return key != MIRROR and not key.startswith(_LOCAL_CONFIGS) and key not in config.local_configs
+
+
+def managed_configs(settings: Mapping[str, str]) -> dict[str, str]:
+    """Return the topic configs that only a mirror may set."""
+    return {key: settings[key] for key in (MIRROR, FORCED_EPOCH) if key in settings}
+
+
+def change_problem(image: MetadataImage, before: Mapping[str, str], after: Mapping[str, str]) -> str | None:
+    """Return why a client may not change a topic's configs from `before` to `after`, or None if it may."""
+    if managed_configs(before) != managed_configs(after):
+        return f"Only `moldau mirror` can change {MIRROR} and {FORCED_EPOCH}."
+    if mirror := before.get(MIRROR):
+        config = mirror_config(image.config(MIRROR_RESOURCE, mirror))
+        for key in sorted(before.keys() | after.keys()):
+            if before.get(key) != after.get(key) and is_copied(config, key):
+                return (
+                    f"Mirror {mirror} copies {key} from its source. Change it there, or add it to the mirror's "
+                    "setting topic.configs.local."
+                )
+    return None
+
+
+def broker_problem(image: MetadataImage, features: Collection[str]) -> Refusal | None:
+    """Reject a broker without support for mirrors while a mirror is active, because it would accept writes."""
+    if MIRROR_VERSION in features or not active_mirrors(image):
+        return None
+    return Refusal(
+        ErrorCode.UNSUPPORTED_VERSION, "The cluster has a mirror, so every broker needs Moldau 0.5 or newer."
+    )

@@ -1,0 +1,152 @@
+"""Decides how to create or update the copy of a topic, so that it matches the topic at a mirror's source.
+
+The copy has the source's topic id. Its leader epoch is never below the source's, because the copied batches keep their
+epochs, and neither followers nor consumers accept an epoch that has not begun.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from moldau.core.base.errors import Refusal
+from moldau.core.metadata.configs import remote_topics
+from moldau.core.metadata.configs.config_records import change_records, topic_config_problem, topic_options
+from moldau.core.metadata.decision import MetadataRecord
+from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType, TopicImage
+from moldau.core.metadata.mirrors.mirrored_topics import is_copied, mirror_of, name_prefix
+from moldau.core.metadata.partitions.new_history import epoch_records, first_epoch, highest_epoch
+from moldau.core.metadata.topics.partition_creation import NewPartitions, decide_partition_creation
+from moldau.core.metadata.topics.replica_placer import usable_brokers
+from moldau.core.metadata.topics.tenant_policy import TenantTopicPolicy
+from moldau.core.metadata.topics.topic_creation import NewTopic, TopicDefaults, decide_creation
+from moldau.core.protocol.mirrors import MIRROR, MirrorConfig, MirrorProblem
+
+# These topic configs decide which records are kept and accepted. They are copied even if the source's topic only
+# inherits them from its brokers, because a shorter default here would delete records.
+_INHERITED = (
+    *("cleanup.policy", "retention.ms", "retention.bytes", "delete.retention.ms", "min.compaction.lag.ms"),
+    *("max.compaction.lag.ms", "max.message.bytes", "message.timestamp.type"),
+)
+
+Outcome = list[MetadataRecord] | MirrorProblem
+
+
+class SourceTopic(NamedTuple):
+    """A topic at a mirror's source."""
+
+    name: str
+    id: bytes
+    leader_epochs: tuple[int, ...]  # by partition
+    replication_factor: int
+    overrides: Mapping[str, str]  # the configs that are set on the topic itself
+    effective: Mapping[str, str]  # all configs, including the defaults
+
+
+@dataclass(frozen=True, slots=True)
+class TopicSync:
+    """Decides the changes for one topic of a mirror. Append the records of one step before deciding the next."""
+
+    mirror: str
+    config: MirrorConfig
+    source: SourceTopic
+    defaults: TopicDefaults
+    random: Callable[[int], bytes]
+    wall_ms: int
+
+    @property
+    def name(self) -> str:
+        """The topic's name in this cluster."""
+        return name_prefix(self.config) + self.source.name
+
+    def create_or_adopt(self, image: MetadataImage, policy: TenantTopicPolicy) -> Outcome:
+        """Create the copy, or make an earlier copy of the same topic read-only. This step must succeed first."""
+        local = image.topics_by_name.get(self.name)
+        if local is None:
+            return self._create(image, policy)
+        owner = mirror_of(image, self.name)
+        if owner not in ("", self.mirror):
+            return self._problem(f"mirror {owner} already writes this topic; add it to topics.exclude")
+        if local.id != self.source.id:
+            why = "the topic was recreated at the source" if owner else "a different topic with this name exists here"
+            return self._problem(why, is_conflict=True)
+        if not owner and (problem := self._adoption_problem(local)):
+            return problem
+        records: list[MetadataRecord] = []
+        if not owner:
+            records += change_records(ResourceType.TOPIC, self.name, {}, {MIRROR: self.mirror})
+        pairs = zip(self.source.leader_epochs, local.partitions, strict=False)
+        if not owner or any(epoch > partition.leader_epoch for epoch, partition in pairs):
+            known_epoch = max(highest_epoch([local]), *self.source.leader_epochs)
+            records += epoch_records([local], first_epoch(known_epoch, self.wall_ms))
+        return records
+
+    def add_partitions(self, image: MetadataImage, policy: TenantTopicPolicy) -> Outcome:
+        """Add the partitions that the source has gained."""
+        count = len(self.source.leader_epochs)
+        if count <= len(image.topics_by_name[self.name].partitions):
+            return []
+        growth = NewPartitions(self.name, count, by_mirror=True)
+        decision = decide_partition_creation(image, [growth], self.random, policy=policy)
+        return self._problem(refusal) if (refusal := decision.answer[self.name]) else decision.records
+
+    def update_configs(self, image: MetadataImage, policy: TenantTopicPolicy) -> Outcome:
+        """Copy the source's topic configs, and keep those that are local."""
+        before = image.config(ResourceType.TOPIC, self.name)
+        kept = {key: text for key, text in before.items() if not is_copied(self.config, key)}
+        after = policy.bound_settings(self.name, kept | self._copied_configs(policy), before)
+        if isinstance(after, Refusal):
+            return self._problem(after)
+        if after == before:
+            return []
+        why = topic_config_problem(after) or remote_topics.change_problem(image, self.name, after, policy.defaults)
+        return self._problem(why) if why else change_records(ResourceType.TOPIC, self.name, before, after)
+
+    def _create(self, image: MetadataImage, policy: TenantTopicPolicy) -> Outcome:
+        source = self.source
+        if twin := image.topics_by_id.get(source.id):
+            return self._problem(f"this cluster already has a copy of the topic, under the name {twin.name}")
+        preferred = max(source.replication_factor, self.defaults.replication_factor)
+        factor = policy.default_factor(self.name, min(preferred, len(usable_brokers(image.brokers.values()))))
+        topic = NewTopic(
+            self.name,
+            len(source.leader_epochs),
+            self.config.replication_factor or factor,
+            configs=[*self._copied_configs(policy).items(), (MIRROR, self.mirror)],
+            source_id=source.id,
+            leader_epoch=first_epoch(max(0, *source.leader_epochs), self.wall_ms),
+        )
+        decision = decide_creation(image, [topic], self.defaults, self.random, policy=policy)
+        result = decision.answer[self.name]
+        return self._problem(result) if isinstance(result, Refusal) else decision.records
+
+    def _adoption_problem(self, local: TopicImage) -> MirrorProblem | None:
+        """Return why a writable topic with the source's topic id must stay writable, or None.
+
+        It may become a mirror only if the source has taken over from it. Otherwise a mirror in the wrong direction
+        would stop the site that is in use.
+        """
+        source = self.source
+        if MIRROR in source.overrides:
+            return self._problem(f"the source has only a copy; promote mirror {source.overrides[MIRROR]} there first")
+        if highest_epoch([local]) >= max(source.leader_epochs):
+            return self._problem("it was promoted or restored here, and may be newer than the source", is_conflict=True)
+        if len(local.partitions) > len(source.leader_epochs):
+            return self._problem("it has more partitions here than at the source", is_conflict=True)
+        return None
+
+    def _copied_configs(self, policy: TenantTopicPolicy) -> dict[str, str]:
+        """Return the source's configs that the copy needs. Configs that Moldau does not have are left out."""
+        options, effective = topic_options(), self.source.effective
+        inherited = {
+            key: effective[key]
+            for key in _INHERITED
+            if key in effective and effective[key] != options[key].text(getattr(policy.defaults, options[key].field))
+        }
+        wanted = {**inherited, **self.source.overrides}
+        return {key: text for key, text in wanted.items() if key in options and is_copied(self.config, key)}
+
+    def _problem(self, why: str | Refusal, *, is_conflict: bool = False) -> MirrorProblem:
+        text = why if isinstance(why, str) else why.message or why.code.name
+        return MirrorProblem(f"topic {self.name}: {text}", self.name if is_conflict else "")

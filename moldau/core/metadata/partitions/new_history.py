@@ -1,0 +1,39 @@
+"""Raises leader epochs beyond all that another copy of a partition can have used.
+
+After a restore or a promotion, new records may get the offsets of lost records. Readers can tell them apart only if
+their leader epochs differ. The lost epochs are unknown, so the new epoch is taken from the clock, which advances by one
+per second and therefore faster than leaders change.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from moldau.core.log.producer_state.state_manager import HISTORY_GAP
+from moldau.core.metadata.image.metadata_image import TopicImage
+from moldau.core.metadata.topics.topic_records import partition_record
+from moldau.core.protocol.stored.metadata import PartitionRecord
+
+ORIGIN_S = 1_735_689_600  # the start of 2025
+CLOCK_EPOCH_MAX = 2_000_000_000  # reached in 2088; the limit keeps a wrong clock from overflowing the 32-bit epoch
+
+
+def highest_epoch(topics: Iterable[TopicImage]) -> int:
+    """Return the highest leader epoch of these topics, or 0 if there are none."""
+    return max((partition.leader_epoch for topic in topics for partition in topic.partitions), default=0)
+
+
+def first_epoch(known_epoch: int, wall_ms: int) -> int:
+    """Return the first leader epoch of a new history, given the highest epoch that is known to be used."""
+    return max(known_epoch + HISTORY_GAP, min(wall_ms // 1000 - ORIGIN_S, CLOCK_EPOCH_MAX))
+
+
+def epoch_records(topics: Iterable[TopicImage], epoch: int) -> list[PartitionRecord]:
+    """Return the records that raise all partitions of these topics to a leader epoch. The leaders stay the same."""
+    # A PartitionChangeRecord can only add 1 to the epoch, so each partition is written again as a whole.
+    return [
+        partition_record(topic.id, index, old._replace(leader_epoch=epoch, partition_epoch=old.partition_epoch + 1))
+        for topic in topics
+        for index, old in enumerate(topic.partitions)
+        if old.leader_epoch < epoch
+    ]

@@ -1,0 +1,127 @@
+"""Declares the settings and the status of a mirror, as brokers and admin clients exchange them.
+
+A mirror is a config resource of a type that Apache Kafka does not use. IncrementalAlterConfigs creates it by setting
+`state=mirroring`, promotes it by advancing `state`, and deletes it by deleting `state`. DescribeConfigs returns its
+settings. If the request names the key REPORT, the response has the broker's `BrokerReport` instead, as pieces of JSON.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from moldau.core.base.options import SHORT_MAX, int32_option, option
+
+MIRROR_RESOURCE = 124
+REPORT = "report"
+
+# These two topic configs are set only by the controller.
+MIRROR = "moldau.mirror"  # the name of the mirror that writes the topic
+FORCED_EPOCH = "moldau.mirror.forced.epoch"  # the first leader epoch after the topic's latest forced promotion
+
+# The states of a mirror, in order. While it is stopping, it copies nothing, but its topics are still read-only.
+MIRRORING, STOPPING, PROMOTED = STATES = ("mirroring", "stopping", "promoted")
+
+# The states of a mirrored partition.
+WAITING = "waiting"  # the source has not confirmed that it has the same records
+COPYING = "copying"
+STOPPED = "stopped"  # the partition cannot continue until its topic is copied again
+ORPHANED = "orphaned"  # the topic was deleted at the source
+SEALED = "sealed"  # the mirror is stopping, no transaction is open, and all in-sync replicas are equal
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MirrorConfig:
+    """The settings of one mirror. Commands and the controller manage those that are marked as internal."""
+
+    servers: tuple[str, ...] = option("bootstrap.servers", (), doc="The source's brokers, as HOST:PORT.")
+    topics: str = option(
+        "topics", ".*", doc="A regular expression for the names of the topics to copy. `_schemas` is always included."
+    )
+    excluded_topics: str = option(
+        "topics.exclude",
+        r"__amazon_msk_.*|_confluent[-_](?!ksql).*|__?redpanda\..*",
+        doc="A regular expression for topics that are left out.",
+    )
+    transient_topics: str = option(
+        "topics.transient",
+        ".*-repartition",
+        doc="A regular expression for topics whose reader deletes what it has consumed. The mirror deletes the same "
+        "records, and does not stop if it has missed some.",
+    )
+    local_configs: tuple[str, ...] = option(
+        "topic.configs.local", (), doc="Topic settings that are set here and not copied, such as retention.ms."
+    )
+    tenant: str = option("tenant", "", doc="The tenant that receives the copies. It cannot be changed.")
+    replication_factor: int = int32_option(
+        "replication.factor",
+        0,
+        at_least=0,
+        at_most=SHORT_MAX,
+        doc="The replicas of new topics. With 0, the larger of the source's factor and the local default is used, up "
+        "to the number of brokers.",
+    )
+    bytes_per_second: int = option(
+        "max.bytes.per.second", 0, at_least=0, doc="The rate at which each broker may copy. 0 means no limit."
+    )
+    interval_ms: int = int32_option(
+        "sync.interval.ms", 5000, at_least=100, doc="How often topics, settings, group offsets and ACLs are copied."
+    )
+    state: str = option("state", MIRRORING, choices=STATES, internal=True, doc="How far the promotion has come.")
+    is_forced: bool = option("forced", False, internal=True, doc="Whether the promotion may have lost records.")
+    check: str = option(
+        "check",
+        "",
+        internal=True,
+        doc="Any text. When it changes, all nodes ask the source again, and then repeat this text in their reports.",
+    )
+    created_ms: int = option("status.created.ms", 0, internal=True, doc="When the mirror was created.")
+    cluster_id: str = option("status.cluster.id", "", internal=True, doc="The source's id at the first contact.")
+    stop_epoch: int = option("status.stop.epoch", 0, internal=True, doc="The first epoch that is not the source's.")
+    metadata_report: str = option("status.metadata", "{}", internal=True, doc="The controller's SyncReport, as JSON.")
+
+
+@dataclass(frozen=True, slots=True)
+class MirrorProblem:
+    """Something that a mirror cannot copy. `conflict` is the local topic that must be deleted to solve it, if any."""
+
+    text: str
+    conflict: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class SyncReport:
+    """The result of the latest run of a periodic job. `check` is the mirror's setting when that run began."""
+
+    check: str | None = None  # None until the first run has ended
+    problems: list[MirrorProblem] = field(default_factory=list)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PartitionReport:
+    """The progress of a mirrored partition, as its leader sees it. -1 stands for an unknown number."""
+
+    topic: str
+    partition: int
+    state: str = WAITING
+    problem: str = ""
+    copied_offset: int = -1  # the source's records below this offset are committed here
+    source_offset: int = -1  # the source's last known high watermark
+    lag_ms: int = -1  # the copy has everything that the source had this long ago
+    last_timestamp_ms: int = -1  # the largest timestamp in the newest segment
+    open_transactions: int = 0
+    check: str | None = None  # the mirror's setting when `source_offset` was last requested
+
+    @property
+    def lag(self) -> int | None:
+        """How many offsets are known to be missing, or None if the source has not responded."""
+        return None if self.source_offset < 0 else max(0, self.source_offset - self.copied_offset)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BrokerReport:
+    """What one broker knows about a mirror."""
+
+    state: str
+    topics: dict[str, int]  # the partition count of every mirrored topic
+    partitions: list[PartitionReport]  # only those that this broker leads
+    jobs: list[SyncReport]  # the controller's job, and this broker's jobs

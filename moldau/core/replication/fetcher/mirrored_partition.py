@@ -1,0 +1,221 @@
+"""Appends the batches of another cluster's partition to the leader of its copy.
+
+The leader fetches like a consumer, so it gets only records that the source has committed. It stores each batch
+unchanged, with the source's leader epoch. Unlike a follower, it never truncates its log and never skips records. If it
+cannot continue, it stops. A stop is not stored, because the next leader finds the same cause.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from contextlib import suppress
+
+from moldau.core.base.clock import Clock
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.log.follower_append import append_replicated, first_offsets, lacks_offsets
+from moldau.core.log.partition_log import PartitionLog
+from moldau.core.log.producer_state.transactions import build_marker
+from moldau.core.protocol.messages.fetch import FetchPartition, PartitionData
+from moldau.core.protocol.mirrors import COPYING, ORPHANED, SEALED, STOPPED, WAITING, PartitionReport
+from moldau.core.replication.delayed_operations import CallbackWaiter
+from moldau.core.replication.partition import Partition
+from moldau.core.replication.replica_manager import ReplicaManager
+
+log = logging.getLogger("moldau.mirror")
+
+COMMIT_WAIT_MS = 1000  # how long a partition's slow followers may delay the fetches of other partitions
+PAUSE_MIN_MS = 30_000  # a shorter time without contact to the source does not count as an interruption
+_RETRY = Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER)  # the fetcher retries this error without logging it
+
+
+class MirroredPartition:
+    """Copies one partition from a mirror's source, as a `FetchTarget`, and tracks how far behind the copy is."""
+
+    def __init__(self, partition: Partition, replicas: ReplicaManager, clock: Clock) -> None:
+        self.partition = partition
+        self.topic, self.topic_id, self.index = partition.topic, partition.topic_id, partition.index
+        self._replicas = replicas
+        self._clock = clock
+        self.leader_epoch = -1  # the current epoch at the source
+        self.is_transient = False  # see the mirror's setting topics.transient
+        self.state = WAITING
+        self.problem = ""
+        self.check: str | None = None
+        self.source_offset = -1
+        self.on_settled: Callable[[MirroredPartition], None] | None = None
+        self.on_log_start_moved: Callable[[MirroredPartition], None] | None = None
+        self.settled = True
+        self.failed = False
+        self.backoff_ms = self.retry_at_ms = 0
+        self._has_begun = False  # whether the source has accepted a fetch offset
+        self._start_offset = 0  # the log start offset to adopt once it is committed
+        self._contact_ms = _last_write_ms(partition.log)
+        self._may_lack_tombstones = False
+        self._goal: tuple[int, int] | None = None  # a high watermark of the source, and when it was seen
+        self._complete_ms = -1  # the copy has everything that the source had at this time
+
+    # -- FetchTarget
+
+    @property
+    def log(self) -> PartitionLog:
+        return self.partition.log
+
+    @property
+    def paused(self) -> bool:
+        """Whether fetching must wait, because the partition has stopped or its followers are behind."""
+        is_uncommitted = self.settled and self.partition.high_watermark < self.log.end_offset
+        return is_uncommitted or self.state == STOPPED or self.partition.closed or self.log.file_pending
+
+    @property
+    def position(self) -> tuple[int, ...]:
+        return self.log.end_offset, self.leader_epoch
+
+    def ask(self, bytes_max: int) -> FetchPartition:
+        """Return this partition's entry for the next Fetch request."""
+        last_epoch = self.log.leader_epochs.latest
+        return FetchPartition(self.index, self.leader_epoch, self.log.end_offset, last_epoch, -1, bytes_max)
+
+    def take(self, answer: PartitionData) -> Refusal | None:
+        """Append the records of the source's response, or stop the partition if they do not continue its log."""
+        if self.partition.closed or self.state == STOPPED:
+            return _RETRY
+        end_offset, now_ms = self.log.end_offset, self._clock.wall_ms()
+        if answer.diverging_epoch.epoch >= 0:
+            offset = answer.diverging_epoch.end_offset
+            return self.stop(f"the logs have diverged: the source lacks the records from offset {offset} on")
+        if self._misses_tombstones(answer, now_ms):
+            return self.stop("copying paused for longer than delete.retention.ms, so deletions may be missing")
+        self._has_begun, self._contact_ms = True, now_ms
+        if self.is_transient:
+            self._start_offset = answer.log_start_offset
+        if (span := first_offsets(answer.records or b"")) is not None:
+            if span[0] < end_offset == self.log.start_offset:
+                # The source's log starts inside this batch. Store the whole batch, and then hide its first records.
+                self._restart_at(span[0])
+                self._start_offset = end_offset
+            refusal = append_replicated(self.log, answer.records, self.partition.leader_epoch)
+            if refusal is not None:
+                return refusal
+            if self.log.end_offset <= end_offset:  # the controller has yet to raise the epoch above the batch's
+                return _RETRY
+            self.settled = False
+            waiter = CallbackWaiter(self._committed, self._replicas.now_ms + COMMIT_WAIT_MS)
+            self.partition.wait_committed(self.log.end_offset, waiter, None)
+        self.state, self.problem, self.backoff_ms = COPYING, "", 0
+        self.note_source_offset(answer.high_watermark)
+        return None
+
+    def out_of_range(self, leader_start: int, leader_end: int) -> bool:
+        """Move a new copy to the source's oldest record, or stop if records are lost. Return whether it was moved."""
+        end_offset = self.log.end_offset
+        if self.partition.closed:
+            return False
+        if leader_start > end_offset:
+            if self.is_transient or not (self._has_begun or self.log.size or self.log.leader_epochs.entries):
+                self._restart_at(leader_start)
+                return True
+            self.stop(f"offsets {end_offset} to {leader_start - 1} were deleted at the source before they were copied")
+        elif leader_end < end_offset:
+            self.stop(f"the logs have diverged: the source ends at offset {leader_end}, and the copy at {end_offset}")
+        return False
+
+    def note_error(self, why: str) -> None:
+        """Record why the partition cannot be copied at the moment."""
+        if self.state != STOPPED:
+            self.state, self.problem = WAITING, why
+
+    def _restart_at(self, offset: int) -> None:
+        """Replace the log by an empty log that starts at `offset`. That replaces the leader replica too."""
+        self._replicas.restart_log(self.partition, offset, PartitionLog.make_file)
+        self.partition = self._replicas.get(self.topic, self.index) or self.partition
+
+    def _committed(self, code: ErrorCode) -> None:
+        """Let the fetcher continue, because the last records are committed or the wait for them has failed."""
+        self.settled, self.failed = True, bool(code)
+        if self.on_settled is not None:
+            self.on_settled(self)
+        self.maintain()
+
+    def _misses_tombstones(self, answer: PartitionData, now_ms: int) -> bool:
+        """Return whether the source may have removed tombstones or transaction markers that the copy needs.
+
+        That is assumed if copying was interrupted for longer than they are kept, and the missed records have gaps.
+        """
+        config = self.log.config
+        if config.compacted and self.log.size:
+            self._may_lack_tombstones |= now_ms - self._contact_ms > max(config.delete_retention_ms, PAUSE_MIN_MS)
+        self._may_lack_tombstones &= self.log.end_offset < answer.high_watermark
+        return self._may_lack_tombstones and lacks_offsets(answer.records or b"", self.log.end_offset)
+
+    # -- progress
+
+    def stop(self, why: str) -> Refusal:
+        """Stop copying for good, and return the error for the fetcher."""
+        if self.state != STOPPED:
+            self.state, self.problem = STOPPED, why
+            log.error("%s-%d is no longer mirrored: %s; see `moldau mirror status`", self.topic, self.index, why)
+        return _RETRY
+
+    def note_source_offset(self, offset: int) -> None:
+        """Record the source's current high watermark."""
+        self.source_offset = offset
+        if self.state == COPYING:
+            self._goal = self._goal or (offset, self._clock.wall_ms())
+            self.maintain()
+
+    def maintain(self) -> None:
+        """Update the lag and the log start offset after the high watermark has moved."""
+        committed = self.partition.high_watermark
+        if self._goal is not None and committed >= self._goal[0]:
+            self._complete_ms, self._goal = self._goal[1], None
+            self._contact_ms = max(self._contact_ms, self._complete_ms)
+        if self.log.earliest_offset < self._start_offset <= committed and not self.partition.closed:
+            self.partition.delete_records(self._start_offset)
+
+    def seal(self) -> None:
+        """Abort the open transactions, and set the state to SEALED once the log is final. Call this repeatedly."""
+        partition = self.partition
+        if partition.closed:
+            return
+        for producer_id, transaction in list(self.log.producers.transactions.items()):
+            if transaction.first_offset >= 0:
+                producer = producer_id, transaction.epoch
+                marker = build_marker(producer, transaction.coordinator_epoch, self._clock.wall_ms(), commit=False)
+                self.log.append_marker(marker, partition.leader_epoch)
+        # A follower that has not fetched in this epoch may have a longer log, with transactions that are still open.
+        ends, in_sync = {partition.high_watermark, partition.last_stable_offset}, partition.in_sync
+        if in_sync is not None:
+            ends |= {progress.end_offset for id, progress in in_sync.followers.items() if id in in_sync.isr}
+        self.state, self.problem = SEALED if ends == {self.log.end_offset} else WAITING, ""
+
+    def report(self, stop_epoch: int) -> PartitionReport:
+        """Return the partition's status. `stop_epoch` is 0, or the first epoch after the mirror stopped."""
+        partition = self.partition
+        own_starts = (start for epoch, start in self.log.leader_epochs.entries if 0 < stop_epoch <= epoch)
+        copied_offset = min(next(own_starts, partition.high_watermark), partition.high_watermark)
+        timestamp_ms = next((segment.max_timestamp for segment in reversed(self.log.segments) if segment.size), -1)
+        complete_ms = self._complete_ms if self._complete_ms >= 0 else timestamp_ms
+        lag_ms = -1 if complete_ms < 0 else max(0, self._clock.wall_ms() - complete_ms)
+        is_current = self.state == ORPHANED or (self.state == COPYING and copied_offset >= self.source_offset)
+        return PartitionReport(
+            topic=self.topic,
+            partition=self.index,
+            state=self.state,
+            problem=self.problem or ("too few replicas are in sync here" if partition.under_min_isr else ""),
+            copied_offset=copied_offset,
+            source_offset=self.source_offset,
+            lag_ms=0 if is_current else lag_ms,
+            last_timestamp_ms=timestamp_ms,
+            open_transactions=sum(state.first_offset >= 0 for state in self.log.producers.transactions.values()),
+            check=self.check,
+        )
+
+
+def _last_write_ms(partition_log: PartitionLog) -> int:
+    """Return when a compacted log was last written, or 0 if that is unknown or the log is not compacted."""
+    for segment in reversed(partition_log.segments) if partition_log.config.compacted else ():
+        if segment.size:
+            with suppress(OSError):
+                return partition_log.files.modified_ms(segment.path())
+    return 0

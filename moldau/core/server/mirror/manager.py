@@ -1,0 +1,89 @@
+"""Starts and stops a node's share of each mirror according to the metadata, and reports its status."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from moldau.core.base.documents import load_struct
+from moldau.core.metadata.controller.quorum_controller import QuorumController
+from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.metadata.mirrors.mirrored_topics import active_mirrors, mirror_config, topics_of
+from moldau.core.protocol.mirrors import MIRROR_RESOURCE, BrokerReport, MirrorConfig, SyncReport
+from moldau.core.replication.replica_manager import ReplicaManager
+from moldau.core.server.mirror.metadata_sync import MetadataSync
+from moldau.core.server.mirror.record_copier import RecordCopier
+from moldau.core.server.mirror.source import MirrorSource
+
+if TYPE_CHECKING:
+    from moldau.core.server.node.environment import NodeEnvironment
+
+
+class RunningMirror(NamedTuple):
+    """The components that run one mirror on this node."""
+
+    source: MirrorSource
+    metadata: MetadataSync
+    records: RecordCopier
+
+    def close(self) -> None:
+        self.metadata.job.cancel()
+        self.records.stop()
+        self.source.links.close()
+
+
+class MirrorManager:
+    """Runs all mirrors that are not promoted yet."""
+
+    def __init__(self, env: NodeEnvironment, controller: QuorumController, replicas: ReplicaManager) -> None:
+        self._env = env
+        self._controller = controller
+        self._replicas = replicas
+        self.running: dict[str, RunningMirror] = {}
+        self._is_closed = False
+
+    def image_changed(self, image: MetadataImage, before: MetadataImage) -> None:
+        """Apply new metadata. The replica manager must have applied it already."""
+        if image.configs is not before.configs and not self._is_closed:
+            self._reconfigure(active_mirrors(image))
+        for mirror in self.running.values():
+            mirror.records.update()
+
+    def _reconfigure(self, configs: dict[str, MirrorConfig]) -> None:
+        """Start, update and stop mirrors so that exactly those in `configs` run."""
+        for name, mirror in list(self.running.items()):
+            if name not in configs or _identity(configs[name]) != _identity(mirror.source.config):
+                self.running.pop(name).close()
+        env, controller = self._env, self._controller
+        for name, config in configs.items():
+            if name not in self.running:
+                source = MirrorSource(env, name, config, controller.settings.cluster_id)
+                records = RecordCopier(env, self._replicas, source)
+                self.running[name] = RunningMirror(source, MetadataSync(env, controller, source), records)
+            self.running[name].source.config = config
+
+    def tick(self, now_ms: int) -> None:
+        for mirror in list(self.running.values()):
+            mirror.source.links.tick(now_ms)
+            mirror.metadata.tick(now_ms)
+            mirror.records.tick(now_ms)
+
+    def report(self, name: str) -> BrokerReport:
+        """Return what this broker knows about an existing mirror."""
+        image, mirror = self._controller.image, self.running.get(name)
+        config = mirror_config(image.config(MIRROR_RESOURCE, name))
+        topics = {topic.name: len(topic.partitions) for topic in topics_of(image, name)}
+        if mirror is None:
+            return BrokerReport(state=config.state, topics=topics, partitions=[], jobs=[])
+        partitions = [mirrored.report(config.stop_epoch) for mirrored in mirror.records.partitions]
+        jobs = [load_struct(config.metadata_report, SyncReport), mirror.records.job.report]
+        return BrokerReport(state=config.state, topics=topics, partitions=partitions, jobs=jobs)
+
+    def close(self) -> None:
+        """Stop all mirrors, because the node shuts down."""
+        self._is_closed = True
+        self._reconfigure({})
+
+
+def _identity(config: MirrorConfig) -> tuple[object, ...]:
+    """Return the settings that a running mirror cannot change without new connections."""
+    return config.created_ms, config.servers

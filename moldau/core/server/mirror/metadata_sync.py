@@ -1,0 +1,130 @@
+"""Copies a source's topics, partitions and topic configs into the metadata. Only the active controller does this."""
+
+from __future__ import annotations
+
+import json
+import re
+from dataclasses import asdict
+from typing import TYPE_CHECKING
+
+from moldau.core.base.batching import batched
+from moldau.core.metadata.configs.config_records import change_records, too_long
+from moldau.core.metadata.configs.config_view import ConfigSource
+from moldau.core.metadata.controller.quorum_controller import QuorumController
+from moldau.core.metadata.decision import MetadataRecord
+from moldau.core.metadata.image.metadata_image import ResourceType
+from moldau.core.metadata.mirrors.mirrored_topics import mirror_of, name_prefix
+from moldau.core.metadata.mirrors.topic_sync import SourceTopic, TopicSync
+from moldau.core.metadata.topics.topic_names import INTERNAL_TOPICS
+from moldau.core.protocol.messages.describe_configs import (
+    DescribeConfigsRequest,
+    DescribeConfigsResource,
+    DescribeConfigsResult,
+)
+from moldau.core.protocol.messages.metadata import MetadataResponseTopic
+from moldau.core.protocol.mirrors import MIRROR_RESOURCE, MIRRORING, MirrorProblem, SyncReport
+from moldau.core.server.mirror.source import MirrorSource, error_name
+from moldau.core.server.mirror.sync_job import Steps, SyncFailed, SyncJob
+
+if TYPE_CHECKING:
+    from moldau.core.server.node.environment import NodeEnvironment
+
+TOPICS_PER_REQUEST = 20  # so that one response keeps the event loop busy for only a few milliseconds
+SCHEMAS_TOPIC = "_schemas"
+_OF_ONE_CLUSTER = re.compile(r"__remote_log_metadata|(.*\.)?_moldau-applied")  # topics that describe their own cluster
+
+
+class MetadataSync:
+    """Keeps the topics of one mirror equal to the source's. It stores its report in the metadata, for the brokers."""
+
+    def __init__(self, env: NodeEnvironment, controller: QuorumController, source: MirrorSource) -> None:
+        self._env = env
+        self._controller = controller
+        self._source = source
+        self.job = SyncJob(source.name, self._run)
+        self._stored_report = self.job.report
+
+    @property
+    def _may_write(self) -> bool:
+        """Whether this controller is active, and has not begun to promote or delete the mirror."""
+        settings = self._controller.latest.config(MIRROR_RESOURCE, self._source.name)
+        return self._controller.writer.active and settings.get("state") == MIRRORING
+
+    def tick(self, now_ms: int) -> None:
+        """Run the job when it is due, and store its result."""
+        if not self._may_write:
+            self.job.cancel()
+            return
+        report = self.job.report
+        if report is not self._stored_report and report.check is not None:
+            self._stored_report = report
+            self._set_status("status.metadata", _encode(report))
+        self.job.tick(self._source.config, now_ms)
+
+    def _run(self) -> Steps[list[MirrorProblem]]:
+        """Read the source's topics and their configs, and update the copies."""
+        metadata = yield from self._source.metadata(None)
+        self._set_status("status.cluster.id", metadata.cluster_id or "")
+        topics = {topic.name: topic for topic in metadata.topics if topic.name and self._is_selected(topic)}
+        problems: list[MirrorProblem] = []
+        for names in batched(sorted(topics), TOPICS_PER_REQUEST):
+            resources = [DescribeConfigsResource(ResourceType.TOPIC, name, None) for name in names]
+            response = yield from self._source.ask_any(DescribeConfigsRequest(resources))
+            outcomes = [self._sync_topic(topics[result.resource_name], result) for result in response.results]
+            problems += filter(None, outcomes)
+        return problems
+
+    def _is_selected(self, topic: MetadataResponseTopic) -> bool:
+        """Return whether a topic of the source belongs to the mirror. An existing copy stays until it is deleted."""
+        config, name = self._source.config, topic.name or ""
+        local_name = name_prefix(config) + name
+        if mirror_of(self._controller.latest, local_name) == self._source.name:
+            return True
+        if topic.is_internal or name in INTERNAL_TOPICS or local_name == self._env.configs.audit.topic:
+            return False
+        if _OF_ONE_CLUSTER.fullmatch(name) or re.fullmatch(config.excluded_topics, name):
+            return False
+        return name == SCHEMAS_TOPIC or re.fullmatch(config.topics, name) is not None
+
+    def _sync_topic(self, topic: MetadataResponseTopic, configs: DescribeConfigsResult) -> MirrorProblem | None:
+        """Create or update the copy of one topic. Return the problem that prevents it, if any."""
+        if configs.error_code or not topic.partitions:
+            why = error_name(configs.error_code or topic.error_code)
+            return MirrorProblem(f"the source does not describe the settings of topic {topic.name}: {why}")
+        rows = [row for row in configs.configs if row.value is not None]
+        original = SourceTopic(
+            configs.resource_name,
+            topic.topic_id,
+            tuple(partition.leader_epoch for partition in topic.partitions),
+            min(len(partition.replica_nodes) for partition in topic.partitions),
+            {row.name: row.value or "" for row in rows if row.config_source == ConfigSource.TOPIC},
+            {row.name: row.value or "" for row in rows},
+        )
+        env, source, controller = self._env, self._source, self._controller
+        defaults = controller.settings.defaults
+        sync = TopicSync(source.name, source.config, original, defaults, env.random, env.clock.wall_ms())
+        for step in (sync.create_or_adopt, sync.add_partitions, sync.update_configs):
+            outcome = step(controller.latest, controller.topic_policy())
+            if isinstance(outcome, MirrorProblem):
+                return outcome
+            if not self._append(outcome):
+                raise SyncFailed("the controller cannot write the metadata")
+        return None
+
+    def _set_status(self, key: str, text: str) -> None:
+        before = self._controller.latest.config(MIRROR_RESOURCE, self._source.name)
+        self._append(change_records(MIRROR_RESOURCE, self._source.name, before, {**before, key: text}))
+
+    def _append(self, records: list[MetadataRecord]) -> bool:
+        """Append records to the metadata log, and return whether that succeeded."""
+        return not records or (self._may_write and self._controller.writer.append(records) is None)
+
+
+def _encode(report: SyncReport) -> str:
+    """Return a report as JSON, with as many problems as fit into one config value."""
+    count, text = len(report.problems), json.dumps(asdict(report))
+    while too_long(text):
+        count //= 2
+        rest = MirrorProblem(f"{len(report.problems) - count} more problems are in the active controller's log")
+        text = json.dumps(asdict(SyncReport(report.check, [*report.problems[:count], rest])))
+    return text

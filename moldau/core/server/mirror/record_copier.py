@@ -1,0 +1,204 @@
+"""Copies the records of the mirrored partitions that this broker leads, with one fetcher per broker of the source."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from moldau.core.base.errors import ErrorCode
+from moldau.core.base.options import LONG_MAX
+from moldau.core.metadata.mirrors.mirrored_topics import name_prefix
+from moldau.core.net.node_client import RequestFailure
+from moldau.core.protocol.messages.fetch import FetchRequest, FetchResponse, FetchTopic, ForgottenTopic
+from moldau.core.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from moldau.core.protocol.messages.metadata import MetadataResponseTopic
+from moldau.core.protocol.mirrors import MIRRORING, ORPHANED, STOPPED, MirrorProblem
+from moldau.core.replication.fetcher.mirrored_partition import MirroredPartition
+from moldau.core.replication.fetcher.replica_fetcher import LATEST, FetchingBroker, ReplicaFetcher
+from moldau.core.replication.replica_manager import ReplicaManager
+from moldau.core.replication.throttle import ReplicationThrottle
+from moldau.core.server.mirror.source import MirrorSource, error_name
+from moldau.core.server.mirror.sync_job import Steps, SyncFailed, SyncJob
+
+if TYPE_CHECKING:
+    from moldau.core.server.node.environment import NodeEnvironment
+
+CONSUMER = -1  # the replica id and broker epoch in a consumer's requests
+RESPONSES_PER_SECOND = 4  # with a rate limit, responses are kept so small that this many fit into a second
+
+
+class RecordCopier:
+    """Assigns a mirror's partitions to fetchers as leaders change in either cluster, and measures their lag."""
+
+    def __init__(self, env: NodeEnvironment, replicas: ReplicaManager, source: MirrorSource) -> None:
+        self._env = env
+        self._replicas = replicas
+        self._source = source
+        self._prefix = name_prefix(source.config)
+        self.partitions: list[MirroredPartition] = []
+        self._names: dict[bytes, str] = {}  # the topics' names at the source, by topic id
+        self._leaders: dict[MirroredPartition, int] = {}  # the source's leader of each partition that is being fetched
+        self._fetchers: dict[int, ReplicaFetcher[MirroredPartition]] = {}
+        self._measuring: set[int] = set()  # the source's brokers that are being asked for their end offsets
+        self._throttle = ReplicationThrottle()
+        self.job = SyncJob(source.name, self._run)
+
+    def update(self) -> None:
+        """Adopt the partitions that this broker has begun to lead, and drop the others. Call it for each new image."""
+        config = self._source.config
+        known = {mirrored.partition: mirrored for mirrored in self.partitions}
+        led = [partition for partition in self._replicas.all() if partition.log.config.mirror == self._source.name]
+        if any(partition not in known for partition in led):
+            self.job.run_soon()
+        self.partitions = [
+            known.pop(partition)
+            if partition in known
+            else MirroredPartition(partition, self._replicas, self._env.clock)
+            for partition in led
+        ]
+        for mirrored in known.values():
+            self._unassign(mirrored)
+        self._names = {partition.topic_id: partition.topic.removeprefix(self._prefix) for partition in led}
+        self._throttle.rate = config.bytes_per_second or LONG_MAX
+        if config.state != MIRRORING:
+            self.stop()
+
+    def stop(self) -> None:
+        """Stop fetching. Responses that arrive later are ignored."""
+        self.job.cancel()
+        for mirrored in list(self._leaders):
+            self._unassign(mirrored)
+
+    def tick(self, now_ms: int) -> None:
+        """Retry fetches and refresh the source's metadata, or seal the partitions if the mirror is stopping."""
+        if self._source.config.state != MIRRORING:
+            for mirrored in self.partitions:
+                mirrored.seal()
+            return
+        self.job.tick(self._source.config, now_ms)
+        for leader, fetcher in list(self._fetchers.items()):
+            if fetcher.idle:
+                del self._fetchers[leader]
+            fetcher.tick(now_ms)
+
+    def _run(self) -> Steps[list[MirrorProblem]]:
+        """Look up the partitions' leaders at the source, fetch from them, and ask them for their end offsets."""
+        self.update()  # tiered storage can replace a leader replica without a new image
+        check = self._source.config.check
+        try:
+            metadata = yield from self._source.metadata(self._names.values())
+        except SyncFailed as error:
+            for mirrored in self.partitions:
+                self._unassign(mirrored)
+                mirrored.note_error(str(error))
+            raise
+        topics = {topic.name: topic for topic in metadata.topics}
+        for mirrored in self.partitions:
+            if (topic := topics.get(self._names[mirrored.topic_id])) is not None:
+                self._assign(mirrored, topic, check)
+        for leader in self._fetchers.keys() - self._measuring:
+            self._measure(leader, check)
+        for fetcher in self._fetchers.values():
+            fetcher.maybe_fetch()
+        if any(mirrored.problem and mirrored.state != STOPPED for mirrored in self.partitions):
+            self._source.try_another_broker()
+        return []
+
+    def _assign(self, mirrored: MirroredPartition, topic: MetadataResponseTopic, check: str) -> None:
+        """Give a partition to the fetcher of its leader at the source, or record why that is not possible."""
+        mirrored.is_transient = re.fullmatch(self._source.config.transient_topics, topic.name or "") is not None
+        is_deleted = topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+        if is_deleted or (not topic.error_code and topic.topic_id != mirrored.topic_id):
+            self._unassign(mirrored)
+            mirrored.state, mirrored.problem, mirrored.check = ORPHANED, "", check
+            return
+        if problem := _leader_problem(mirrored, topic):
+            self._unassign(mirrored)
+            mirrored.note_error(problem)
+            self.job.run_soon()
+            return
+        there = topic.partitions[mirrored.index]
+        leader = there.leader_id
+        if (leader, there.leader_epoch) == (self._leaders.get(mirrored), mirrored.leader_epoch):
+            return
+        self._unassign(mirrored)
+        mirrored.note_error("")  # the new leader must first confirm that its log has not diverged
+        mirrored.leader_epoch, mirrored.retry_at_ms = there.leader_epoch, 0
+        self._leaders[mirrored] = leader
+        if leader not in self._fetchers:
+            reader = FetchingBroker(CONSUMER, lambda: CONSUMER, self._env.clock.monotonic_ms)
+            send, config = partial(self._send, leader), self._env.configs.replication
+            self._fetchers[leader] = ReplicaFetcher(leader, send, reader, config, lambda _: None, self._throttle)
+        self._fetchers[leader].add(mirrored)
+
+    def _unassign(self, mirrored: MirroredPartition) -> None:
+        if (leader := self._leaders.pop(mirrored, None)) is not None:
+            self._fetchers[leader].remove(mirrored)
+
+    def _measure(self, leader: int, check: str) -> None:
+        """Ask one of the source's brokers for the high watermarks of its partitions.
+
+        Fetch responses are not enough, because they leave out partitions that are idle, stopped or throttled.
+        """
+        asked = {(self._names[part.topic_id], part.index): part for part, id in self._leaders.items() if id == leader}
+        topics: dict[str, ListOffsetsTopic] = {}
+        for (name, index), mirrored in asked.items():
+            wanted = ListOffsetsPartition(index, mirrored.leader_epoch, LATEST)
+            topics.setdefault(name, ListOffsetsTopic(name)).partitions.append(wanted)
+
+        def responded(response: Any) -> None:
+            self._measuring.discard(leader)
+            if isinstance(response, RequestFailure):
+                return
+            for topic in response.topics:
+                for listed in topic.partitions:
+                    if not listed.error_code and (mirrored := asked.get((topic.name, listed.partition_index))):
+                        mirrored.note_source_offset(listed.offset)
+                        mirrored.check = check
+
+        self._measuring.add(leader)
+        self._source.send(leader, ListOffsetsRequest(CONSUMER, topics=list(topics.values())), responded)
+
+    def _send(self, leader: int, request: Any, then: Callable[[Any], None], _timeout_ms: int) -> None:
+        """Send a fetcher's Fetch or ListOffsets request to the source, with the source's topic names."""
+        if not isinstance(request, FetchRequest):
+            request.topics[0].name = request.topics[0].name.removeprefix(self._prefix)
+            self._source.send(leader, request, then)
+            return
+        # Apache Kafka 3.0 identifies the topics of a fetch by name, and later versions do so by id.
+        topics: list[FetchTopic | ForgottenTopic] = [*request.topics, *request.forgotten_topics_data]
+        for topic in topics:
+            topic.topic = self._names.get(topic.topic_id, "")
+        request.max_bytes = min(request.max_bytes, self._throttle.rate // RESPONSES_PER_SECOND + 1)
+        self._source.send(leader, request, partial(self._fetched, leader, then), "fetch")
+
+    def _fetched(self, leader: int, then: Callable[[Any], None], outcome: FetchResponse | RequestFailure) -> None:
+        """Pass a Fetch response to its fetcher. If it has errors, refresh the source's metadata soon."""
+        if isinstance(outcome, RequestFailure):
+            address = self._source.brokers.get(leader)
+            where = f"{address.host}:{address.port}" if address else leader
+            for mirrored in (mirrored for mirrored, id in self._leaders.items() if id == leader):
+                mirrored.note_error(f"cannot fetch from the source's broker {where}: {outcome.value}")
+            self.job.run_soon()
+        else:
+            if outcome.responses and outcome.responses[0].topic:
+                ids = {name: id for id, name in self._names.items()}
+                for topic in outcome.responses:
+                    topic.topic_id = ids.get(topic.topic, topic.topic_id)
+            if any(partition.error_code for topic in outcome.responses for partition in topic.partitions):
+                self.job.run_soon()
+        then(outcome)
+
+
+def _leader_problem(mirrored: MirroredPartition, topic: MetadataResponseTopic) -> str | None:
+    """Return why the source's metadata names no usable leader for a partition, or None if it does."""
+    if mirrored.index >= len(topic.partitions):
+        return error_name(topic.error_code) if topic.error_code else "the source does not have this partition"
+    there = topic.partitions[mirrored.index]
+    if there.leader_id < 0:
+        return "the partition has no leader at the source"
+    if 0 <= there.leader_epoch < mirrored.log.leader_epochs.latest:
+        return "the source is in an older leader epoch than the copy; if it was restored, delete the copy of the topic"
+    return None

@@ -1,0 +1,90 @@
+"""Sends a node's requests to the cluster that a mirror copies."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING, Any
+
+from moldau.core.base.errors import ErrorCode
+from moldau.core.base.ids import UUID_SIZE
+from moldau.core.base.pending import Pending
+from moldau.core.net.network_client import NodeLogin
+from moldau.core.net.node_client import NodeAddress, RequestFailure, RequestOutcome
+from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
+from moldau.core.protocol.mirrors import MirrorConfig
+from moldau.core.server.config.cluster_config import parse_address
+from moldau.core.server.mirror.sync_job import Steps, SyncFailed
+
+if TYPE_CHECKING:
+    from moldau.core.server.node.environment import NodeEnvironment
+
+_ERROR_NAMES = {code.value: code.name for code in ErrorCode}
+
+
+def error_name(code: int) -> str:
+    """Return the name of an error code. A newer source may use codes that this release does not know."""
+    return _ERROR_NAMES.get(code, f"error {code}")
+
+
+class MirrorSource:
+    """Holds a mirror's current settings and its connections, and knows the addresses of the source's brokers."""
+
+    def __init__(self, env: NodeEnvironment, name: str, config: MirrorConfig, own_cluster_id: str) -> None:
+        self.name = name
+        self.config = config
+        self.brokers: dict[int, NodeAddress] = {}
+        self._own_cluster_id = own_cluster_id
+        self._timeout_ms = env.configs.replication.socket_timeout_ms
+        self._label = f"mirror {name}"  # appears in the log in place of a listener name
+        self._turn = 0  # selects the broker for requests that any broker can answer
+        self.links = env.connect(f"moldau-mirror-{name}", NodeLogin())
+
+    def send(self, broker: int, request: Any, then: Callable[[RequestOutcome], None], purpose: str = "") -> None:
+        """Send a request to one of the source's brokers. If its address is unknown, `then` is called at once."""
+        if broker in self.brokers:
+            self.links.send(self.brokers[broker], request, then, self._timeout_ms, purpose)
+        else:
+            then(RequestFailure.LOST)
+
+    def ask(self, broker: int, request: Any) -> Pending[RequestOutcome]:
+        """Send a request to one of the source's brokers. The result is the response or a RequestFailure."""
+        outcome: Pending[RequestOutcome] = Pending()
+        self.send(broker, request, outcome.complete)
+        return outcome
+
+    def ask_any(self, request: Any) -> Steps[Any]:
+        """Return the response of any broker. Raise SyncFailed if it does not respond; the next call tries another."""
+        bootstrap = [
+            NodeAddress(*parse_address("bootstrap.servers", text), self._label) for text in self.config.servers
+        ]
+        addresses = list(dict.fromkeys([*bootstrap, *self.brokers.values()]))
+        turn, outcome = self._turn, Pending[RequestOutcome]()
+        address = addresses[turn % len(addresses)]
+        self.links.send(address, request, outcome.complete, self._timeout_ms)
+        response = yield outcome
+        if isinstance(response, RequestFailure):
+            self._turn = turn + 1
+            raise SyncFailed(f"cannot reach the source {','.join(self.config.servers)}: {response.value}")
+        return response
+
+    def try_another_broker(self) -> None:
+        """Ask another broker next time, because the current one may have stale metadata."""
+        self._turn += 1
+
+    def metadata(self, topics: Iterable[str] | None) -> Steps[MetadataResponse]:
+        """Return the source's metadata for these topics, or for all if None. Raise SyncFailed for a wrong cluster."""
+        wanted = None if topics is None else [MetadataRequestTopic(name=name) for name in topics]
+        response: MetadataResponse = yield from self.ask_any(MetadataRequest(wanted, allow_auto_topic_creation=False))
+        cluster_id, expected = response.cluster_id or "", self.config.cluster_id
+        if cluster_id == self._own_cluster_id:
+            raise SyncFailed("the source has this cluster's own id: a mirror needs a separately created cluster")
+        if expected and cluster_id != expected:
+            self.try_another_broker()
+            raise SyncFailed(f"the source's address now leads to cluster {cluster_id}, and no longer to {expected}")
+        self.brokers = {node.node_id: NodeAddress(node.host, node.port, self._label) for node in response.brokers}
+        for topic in response.topics:
+            topic.partitions.sort(key=lambda partition: partition.partition_index)
+            if not any(topic.topic_id):  # some managed services have no topic ids
+                topic.topic_id = hashlib.sha256(f"{cluster_id}/{topic.name}".encode()).digest()[:UUID_SIZE]
+        return response
