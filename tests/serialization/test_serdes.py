@@ -190,7 +190,10 @@ def test_json_schema_is_validated_with_references_and_across_a_change(
     assert read(first) == {"price": 1.5}
     exact = {"price": Decimal("0.12345678901234567890123")}
     assert read(write(exact)) == exact
-    for value, problem in [({"price": -1}, "price: -1 is less"), ({"price": float("nan")}, "no number nan")]:
+    for value, problem in [
+        ({"price": -1}, "price: -1 is less"),
+        ({"price": float("nan")}, "cannot represent the number nan"),
+    ]:
         with pytest.raises(InvalidData, match=problem):
             write(value)
     assert first is not None

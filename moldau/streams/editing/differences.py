@@ -445,7 +445,7 @@ class Comparison:
         if isinstance(stage, JoinPlan):
             topic = stage.what.table.topic
             if stage.copied and stage.table not in self.stored.topics and topic in self._consumed:
-                return Difference(Severity.UNUSABLE, f"it is new, and would miss the earlier rows of {topic}")
+                return Difference(Severity.UNUSABLE, f"it is new, and would miss the existing rows of {topic}")
         missed = [sent for sent in self.graph.remembered_inputs(stage.step) if self.has_read([sent])]
         # A new stage cannot start empty if its input is a table. It would get retractions of rows that it never had.
         if tables := [sent for sent in missed if sent.is_table or (sent.is_updating and not sent.has_event_time)]:

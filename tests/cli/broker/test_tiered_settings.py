@@ -56,4 +56,4 @@ def test_a_migration_warns_of_kafkas_remote_segments(
 ) -> None:
     (path := tmp_path / "server.properties").write_text(f"remote.log.storage.system.enable={is_enabled}\n")
     assert run(["config", "migrate", str(path)]) == Exit.OK
-    assert ("Moldau cannot read Kafka's remote segments" in capsys.readouterr().err) == is_enabled
+    assert ("whose remote segments Moldau cannot read" in capsys.readouterr().err) == is_enabled

@@ -33,7 +33,7 @@ def test_a_delegate_may_use_a_registry(registry: str) -> None:
 
 
 def test_without_a_delegate_the_error_names_its_setting() -> None:
-    with pytest.raises(ConversionFailed, match=r"set its delegate\.converter\.type"):
+    with pytest.raises(ConversionFailed, match=r"set the converter's delegate\.converter\.type"):
         create_converter("BinaryDataConverter", {"schemas.enable": "false"}).encode({"ts_ms": 1}, HEARTBEAT)
 
 

@@ -142,7 +142,11 @@ def test_formatting_stores_valid_feature_levels_and_rejects_others(tmp_path: Pat
     format_directories(settings, "", levels={"group.version": 0, "transaction.version": 1, "share.version": 0})
     found = {record.name: record.feature_level for record in read_bootstrap(OsFiles(), str(tmp_path / "a"))}
     assert found == {"metadata.version": 30, "transaction.version": 1, "eligible.leader.replicas.version": 1}
-    wrong = {"x": (1, "Unsupported"), "group.version": (9, "0 to 1"), "kraft.version": (0, "static")}
+    wrong = {
+        "x": (1, "Unsupported"),
+        "group.version": (9, "0 to 1"),
+        "kraft.version": (0, "it must be 0 if controller"),
+    }
     wrong["streams.version"] = (1, "only 0 is")
     for name, (level, problem) in wrong.items():
         with pytest.raises(ConfigError, match=problem):

@@ -48,14 +48,14 @@ def test_the_warning_names_both_fields_and_no_value(caplog, kind):
     for _ in range(2):
         codec.sample([stored(total="secret"), stored(amount=1)])
     (warning,) = caplog.messages
-    assert f"lacks 'amount' of the class {kind.__name__}, and has the unknown 'total'." in warning
+    assert f"lacks 'amount' of the class {kind.__name__}, and has unknown fields: 'total'." in warning
     assert "secret" not in warning
 
 
 def test_nested_classes_are_checked(caplog):
     EventCodec([Nested], {}).sample([stored(byDay={"monday": [{"type": "paid", "total": 1}]})])
     (warning,) = caplog.messages
-    assert "lacks 'amount' of the class Tagged, and has the unknown 'total'." in warning
+    assert "lacks 'amount' of the class Tagged, and has unknown fields: 'total'." in warning
 
 
 def test_later_events_are_sampled_and_unreadable_ones_are_always_checked(caplog):
@@ -75,4 +75,4 @@ def test_a_store_checks_what_it_reads(caplog):
             return [recorded.event async for recorded in new.read("a")]
 
     assert asyncio.run(case(MemoryLog())) == [Tagged(0)]
-    assert "lacks 'amount' of the class Tagged, and has the unknown 'reason'" in caplog.text
+    assert "lacks 'amount' of the class Tagged, and has unknown fields: 'reason'" in caplog.text

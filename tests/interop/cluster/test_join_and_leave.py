@@ -208,7 +208,9 @@ def test_a_voter_joins_and_leaves_a_cluster_with_tls_and_logins(
     assert "knows of no recovered quorum" in capsys.readouterr().err  # so its settings are complete
 
     client.write_text(tls)
-    with pytest.raises(StartFailed, match=r"this node needs listener\.name\.controller\.plain\.sasl\.jaas\.config"):
+    with pytest.raises(
+        StartFailed, match=r"this node needs the secrets listener\.name\.controller\.plain\.sasl\.jaas\.config"
+    ):
         node.start()
 
 

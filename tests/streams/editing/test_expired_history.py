@@ -91,7 +91,7 @@ def test_code_that_has_run_starts_although_it_cannot_be_rebuilt(caplog):
         (
             large(0),
             large(100),
-            ["does not start", "A rebuild reads 0 offsets", "read on out", "from the stored tables"],
+            ["does not start", "A rebuild reads 0 offsets", "read access to out", "from the stored tables"],
         ),
         (
             totals(),

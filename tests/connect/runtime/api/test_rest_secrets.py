@@ -105,7 +105,7 @@ def test_a_hidden_value_keeps_the_stored_one(served: Served) -> None:
     for method, body in (("PUT", shown | moved), ("PATCH", moved)):
         with pytest.raises(ConnectRejected, match="pin: url has changed, so the stored secret is not used"):
             client.ask(method, f"{ONE}/config", body)
-    with pytest.raises(ConnectRejected, match="pin: there is no stored value"):
+    with pytest.raises(ConnectRejected, match=r"pin: .* there is no stored value"):
         client.ask("POST", "/connectors", {**shown, "name": "copy"})
     assert worker.get("out").config.given == kept
 

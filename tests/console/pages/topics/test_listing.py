@@ -38,7 +38,7 @@ def test_an_invalid_partition_count_or_an_empty_name_is_rejected(web: Web) -> No
 
 
 def test_further_settings_without_a_value_or_against_the_form_are_rejected(web: Web) -> None:
-    for more, reason in (("compact", "compact has no value"), ("retention.ms=5", "differ")):
+    for more, reason in (("compact", "compact has no value"), ("retention.ms=5", "conflicts")):
         refused = web.post("/topics", {"name": "x", "retention": "7 d", "more": more})
         assert (refused.status, reason in refused.text) == (400, True)
 

@@ -59,7 +59,7 @@ def test_each_listener_has_its_section_or_that_of_all(tmp_path: Path) -> None:
 def test_a_broken_file_is_refused_without_its_secrets(text: str, tmp_path: Path) -> None:
     path = tmp_path / "jaas.conf"
     path.write_text(text)
-    with pytest.raises(ConfigError, match=r"jaas\.conf: a ") as caught:
+    with pytest.raises(ConfigError, match=r"jaas\.conf: (a|each section) ") as caught:
         settings_in(str(path), "A://:1")
     assert "hidden" not in str(caught.value)
 

@@ -154,7 +154,7 @@ def test_an_edit_of_one_class_is_noticed():
         (lambda app: app.stream("in", value=Models).to("out", format="json-schema"), "needs one class"),
         (lambda app: app.table("in", value=Models, changes="debezium"), "the class of a row"),
         (lambda app: app.stream("in", value=Models).materialize("all"), "values of one class"),
-        (lambda app: app.stream("in", value=Placed | Noted).select("item"), "'item' different types"),
+        (lambda app: app.stream("in", value=Placed | Noted).select("item"), "'item' has different types"),
     ],
 )
 def test_what_cannot_work_is_rejected(build, message):
