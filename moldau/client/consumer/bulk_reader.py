@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 import math
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from selectors import EVENT_READ, DefaultSelector
 from typing import NamedTuple
 
@@ -44,6 +44,12 @@ from moldau.core.protocol.messages.list_offsets import (
     ListOffsetsResponse,
     ListOffsetsTopic,
 )
+from moldau.core.protocol.messages.offset_for_leader_epoch import (
+    OffsetForLeaderEpochRequest,
+    OffsetForLeaderEpochResponse,
+    OffsetForLeaderPartition,
+    OffsetForLeaderTopic,
+)
 
 logger = logging.getLogger("moldau.client")
 
@@ -55,7 +61,7 @@ _REMOTE_HINT = "remote storage may be slow or unavailable"
 _TRANSACTION_OPEN = "a transaction is open; if it stays open, see `moldau txn list --hanging`"
 
 # These errors mean that the leader has changed or is not ready. The reader refreshes its metadata and retries.
-_LEADER_CHANGED = frozenset(
+LEADER_CHANGED = frozenset(
     {
         ErrorCode.NOT_LEADER_OR_FOLLOWER,
         ErrorCode.LEADER_NOT_AVAILABLE,
@@ -212,6 +218,11 @@ class BulkReader:
         self._leaders.refresh({topic, *(name for name, _ in self._positions)})
         return self._leaders.partitions[topic]
 
+    def existing(self, keys: Collection[PartitionKey]) -> list[PartitionKey]:
+        """Refresh the metadata and return the partitions that exist. Raise KafkaError if a whole topic is missing."""
+        self._leaders.refresh({topic for topic, _ in [*keys, *self._positions]})
+        return [key for key in keys if key[1] < self._leaders.partitions[key[0]]]
+
     def topic_id(self, topic: str) -> bytes:
         """Return the id of a topic that `offsets` or `read` has used. A recreated topic has a new id."""
         return next((leader.topic_id for leader in self._leaders.all(topic)), bytes(16))
@@ -254,6 +265,24 @@ class BulkReader:
                     raise_for_error(result.error_code, read_failure(result.error_code), resource=name)
                     offsets[response.name, result.partition_index] = result.offset
         return offsets
+
+    def epoch_ends(self, epochs: Mapping[PartitionKey, int]) -> dict[PartitionKey, tuple[int, int]]:
+        """Return each partition's highest leader epoch up to the given one, and the offset at which that epoch ends.
+
+        Call this directly after `offsets` for the same partitions, which finds their leaders. The result is (-1, -1)
+        for an epoch that is newer than the leader's. Raise Unreachable or KafkaError if a lookup fails.
+        """
+        ends = {}
+        for (topic, partition), epoch in epochs.items():
+            leader = self._leaders.of((topic, partition))
+            assert leader is not None
+            asked = OffsetForLeaderTopic(topic, [OffsetForLeaderPartition(partition, leader.epoch, epoch)])
+            request = OffsetForLeaderEpochRequest(replica_id=-1, topics=[asked])
+            response = self._leaders.link(leader.address).ask(request, OffsetForLeaderEpochResponse)
+            (result,) = response.topics[0].partitions
+            raise_for_error(result.error_code, resource=f"{topic}-{partition}")
+            ends[topic, partition] = result.leader_epoch, result.end_offset
+        return ends
 
     def read(self, timeout_s: float) -> list[FetchedPartition]:
         """Wait up to `timeout_s` for data, and return what has arrived.
@@ -413,7 +442,7 @@ class BulkReader:
         position = flight.positions.get(key)
         if position is None or self._positions.get(key) != position:
             return None  # the caller has moved to another offset
-        if data.error_code in _LEADER_CHANGED:
+        if data.error_code in LEADER_CHANGED:
             self.problem = f"{key[0]}-{key[1]}: {ErrorCode(data.error_code).name}"
             if data.error_code == ErrorCode.KAFKA_STORAGE_ERROR:
                 self.problem += f"; {STORAGE_UNAVAILABLE}"

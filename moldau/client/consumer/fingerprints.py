@@ -1,7 +1,6 @@
 """Computes fingerprints of records, to check that a stored offset still refers to the same record.
 
-After a restore from a backup, or an unclean election, a topic keeps its id and new records take the offsets of the lost
-ones. Leader epochs can repeat too, so only the record itself shows the difference.
+`position_check` uses them where leader epochs cannot show a loss.
 """
 
 from __future__ import annotations
@@ -10,6 +9,7 @@ import hashlib
 import struct
 import time
 from collections.abc import Callable, Mapping
+from typing import NamedTuple
 
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition, OffsetOutOfRange
@@ -19,6 +19,13 @@ from moldau.core.base.errors import ErrorCode, KafkaError
 _HEAD = struct.Struct(">?qq")
 _READ_S = 0.1
 _FETCH_BYTES = 16 << 10  # a batch that is larger than this limit is still returned in full
+
+
+class RecordIdentity(NamedTuple):
+    """The leader epoch and the fingerprint of a record."""
+
+    epoch: int
+    fingerprint: str
 
 
 def fingerprint(timestamp: int, key: bytes | None, value: bytes | None, *, is_delivered: bool = True) -> str:
@@ -37,13 +44,20 @@ def fingerprint(timestamp: int, key: bytes | None, value: bytes | None, *, is_de
 def read_fingerprints(
     reader: BulkReader, offsets: Mapping[PartitionKey, int], waiting: Callable[[], None]
 ) -> dict[PartitionKey, str]:
-    """Return the fingerprints of the records at `offsets`. Omit records that retention or compaction removed.
+    """Return only the fingerprints from `read_identities`."""
+    return {key: record.fingerprint for key, record in read_identities(reader, offsets, waiting).items()}
+
+
+def read_identities(
+    reader: BulkReader, offsets: Mapping[PartitionKey, int], waiting: Callable[[], None]
+) -> dict[PartitionKey, RecordIdentity]:
+    """Return the epochs and fingerprints of the records at `offsets`. Omit records that are no longer in the log.
 
     The offsets must be before the high watermarks, and `reader` must have no other partitions. `waiting` is called
     while a broker is down or a transaction is open, and may raise to give up. Errors of `BulkReader.read` other than
     OffsetOutOfRange are raised.
     """
-    fingerprints: dict[PartitionKey, str] = {}
+    records: dict[PartitionKey, RecordIdentity] = {}
     reader.seek(offsets)
     while reader.positions:
         try:
@@ -54,16 +68,24 @@ def read_fingerprints(
         for part in parts:
             reader.forget([(part.topic, part.partition)])
             if first := _at_position(part):
-                fingerprints[part.topic, part.partition] = first
+                records[part.topic, part.partition] = first
         if not parts:
             waiting()
-    return fingerprints
+    return records
 
 
 def fetch_fingerprints(
     connection: Connection, offsets: Mapping[PartitionKey, int], *, read_committed: bool = True
 ) -> dict[PartitionKey, str]:
-    """Open a reader and return the fingerprints of the records at `offsets`. Raise KafkaError on a timeout."""
+    """Return only the fingerprints from `fetch_identities`."""
+    records = fetch_identities(connection, offsets, read_committed=read_committed)
+    return {key: record.fingerprint for key, record in records.items()}
+
+
+def fetch_identities(
+    connection: Connection, offsets: Mapping[PartitionKey, int], *, read_committed: bool = True
+) -> dict[PartitionKey, RecordIdentity]:
+    """Open a reader and call `read_identities`. Raise KafkaError on a timeout."""
     deadline_s = time.monotonic() + connection.timeout_s
 
     def waiting() -> None:
@@ -73,15 +95,16 @@ def fetch_fingerprints(
             raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, f"cannot read {topic}-{partition}, offset {offset}: {reason}")
 
     with BulkReader(connection, read_committed=read_committed, partition_max_bytes=_FETCH_BYTES) as reader:
-        return read_fingerprints(reader, offsets, waiting)
+        return read_identities(reader, offsets, waiting)
 
 
-def _at_position(part: FetchedPartition) -> str:
-    """Return the fingerprint of the record at the fetched offset, or an empty string if it was removed."""
+def _at_position(part: FetchedPartition) -> RecordIdentity | None:
+    """Return the epoch and fingerprint of the record at the fetched offset, or None if it was removed."""
     batch = part.first_batch
     assert batch is not None
     is_delivered = bool(part.batches) and part.batches[0] is batch
     for record in batch.records():
         if record.offset == part.position:
-            return fingerprint(record.timestamp, record.key, record.value, is_delivered=is_delivered)
-    return ""
+            digest = fingerprint(record.timestamp, record.key, record.value, is_delivered=is_delivered)
+            return RecordIdentity(batch.epoch, digest)
+    return None
