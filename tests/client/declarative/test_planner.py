@@ -52,7 +52,7 @@ def test_an_impossible_change_names_the_next_step() -> None:
     )
     assert "moldau reassign plan --topic orders --replication-factor 3" in said(moved, {ORDERS: TopicSize(3, 1)})[0]
     assert "has no password source" in said({ALICE: PasswordSource()}, {})[0]
-    assert f"password is {HIDDEN}" in said({LOGS: {"password": HIDDEN}}, {})[0]
+    assert f"replace {HIDDEN} in password" in said({LOGS: {"password": HIDDEN}}, {})[0]
 
 
 def test_another_replication_factor_holds_back_only_the_setting_that_needs_it() -> None:
