@@ -7,12 +7,13 @@ state, and an interrupted promotion continues when it is started again.
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Callable, Mapping
 from typing import Protocol
 
 from moldau.client.mirrors.status import MirrorStatus
 from moldau.core.base.errors import MoldauError, some_of
-from moldau.core.protocol.mirrors import MIRRORING, PROMOTED, SEALED, STOPPING
+from moldau.core.protocol.mirrors import MIRRORING, PROMOTED, SEALED, STATES, STOPPING
 
 POLL_S = 0.2
 QUIET_S = 3.0
@@ -46,23 +47,33 @@ def promote(control: MirrorControl, *, force: bool, quiet_s: float = QUIET_S) ->
     Without `force`, first wait until the source has received no record for `quiet_s`. Raise PromotionBlocked if the
     copy cannot become complete.
     """
-    status, complete_offsets = control.status(), None
-    if status.state == PROMOTED:
-        return status
-    if status.state == MIRRORING and not force:
-        complete_offsets = _wait_for_quiet_source(control, quiet_s)
-    control.alter({"state": STOPPING, **({"forced": "true"} if force else {})})
-    status = _wait_until(control, _unsealed)
-    if complete_offsets is not None and complete_offsets != status.copied_offsets:
-        control.alter({"forced": "true"})
-        raise PromotionBlocked(
-            "the source received more records while the mirror stopped, so some may be missing here; "
-            "repeat the command with --force to accept that"
-        )
-    control.cap_offsets(status.copied_offsets)
-    control.alter({"state": PROMOTED})
-    _wait_until(control, lambda now: [] if now.state == PROMOTED else ["a broker has not seen the promotion yet"])
+    status = control.status()
+    forced = {"forced": "true"} if force else {}
+    if status.state == MIRRORING:
+        # Store the offsets together with the stop, so that a repeated promotion makes the same comparison.
+        settings = forced or {"complete.digest": _digest(_wait_for_quiet_source(control, quiet_s))}
+        control.alter({"state": STOPPING, **settings})
+    status = wait_for_status(control, _unsealed)
+    if status.state != PROMOTED:
+        if not force and status.complete_digest != _digest(status.copied_offsets):
+            why = "while the source still received records" if status.complete_digest else "by force"
+            raise PromotionBlocked(f"the mirror was stopped {why}, so records may be missing here")
+        control.cap_offsets(status.copied_offsets)
+        control.alter({"state": PROMOTED, **forced})
+    wait_for_status(control, lambda now: _lagging_brokers(now, PROMOTED))
     return status
+
+
+def _digest(offsets: Mapping[tuple[str, int], int]) -> str:
+    """Return a hash of the partitions' end offsets. The offsets themselves may not fit into one setting."""
+    return hashlib.sha256(repr(sorted(offsets.items())).encode()).hexdigest()
+
+
+def _lagging_brokers(status: MirrorStatus, state: str) -> list[str]:
+    """Return the reasons to doubt that the mirror has reached `state` on every live broker."""
+    if STATES.index(status.state) < STATES.index(state):
+        return [f"a broker has not seen yet that the mirror is {state}"]
+    return [f"broker {id} gave no report" for id in status.silent_brokers]
 
 
 def _wait_for_quiet_source(control: MirrorControl, quiet_s: float) -> dict[tuple[str, int], int]:
@@ -84,24 +95,24 @@ def _wait_until_complete(control: MirrorControl) -> dict[tuple[str, int], int]:
 
     def missing(status: MirrorStatus) -> list[str]:
         if status.conflicts and all(job.check == check for job in status.jobs):
-            raise PromotionBlocked(f"the mirror cannot copy {some_of(status.conflicts)}; see `moldau mirror status`")
+            raise PromotionBlocked(f"the mirror cannot copy {some_of(status.conflicts)}; see `moldau mirror repair`")
+        if status.state != MIRRORING:
+            raise PromotionBlocked("another command has stopped the mirror; repeat this command")
         return status.missing(check)
 
-    return _wait_until(control, missing).copied_offsets
+    return wait_for_status(control, missing).copied_offsets
 
 
 def _unsealed(status: MirrorStatus) -> list[str]:
     """Return the reasons why the logs of a stopping mirror are not final yet."""
-    if status.state == MIRRORING:
-        return ["a broker is still copying"]
-    return [
+    return _lagging_brokers(status, STOPPING) or [
         f"{partition.topic}-{partition.partition}: {partition.problem or 'waiting for its replicas'}"
         for partition in status.partitions
         if partition.state != SEALED
     ]
 
 
-def _wait_until(control: MirrorControl, obstacles: Callable[[MirrorStatus], list[str]]) -> MirrorStatus:
+def wait_for_status(control: MirrorControl, obstacles: Callable[[MirrorStatus], list[str]]) -> MirrorStatus:
     """Poll the mirror's status until `obstacles` finds none, and return that status."""
     while reasons := obstacles(status := control.status()):
         control.wait(POLL_S, reasons)

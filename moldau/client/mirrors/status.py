@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
+from moldau.client.grouping import grouped
 from moldau.core.protocol.mirrors import (
     COPYING,
     ORPHANED,
@@ -24,6 +25,8 @@ class MirrorStatus:
     state: str
     partitions: list[PartitionReport]
     jobs: list[SyncReport]
+    complete_digest: str = ""  # the mirror's setting
+    silent_brokers: tuple[int, ...] = ()  # the live brokers that gave no report
 
     @property
     def problems(self) -> list[MirrorProblem]:
@@ -40,6 +43,12 @@ class MirrorStatus:
     def copied_offsets(self) -> dict[tuple[str, int], int]:
         """The end of the source's records in each partition, by topic and partition."""
         return {(partition.topic, partition.partition): partition.copied_offset for partition in self.partitions}
+
+    @property
+    def troubles(self) -> dict[str, list[PartitionReport]]:
+        """Each distinct problem of the mirror or of its partitions, with the partitions that report it."""
+        of_partitions = grouped((partition.problem, partition) for partition in self.partitions if partition.problem)
+        return {**{problem.text: [] for problem in self.problems}, **of_partitions}
 
     def missing(self, check: str) -> list[str]:
         """Return the reasons why the copy may lack something that the source had when `check` was set."""
@@ -75,4 +84,11 @@ def combine_reports(reports: Sequence[BrokerReport], failures: Mapping[int, str]
     jobs = [job for report in reports for job in report.jobs]
     jobs += [SyncReport(None, [MirrorProblem(f"broker {id} gave no report: {why}")]) for id, why in failures.items()]
     state = min((report.state for report in reports), key=STATES.index)
-    return MirrorStatus(state, [partitions[key] for key in sorted(partitions)], jobs)
+    digest = max(report.complete_digest for report in reports)
+    return MirrorStatus(
+        state,
+        [partitions[key] for key in sorted(partitions)],
+        jobs,
+        complete_digest=digest,
+        silent_brokers=tuple(failures),
+    )

@@ -43,6 +43,7 @@ from moldau.core.offline.backup.series import reject_series
 from moldau.core.offline.topic_layout import TopicLayout, held_partitions, topic_layout
 from moldau.core.offline.verify_repair import segments_of
 from moldau.core.protocol.batch import CONTROL, HEADER_SIZE, TRANSACTIONAL, Headers, Record, RecordBatch
+from moldau.core.protocol.mirrors import FORCED_EPOCH, MIRROR
 from moldau.security.tenants.tenant import NAME_SEPARATOR
 
 ProblemCallback = Callable[[str], None]
@@ -126,7 +127,12 @@ def stored_layout(topic: str, directories: Sequence[str]) -> TopicLayout:
     with_records = max(_copies(OsFiles(), topic, directories)) + 1
     layout = topic_layout(topic, _roots(directories)) or TopicLayout(0, {})
     # Leave out the restore settings, which would make a new topic reuse the original's folder in remote storage.
-    configs = {name: value for name, value in layout.configs.items() if name not in (RESTORE_ID, RESTORE_EPOCH)}
+    # The settings of a mirror are left out too, because no client may set them.
+    configs = {
+        name: value
+        for name, value in layout.configs.items()
+        if name not in (RESTORE_ID, RESTORE_EPOCH, MIRROR, FORCED_EPOCH)
+    }
     return layout._replace(partitions=max(layout.partitions, with_records), configs=configs)
 
 

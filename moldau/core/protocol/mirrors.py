@@ -18,6 +18,12 @@ REPORT = "report"
 MIRROR = "moldau.mirror"  # the name of the mirror that writes the topic
 FORCED_EPOCH = "moldau.mirror.forced.epoch"  # the first leader epoch after the topic's latest forced promotion
 
+# The prefixes of topic configs that are never copied, because they depend on a cluster's own brokers and bucket.
+_LOCAL_CONFIGS = (
+    *("min.insync.replicas", "unclean.leader.", "leader.replication.", "follower.replication."),
+    *("remote.", "local.retention.", "moldau.remote."),
+)
+
 # The states of a mirror, in order. While it is stopping, it copies nothing, but its topics are still read-only.
 MIRRORING, STOPPING, PROMOTED = STATES = ("mirroring", "stopping", "promoted")
 
@@ -74,10 +80,18 @@ class MirrorConfig:
         internal=True,
         doc="Any text. When it changes, all nodes ask the source again, and then repeat this text in their reports.",
     )
+    complete_digest: str = option(
+        "complete.digest", "", internal=True, doc="A hash of the end offsets at which a promotion saw a complete copy."
+    )
     created_ms: int = option("status.created.ms", 0, internal=True, doc="When the mirror was created.")
     cluster_id: str = option("status.cluster.id", "", internal=True, doc="The source's id at the first contact.")
     stop_epoch: int = option("status.stop.epoch", 0, internal=True, doc="The first epoch that is not the source's.")
     metadata_report: str = option("status.metadata", "{}", internal=True, doc="The controller's SyncReport, as JSON.")
+
+
+def is_copied(config: MirrorConfig, key: str) -> bool:
+    """Return whether a mirror takes the topic config `key` from its source."""
+    return key != MIRROR and not key.startswith(_LOCAL_CONFIGS) and key not in config.local_configs
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,6 +123,7 @@ class PartitionReport:
     lag_ms: int = -1  # the copy has everything that the source had this long ago
     last_timestamp_ms: int = -1  # the largest timestamp in the newest segment
     open_transactions: int = 0
+    aborted_transactions: int = 0  # the open transactions that the promotion has aborted
     check: str | None = None  # the mirror's setting when `source_offset` was last requested
 
     @property
@@ -125,3 +140,4 @@ class BrokerReport:
     topics: dict[str, int]  # the partition count of every mirrored topic
     partitions: list[PartitionReport]  # only those that this broker leads
     jobs: list[SyncReport]  # the controller's job, and this broker's jobs
+    complete_digest: str = ""  # the mirror's setting

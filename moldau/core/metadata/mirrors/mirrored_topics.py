@@ -8,14 +8,8 @@ from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.options import parse, table
 from moldau.core.metadata.features import MIRROR_VERSION
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType, TopicImage
-from moldau.core.protocol.mirrors import FORCED_EPOCH, MIRROR, MIRROR_RESOURCE, PROMOTED, MirrorConfig
+from moldau.core.protocol.mirrors import FORCED_EPOCH, MIRROR, MIRROR_RESOURCE, PROMOTED, MirrorConfig, is_copied
 from moldau.security.tenants.tenant import NAME_SEPARATOR
-
-# The prefixes of topic configs that are never copied, because they depend on a cluster's own brokers and bucket.
-_LOCAL_CONFIGS = (
-    *("min.insync.replicas", "unclean.leader.", "leader.replication.", "follower.replication."),
-    *("remote.", "local.retention.", "moldau.remote."),
-)
 
 
 def mirror_config(settings: Mapping[str, str]) -> MirrorConfig:
@@ -45,11 +39,6 @@ def topics_of(image: MetadataImage, mirror: str) -> list[TopicImage]:
 def name_prefix(config: MirrorConfig) -> str:
     """Return the text that a mirror puts before the names of the source's topics and groups."""
     return config.tenant and config.tenant + NAME_SEPARATOR
-
-
-def is_copied(config: MirrorConfig, key: str) -> bool:
-    """Return whether a mirror takes the topic config `key` from its source."""
-    return key != MIRROR and not key.startswith(_LOCAL_CONFIGS) and key not in config.local_configs
 
 
 def managed_configs(settings: Mapping[str, str]) -> dict[str, str]:

@@ -15,13 +15,13 @@ from moldau.core.metadata.configs import remote_topics
 from moldau.core.metadata.configs.config_records import change_records, topic_config_problem, topic_options
 from moldau.core.metadata.decision import MetadataRecord
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType, TopicImage
-from moldau.core.metadata.mirrors.mirrored_topics import is_copied, mirror_of, name_prefix
+from moldau.core.metadata.mirrors.mirrored_topics import mirror_of, name_prefix
 from moldau.core.metadata.partitions.new_history import epoch_records, first_epoch, highest_epoch
 from moldau.core.metadata.topics.partition_creation import NewPartitions, decide_partition_creation
 from moldau.core.metadata.topics.replica_placer import usable_brokers
 from moldau.core.metadata.topics.tenant_policy import TenantTopicPolicy
 from moldau.core.metadata.topics.topic_creation import NewTopic, TopicDefaults, decide_creation
-from moldau.core.protocol.mirrors import MIRROR, MirrorConfig, MirrorProblem
+from moldau.core.protocol.mirrors import MIRROR, MirrorConfig, MirrorProblem, is_copied
 
 # These topic configs decide which records are kept and accepted. They are copied even if the source's topic only
 # inherits them from its brokers, because a shorter default here would delete records.

@@ -208,6 +208,7 @@ class MirroredPartition:
             lag_ms=0 if is_current else lag_ms,
             last_timestamp_ms=timestamp_ms,
             open_transactions=sum(state.first_offset >= 0 for state in self.log.producers.transactions.values()),
+            aborted_transactions=partition.high_watermark - copied_offset,  # only markers follow the copied records
             check=self.check,
         )
 

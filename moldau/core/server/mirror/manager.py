@@ -8,7 +8,7 @@ from moldau.core.base.documents import load_struct
 from moldau.core.metadata.controller.quorum_controller import QuorumController
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.metadata.mirrors.mirrored_topics import active_mirrors, mirror_config, topics_of
-from moldau.core.protocol.mirrors import MIRROR_RESOURCE, BrokerReport, MirrorConfig, SyncReport
+from moldau.core.protocol.mirrors import MIRROR_RESOURCE, BrokerReport, MirrorConfig, MirrorProblem, SyncReport
 from moldau.core.replication.replica_manager import ReplicaManager
 from moldau.core.server.mirror.metadata_sync import MetadataSync
 from moldau.core.server.mirror.record_copier import RecordCopier
@@ -76,7 +76,11 @@ class MirrorManager:
             return BrokerReport(state=config.state, topics=topics, partitions=[], jobs=[])
         partitions = [mirrored.report(config.stop_epoch) for mirrored in mirror.records.partitions]
         jobs = [load_struct(config.metadata_report, SyncReport), mirror.records.job.report]
-        return BrokerReport(state=config.state, topics=topics, partitions=partitions, jobs=jobs)
+        if mirror.records.job.is_overdue(self._env.clock.monotonic_ms()):
+            jobs.append(SyncReport(None, [MirrorProblem("cannot reach the source: it does not respond")]))
+        return BrokerReport(
+            state=config.state, topics=topics, partitions=partitions, jobs=jobs, complete_digest=config.complete_digest
+        )
 
     def close(self) -> None:
         """Stop all mirrors, because the node shuts down."""

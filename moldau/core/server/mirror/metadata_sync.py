@@ -31,7 +31,8 @@ if TYPE_CHECKING:
 
 TOPICS_PER_REQUEST = 20  # so that one response keeps the event loop busy for only a few milliseconds
 SCHEMAS_TOPIC = "_schemas"
-_OF_ONE_CLUSTER = re.compile(r"__remote_log_metadata|(.*\.)?_moldau-applied")  # topics that describe their own cluster
+# These topics describe their own cluster.
+_OF_ONE_CLUSTER = re.compile(r"__remote_log_metadata|(.*\.)?_moldau-applied(-.*)?")
 
 
 class MetadataSync:

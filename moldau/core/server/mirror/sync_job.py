@@ -20,6 +20,7 @@ log = logging.getLogger("moldau.mirror")
 T = TypeVar("T")
 Steps = Generator[Any, Any, T]  # a yielded value that is not a `Pending` is received back at once
 
+OVERDUE_MS = 3000  # a silent source shows in the status after this time, long before a request times out
 RETRY_MS = 500  # the shortest time between the starts of two runs
 
 
@@ -44,6 +45,10 @@ class SyncJob:
             self._config, self._started_ms, self._due_ms = config, now_ms, now_ms + config.interval_ms
             self._running = self._job()
             self._resume(self._running, config.check, None)
+
+    def is_overdue(self, now_ms: int) -> bool:
+        """Return whether the current run has lasted longer than OVERDUE_MS."""
+        return self._running is not None and now_ms - self._started_ms > OVERDUE_MS
 
     def run_soon(self) -> None:
         """Start the next run without waiting for the whole interval."""
