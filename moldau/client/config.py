@@ -282,7 +282,7 @@ class Connection:
 
             settings.setdefault("error_cb", TlsErrorLog())
         if "OAUTHBEARER" in (settings.get("sasl.mechanism"), settings.get("sasl.mechanisms")):
-            from moldau.client.net.access_token import access_token, is_token_file
+            from moldau.core.net.access_token import access_token, is_token_file
 
             if settings.get("sasl.password") or is_token_file(self.settings):
                 settings["oauth_cb"] = lambda _: tuple(access_token(self.settings))

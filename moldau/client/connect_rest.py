@@ -14,15 +14,9 @@ import msgspec
 
 from moldau.client.groups.lag import SINK_GROUP_PREFIX
 from moldau.client.net.credentials import credentials, is_withheld
-from moldau.client.net.http_client import (
-    HttpClient,
-    HttpFailure,
-    authorization_header,
-    cluster_cas,
-    parse_base_url,
-    trusting,
-)
+from moldau.client.net.http_client import authorization_header, cluster_cas, parse_base_url, trusting
 from moldau.core.base.errors import ConfigError, MoldauError
+from moldau.core.net.http_client import HttpClient, HttpFailure
 
 RESPONSE_MAX = 64 << 20
 FAILED = "FAILED"

@@ -10,6 +10,7 @@ from collections.abc import Container, Iterable
 from enum import IntEnum
 
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError, some_of
+from moldau.security.errors import LoginFailed as LoginFailed
 
 UNKNOWN_TOPIC = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID})
 COORDINATOR_NOT_READY = frozenset(
@@ -96,10 +97,6 @@ class ReadStalled(Unreachable):
 
 class NotFound(MoldauError):
     """The topic, partition or group does not exist."""
-
-
-class LoginFailed(MoldauError):
-    """TLS or SASL failed on the client's side. The message contains no secret."""
 
 
 class TlsFailed(LoginFailed):

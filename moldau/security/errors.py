@@ -19,3 +19,7 @@ class InvalidToken(MoldauError):
 
 class UnknownSigningKey(InvalidToken):
     """A token names a key that is not in the key set. The key may appear when the set is refreshed."""
+
+
+class LoginFailed(MoldauError):
+    """TLS or SASL failed on the client's side. The message contains no secret."""

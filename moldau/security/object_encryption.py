@@ -1,4 +1,4 @@
-"""Encrypts the objects of tiered storage with AES-256-GCM. Only the broker's child processes import this module.
+"""Encrypts the objects of tiered storage and the logins of mirrors with AES-256-GCM. Brokers import it on demand.
 
 Each segment has a random data key, which is stored encrypted with a master key. So the master key can be rotated
 without encrypting the segments again.

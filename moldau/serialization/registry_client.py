@@ -14,16 +14,9 @@ from urllib.parse import quote, urlencode
 
 import msgspec
 
-from moldau.client.net.http_client import (
-    HttpClient,
-    HttpFailure,
-    HttpResponse,
-    add_trust,
-    authorization_header,
-    parse_base_url,
-    trusting,
-)
+from moldau.client.net.http_client import add_trust, authorization_header, parse_base_url, trusting
 from moldau.core.base.errors import ConfigError, MoldauError
+from moldau.core.net.http_client import HttpClient, HttpFailure, HttpResponse
 
 logger = logging.getLogger("moldau.registry")
 

@@ -11,11 +11,11 @@ import pytest
 
 from moldau.client.config import Connection, split_address
 from moldau.client.connect_rest import ConnectClient, ConnectRejected
-from moldau.client.net.http_client import HttpClient
 from moldau.client.permissions import ALL_PERMISSIONS
 from moldau.client.pipeline.model import PipelineError, RecordPosition
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.prometheus import Gauges, Sample, gauge
+from moldau.core.net.http_client import HttpClient
 from moldau.worker.access import guarded, metrics_route
 from moldau.worker.failures import readable_errors
 from moldau.worker.listener import ListenerSecurity, open_listener

@@ -24,9 +24,9 @@ from moldau.cli.common.rest_options import (
     rest_options,
     rest_target,
 )
-from moldau.client.net.access_token import access_token, supports_token_settings
 from moldau.client.net.http_client import cluster_cas
 from moldau.core.base.text import decode_text
+from moldau.core.net.access_token import access_token, supports_token_settings
 from moldau.serialization.registry_client import (
     RegisteredSchema,
     RegistryClient,

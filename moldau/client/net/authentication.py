@@ -5,18 +5,17 @@ from __future__ import annotations
 import os
 import secrets
 import ssl
-import tempfile
 from collections.abc import Mapping
 from functools import lru_cache
 
 from moldau.client.errors import LoginFailed
-from moldau.client.net.access_token import access_token, supports_token_settings
-from moldau.client.net.tls_files import SYSTEM_CAS, tls_files, with_current_pem
+from moldau.client.net.tls_files import tls_files, with_current_pem
+from moldau.core.net.access_token import access_token, supports_token_settings
 from moldau.security.errors import AuthenticationFailed
 from moldau.security.sasl import sasl_client
 from moldau.security.sasl.sasl_client import MECHANISMS, OAUTHBEARER, SaslClientMessages
+from moldau.security.tls.client_settings import load_context
 from moldau.security.tls.reloading import ReloadingContext
-from moldau.security.tls.trust import client_context
 
 NONCE_BYTES = 24
 _CONTEXTS_MAX = 64
@@ -41,36 +40,12 @@ def tls_context(settings: Mapping[str, str]) -> ssl.SSLContext:
     paths = tls_files(settings)
     # If certificates come from files, use a shared TLS context. That context keeps its old certificates while a file is
     # half written. Otherwise create a new context, so that changes to the system's CAs take effect.
-    return _shared_context(tls, tuple(paths)) if paths else _load_context(settings)
+    return _shared_context(tls, tuple(paths)) if paths else load_context(settings)
 
 
 @lru_cache(_CONTEXTS_MAX)
 def _shared_context(settings: frozenset[tuple[str, str]], paths: tuple[str, ...]) -> ssl.SSLContext:
-    return ReloadingContext(paths, lambda: _load_context(with_current_pem(dict(settings))))
-
-
-def _load_context(settings: Mapping[str, str]) -> ssl.SSLContext:
-    """Build a client TLS context from librdkafka's `ssl.*` settings."""
-    if settings.get("ssl.keystore.location"):
-        raise LoginFailed("this command reads keys from PEM files only: ssl.certificate.location and ssl.key.location")
-    where = settings.get("ssl.ca.location", "")
-    file, folder = (None, where) if os.path.isdir(where) else (where, None)
-    named = bool(where) and where != SYSTEM_CAS
-    context = client_context(file if named else None, folder if named else None, settings.get("ssl.ca.pem") or None)
-    if settings.get("ssl.endpoint.identification.algorithm", "https").lower() == "none":
-        context.check_hostname = False
-    if settings.get("enable.ssl.certificate.verification", "true").lower() == "false":
-        context.check_hostname = False
-        context.verify_mode = ssl.CERT_NONE
-    password = settings.get("ssl.key.password")
-    if settings.get("ssl.certificate.location"):
-        context.load_cert_chain(settings["ssl.certificate.location"], settings.get("ssl.key.location"), password)
-    elif settings.get("ssl.certificate.pem"):
-        with tempfile.NamedTemporaryFile("w", suffix=".pem") as both:  # the ssl module loads keys only from files
-            both.write(f"{settings.get('ssl.key.pem', '')}\n{settings['ssl.certificate.pem']}\n")
-            both.flush()
-            context.load_cert_chain(both.name, password=password)
-    return context
+    return ReloadingContext(paths, lambda: load_context(with_current_pem(dict(settings))))
 
 
 def for_librdkafka(settings: Mapping[str, str]) -> dict[str, str]:

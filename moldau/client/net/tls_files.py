@@ -9,6 +9,7 @@ import os
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
+from moldau.security.tls.client_settings import SYSTEM_CAS
 from moldau.security.tls.reloading import Reloading
 
 CA_SETTINGS = ("ssl.ca.location", "ssl.ca.pem")
@@ -20,7 +21,6 @@ _PATH_SETTINGS = (
     "ssl.crl.location",
 )
 _PEM_SETTINGS = ("ssl.ca.pem", "ssl.certificate.pem", "ssl.key.pem")
-SYSTEM_CAS = "probe"  # the value of ssl.ca.location that makes librdkafka use the system's CAs
 
 
 class _Origin(NamedTuple):

@@ -15,7 +15,6 @@ from urllib.parse import quote
 import msgspec
 
 from moldau.client.connect_rest import FAILED, ConnectClient, ConnectorStatus, ConnectRejected, WorkerClient
-from moldau.client.net.http_client import HttpFailure
 from moldau.client.pipeline.last_report import LastReportFile
 from moldau.client.pipeline.model import PipelineError
 from moldau.client.pipeline.reports import (
@@ -28,6 +27,7 @@ from moldau.client.pipeline.reports import (
 )
 from moldau.core.base.decoding import prepared
 from moldau.core.base.errors import MoldauError
+from moldau.core.net.http_client import HttpFailure
 
 R = TypeVar("R", ProgramReport, ProjectionReport, SubscriptionReport)
 

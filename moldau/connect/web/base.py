@@ -29,7 +29,6 @@ from typing import Any, ClassVar, NamedTuple
 
 import msgspec
 
-from moldau.client.net.http_client import HttpResponse
 from moldau.connect.batching import BatchingSink, Reject, TargetUnavailable, TopicUnavailable
 from moldau.connect.converters.base import ConversionFailed
 from moldau.connect.converters.json_payloads import to_json
@@ -40,6 +39,7 @@ from moldau.connect.settings import Setting
 from moldau.connect.web.endpoint import Endpoint, NoResponse, retry_after_s
 from moldau.connect.web.settings import ConnectionSettings
 from moldau.core.base.log_limiter import LogLimiter
+from moldau.core.net.http_client import HttpResponse
 
 _TICK_S = 3.0  # The time limit of one `tick`, so that a slow server cannot keep the task from pausing.
 _SLICE_S = 0.1  # how often to check for an interrupt while waiting

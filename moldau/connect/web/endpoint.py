@@ -12,11 +12,12 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from email.utils import mktime_tz, parsedate_tz
 
-from moldau.client.net.http_client import BaseUrl, HttpClient, HttpFailure, HttpResponse, parse_base_url
+from moldau.client.net.http_client import BaseUrl, parse_base_url
 from moldau.connect.batching import TargetUnavailable
 from moldau.connect.runtime.tasks import ConnectorTaskFailed
 from moldau.connect.settings import BadSettings
 from moldau.core.base.errors import ConfigError
+from moldau.core.net.http_client import HttpClient, HttpFailure, HttpResponse
 from moldau.security.redaction import Redactor
 
 _RESPONSE_BYTES = 256 << 20  # The limit is high, because a bulk response has an entry for each document.

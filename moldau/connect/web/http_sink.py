@@ -10,13 +10,14 @@ from collections.abc import Sequence
 from http import HTTPStatus
 from urllib.parse import quote
 
-from moldau.client.net.http_client import BaseUrl, HttpResponse, basic_authorization
+from moldau.client.net.http_client import BaseUrl
 from moldau.connect.records import SinkRecord
 from moldau.connect.runtime.tasks import ConnectorTaskFailed
 from moldau.connect.settings import BadSettings, Secret, Setting
 from moldau.connect.web.base import Invalid, Item, Limits, WebSink, is_web_page, json_line
 from moldau.connect.web.endpoint import Endpoint, parse_url
 from moldau.connect.web.settings import header_value, secret_text
+from moldau.core.net.http_client import HttpResponse, basic_authorization
 
 _URL = re.compile(r"(https?://[^/?#]+)([^#]*)", re.IGNORECASE)
 _VARIABLE = re.compile(r"\$\{([^}]*)\}")

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from moldau.client.net.http_client import HttpResponse
 from moldau.connect.records import Offsets, SinkRecord, TopicPartition
 from moldau.connect.runtime.tasks import ConnectorTaskFailed
 from moldau.connect.settings import BadSettings, Setting
@@ -16,6 +15,7 @@ from moldau.connect.web.base import Item, is_web_page
 from moldau.connect.web.http_sink import UrlSink
 from moldau.connect.web.otlp_logs import Group, JsonLogs, LogEncoding, ProtobufLogs
 from moldau.core.base.extras import install_command
+from moldau.core.net.http_client import HttpResponse
 
 _REJECTED = "rejected_log_records"
 

@@ -96,7 +96,7 @@ class Files(Protocol):
 
     def read_file(self, path: str) -> bytes: ...
 
-    def write_file(self, path: str, content: bytes) -> None:
+    def write_file(self, path: str, content: bytes, mode: int = 0o666) -> None:
         """Replace `path` atomically and durably: temporary file, sync, rename, sync of the directory."""
 
     def rename(self, source: str, target: str) -> None: ...
@@ -252,9 +252,9 @@ class OsFiles:
         with open(path, "rb") as file:
             return file.read()
 
-    def write_file(self, path: str, content: bytes) -> None:
+    def write_file(self, path: str, content: bytes, mode: int = 0o666) -> None:
         temporary = path + ".tmp"
-        with open(temporary, "wb") as file:
+        with open(temporary, "wb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
             file.write(content)
             file.flush()
             sync_file(file.fileno())

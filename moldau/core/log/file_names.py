@@ -37,6 +37,7 @@ REMOTE_START_FILE = "moldau-remote-start"
 REMOTE_RESTORED_FILE = "moldau-remote-restored"
 REMOTE_CACHE_DIRECTORY = "remote-log-index-cache"  # Kafka's name, so that Kafka can still open the log directory
 META_FILE = "meta.properties"
+MIRROR_KEY_FILE = "mirror.key"
 RECOVERY_POINTS_FILE = "recovery-point-offset-checkpoint"
 START_OFFSETS_FILE = "log-start-offset-checkpoint"
 HIGH_WATERMARKS_FILE = "replication-offset-checkpoint"

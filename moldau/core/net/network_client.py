@@ -13,24 +13,29 @@ import socket
 import ssl
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from typing import Any, NamedTuple
 
-from moldau.core.base.errors import ConfigError, ErrorCode
+from moldau.core.base.errors import ConfigError
+from moldau.core.net.blocking_calls import BlockingCalls
+from moldau.core.net.foreign_cluster import ForeignCluster, version_problem
 from moldau.core.net.node_client import NodeAddress, ReconnectBackoff, RequestFailure, RequestOutcome
 from moldau.core.net.node_connection import NodeConnection
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest
 from moldau.core.protocol.messages.sasl_authenticate import SaslAuthenticateRequest
 from moldau.core.protocol.messages.sasl_handshake import SaslHandshakeRequest
-from moldau.security.errors import AuthenticationFailed
+from moldau.security.errors import AuthenticationFailed, LoginFailed
 from moldau.security.sasl import sasl_client
 
 log = logging.getLogger("moldau.links")
 
 CONNECT_TIMEOUT_S = 10
+TOKEN_TIMEOUT_S = 5  # a token that arrives later is cached for the next attempt
 NONCE_BYTES = 24
 # An unused connection is closed after this time. The closing may be delayed by up to the same time again.
 IDLE_MS = 600_000
 RENEW_AT = 0.85  # A connection is replaced once this fraction of its SASL session's lifetime has passed.
+DRAIN_POLL_S = 0.01
 SCRAM_HINT = (
     ". If the other node was down when the user was created or changed, it does not know the new login yet. Restart "
     "this node with its earlier login until the other node has caught up"
@@ -40,13 +45,17 @@ SCRAM_HINT = (
 class NodeLogin(NamedTuple):
     """TLS and SASL settings for a listener. An empty `mechanism` means no SASL.
 
-    `tls` creates a context per connection, so that renewed certificates take effect.
+    `tls` creates a context per connection, so that renewed certificates take effect. `token` returns the access
+    token for OAUTHBEARER. Both may block. `foreign` is set if the listener belongs to another cluster.
     """
 
     tls: Callable[[], ssl.SSLContext] | None = None
     mechanism: str = ""
     user: str = ""
     password: str = ""
+    extensions: tuple[str, ...] = ()
+    token: Callable[[], str] | None = None
+    foreign: ForeignCluster | None = None
 
     def __repr__(self) -> str:
         return f"Login(tls={self.tls is not None}, mechanism={self.mechanism!r}, user={self.user!r})"
@@ -67,9 +76,10 @@ class _ConnectFailed(Exception):
 class _AddressState:
     """The state that all connections to one address share, such as their last failure."""
 
-    __slots__ = ("backoff", "failure")
+    __slots__ = ("backoff", "blocking", "failure")
 
-    def __init__(self) -> None:
+    def __init__(self, blocking: BlockingCalls) -> None:
+        self.blocking = blocking
         self.backoff = ReconnectBackoff()
         self.failure: RequestFailure | None = None  # why the last attempt failed; a repeated reason is not logged
 
@@ -98,15 +108,12 @@ class _ManagedConnection:
     def send(self, request: Any, then: Callable[[RequestOutcome], None], timeout_ms: int) -> None:
         """Send a request, or queue it and connect if no connection is open.
 
-        An idle connection is replaced first if its SASL session is about to expire.
+        The connection is replaced first if its SASL session is about to expire.
         """
         self.used = True
         deadline = self._loop.time() + timeout_ms / 1000
         channel = self._channel
-        if channel is not None and self._renew_at and self._loop.time() >= self._renew_at and channel.idle:
-            channel.close()
-            channel = None
-        if channel is not None:
+        if channel is not None and not (self._renew_at and self._loop.time() >= self._renew_at):
             channel.send(request, then, deadline)
             return
         self._unsent.append(_UnsentRequest(request, then, deadline))
@@ -168,6 +175,11 @@ class _ManagedConnection:
 
     async def _open(self) -> None:
         """Connect after the backoff and send the queued requests. Fail them all if connecting fails."""
+        # If a SASL session is about to expire, its requests complete first, so that all requests stay in order.
+        while self._channel is not None and not self._channel.idle:
+            await asyncio.sleep(DRAIN_POLL_S)
+        if self._channel is not None:
+            self._channel.close()
         wait_ms = self._reach.backoff.ready_at_ms - _ms(self._loop.time())
         if wait_ms > 0:
             await asyncio.sleep(wait_ms / 1000)
@@ -178,10 +190,18 @@ class _ManagedConnection:
             why = error.why if isinstance(error, _ConnectFailed) else RequestFailure.LOST
             self._opening = None
             self._reach.backoff.failed(_ms(self._loop.time()))
-            if why is not self._reach.failure:
+            text = "no response in time" if isinstance(error, TimeoutError) else str(error)
+            if self._login.foreign is not None:  # the mirror reports the failure
+                self._login.foreign.failures[self._to] = text
+            elif why is not self._reach.failure:
                 self._reach.failure = why
                 level = logging.WARNING if why is RequestFailure.LOGIN else logging.INFO
-                log.log(level, "no connection to %s:%d (%s): %s", *self._to, error or "no response in time")
+                log.log(
+                    level,
+                    "no connection to %s:%d (%s): %s",
+                    *self._to,
+                    text or "the connection was closed during the login",
+                )
             self._fail_unsent(why)
             return
         if self._reach.failure is not None:
@@ -192,22 +212,38 @@ class _ManagedConnection:
         self._channel = channel
         for request in self._take_unsent():
             channel.send(*request)
+        self._lost()  # the connection may have closed right after its setup
 
     async def _connected(self) -> NodeConnection:
         """Connect, authenticate and fetch the other node's API versions.
 
         Raise _ConnectFailed or OSError if a step fails.
         """
+        password, foreign = await self._password(), self._login.foreign
         channel = await self._connect()
+        if foreign is not None:
+            foreign.connections.add(channel)
+            channel.size_problem = foreign.size_problem
         try:
             if self._login.mechanism:
-                await self._log_in(channel)
+                await self._log_in(channel, password)
             response = await self._exchange(channel, ApiVersionsRequest(), 0)
             channel.versions = {api.api_key: (api.min_version, api.max_version) for api in response.api_keys}
+            if foreign is not None and (problem := version_problem(channel.versions)):
+                raise _ConnectFailed(RequestFailure.LOST, problem)
         except BaseException:
             channel.close()
             raise
         return channel
+
+    async def _password(self) -> str:
+        """Return the password, or a current access token. Raise _ConnectFailed if no token is available."""
+        if self._login.token is None:
+            return self._login.password
+        try:
+            return await asyncio.wait_for(self._reach.blocking.run(self._login.token), TOKEN_TIMEOUT_S)
+        except (LoginFailed, TimeoutError) as error:
+            raise _ConnectFailed(RequestFailure.LOGIN, str(error) or "the token endpoint does not respond") from None
 
     async def _connect(self) -> NodeConnection:
         """Connect to the first address of the host that works.
@@ -215,7 +251,7 @@ class _ManagedConnection:
         Raise _ConnectFailed if none works. Its reason is REFUSED only if every address refused the connection.
         """
         try:
-            context = self._login.tls() if self._login.tls is not None else None
+            context = await self._reach.blocking.run(self._login.tls) if self._login.tls is not None else None
         except ConfigError as error:  # for example, the certificate files are being replaced
             raise _ConnectFailed(RequestFailure.LOGIN, str(error)) from None
         server_name = None if context is None else self._to.host
@@ -244,31 +280,28 @@ class _ManagedConnection:
             return list(dict.fromkeys(str(entry[4][0]) for entry in entries))
         return [self._to.host]
 
-    async def _log_in(self, channel: NodeConnection) -> None:
+    async def _log_in(self, channel: NodeConnection, password: str) -> None:
         """Authenticate with SASL, and note when the session must be renewed. Raise _ConnectFailed on failure."""
         login = self._login
-        messages = sasl_client.client_messages(
-            login.mechanism, login.user, login.password, secrets.token_urlsafe(NONCE_BYTES)
-        )
-        token = next(messages)
         handshake = await self._exchange(channel, SaslHandshakeRequest(login.mechanism), 1)
         if handshake.error_code:
             offered = ", ".join(handshake.mechanisms) or "no mechanism"
             raise _ConnectFailed(RequestFailure.LOGIN, f"the listener accepts {offered}, not {login.mechanism}")
-        while True:
-            response = await self._exchange(channel, SaslAuthenticateRequest(token), 1)
+        nonce = secrets.token_urlsafe(NONCE_BYTES)
+        messages = sasl_client.client_messages(login.mechanism, login.user, password, nonce, login.extensions)
+        message: bytes | None = next(messages)
+        while message is not None:
+            sent_at = self._loop.time()
+            response = await self._exchange(channel, SaslAuthenticateRequest(message), 1)
             if response.error_code:
-                text = response.error_message or ErrorCode(response.error_code).name
+                text = response.error_message or f"SASL error {response.error_code}"
+                if login.foreign is not None:
+                    raise _ConnectFailed(RequestFailure.LOGIN, text)
                 hint = SCRAM_HINT if login.mechanism.startswith("SCRAM") else ""
                 raise _ConnectFailed(RequestFailure.LOGIN, f"the login of {login.user} failed: {text}{hint}")
-            try:
-                token = messages.send(response.auth_bytes)
-            except StopIteration:
-                lifetime_s = response.session_lifetime_ms / 1000
-                self._renew_at = self._loop.time() + RENEW_AT * lifetime_s if lifetime_s else 0
-                return
-            except AuthenticationFailed as error:
-                raise _ConnectFailed(RequestFailure.LOGIN, str(error)) from None
+            lifetime_s = response.session_lifetime_ms / 1000
+            self._renew_at = sent_at + RENEW_AT * lifetime_s if lifetime_s else 0
+            message = await self._reach.blocking.run(partial(_next_message, messages, response.auth_bytes))
 
     async def _exchange(self, channel: NodeConnection, request: Any, version: int) -> Any:
         """Send one request of the connection setup and return its response. Raise _ConnectFailed if none arrives."""
@@ -281,12 +314,14 @@ class _ManagedConnection:
         channel.send_version(request, version, heard, self._loop.time() + CONNECT_TIMEOUT_S)
         outcome = await answer
         if isinstance(outcome, RequestFailure):
-            raise _ConnectFailed(outcome, "the other node closed the connection during the login")
+            raise _ConnectFailed(outcome, channel.problem)
         return outcome
 
     def _lost(self) -> None:
         """Forget the connection once it is closed, so that the next request reconnects."""
         if self._channel is not None and self._channel.closed:
+            if self._login.foreign is not None:
+                self._login.foreign.failures[self._to] = self._channel.problem
             self._channel = None
 
 
@@ -299,6 +334,7 @@ class NetworkClient:
         self._login_of = login_of
         self._links: dict[tuple[NodeAddress, str], _ManagedConnection] = {}
         self._reaches: dict[NodeAddress, _AddressState] = {}
+        self._blocking = BlockingCalls()
         self._looked_ms: int | None = None
         self._closed = False
 
@@ -323,7 +359,7 @@ class NetworkClient:
             return
         link = self._links.get((to, purpose))
         if link is None:
-            reach = self._reaches.setdefault(to, _AddressState())
+            reach = self._reaches.setdefault(to, _AddressState(self._blocking))
             link = _ManagedConnection(self._loop, to, self._login_of(to.listener), self._client_id, reach)
             self._links[to, purpose] = link
         link.send(request, then, timeout_ms)
@@ -334,6 +370,16 @@ class NetworkClient:
         for link in self._links.values():
             link.close()
         self._links.clear()
+
+
+def _next_message(messages: sasl_client.SaslClientMessages, challenge: bytes) -> bytes | None:
+    """Return the client's reply to a SASL challenge, or None if the login is complete. SCRAM makes this slow."""
+    try:
+        return messages.send(challenge)
+    except StopIteration:
+        return None
+    except AuthenticationFailed as error:
+        raise _ConnectFailed(RequestFailure.LOGIN, str(error)) from None
 
 
 def _ms(seconds: float) -> int:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+import ssl
 import struct
 from collections import deque
 from collections.abc import Callable, Mapping
@@ -64,6 +65,7 @@ class NodeConnection(asyncio.BufferedProtocol):
     """The asyncio protocol of one connection. It cannot be reopened."""
 
     __slots__ = (
+        "__weakref__",
         "_buffer",
         "_client_id",
         "_correlation_id",
@@ -79,11 +81,15 @@ class NodeConnection(asyncio.BufferedProtocol):
         "_watch",
         "_watch_deadline",
         "closed",
+        "problem",
+        "size_problem",
         "versions",
     )
 
     def __init__(self, loop: asyncio.AbstractEventLoop, client_id: str, on_closed: Callable[[], None]) -> None:
         self.closed = False
+        self.problem = ""  # why the connection was closed, if that is known
+        self.size_problem: Callable[[int], str] = lambda _size: ""  # can reject a large response before it is read
         self.versions: Mapping[int, tuple[int, int]] = {}  # the other node's version ranges, by API key
         self._negotiated: dict[type[Any], _NegotiatedApi] = {}  # by request type: the highest common version
         self._loop = loop
@@ -106,6 +112,11 @@ class NodeConnection(asyncio.BufferedProtocol):
     @property
     def idle(self) -> bool:
         return not self._in_flight
+
+    @property
+    def reserved_bytes(self) -> int:
+        """The size of the large response that is being received, or 0."""
+        return 0 if self._frame is None else len(self._frame)
 
     def send(self, request: Any, then: Callable[[RequestOutcome], None], deadline: float) -> None:
         """Send a request with the highest version that both sides support."""
@@ -211,7 +222,10 @@ class NodeConnection(asyncio.BufferedProtocol):
         if socket is not None and transport.get_extra_info("sslcontext") is None:
             self._descriptor = socket.fileno()
 
-    def connection_lost(self, _error: Exception | None) -> None:
+    def connection_lost(self, error: Exception | None) -> None:
+        self._frame, self._filled = None, 0
+        if isinstance(error, ssl.SSLError):  # TLS 1.3 rejects a client's certificate only after the handshake
+            self.problem = f"TLS failed: {error.reason or error}"
         self.close()
 
     def get_buffer(self, _sizehint: int) -> memoryview:
@@ -244,6 +258,10 @@ class NodeConnection(asyncio.BufferedProtocol):
                 start = body + size
                 self._receive(bytes(self._view[body:start]))
             elif _SIZE.size + size > SHARED_BYTES:
+                if problem := self.size_problem(size):
+                    self.problem = problem
+                    self.close()
+                    return
                 self._frame = bytearray(size)
                 self._frame[: end - body] = self._view[body:end]
                 self._filled = end - body
@@ -264,6 +282,7 @@ class NodeConnection(asyncio.BufferedProtocol):
             response, _ = spoken.decode(frame, start, len(frame))
         except CorruptData as error:
             log.warning("closing a connection: the response to %s cannot be read: %s", spoken.api.name, error)
+            self.problem = f"its response to {spoken.api.name} cannot be read"
             self._loop.call_soon(then, RequestFailure.LOST)
             self.close()
             return

@@ -9,10 +9,11 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from moldau.core.base.options import SHORT_MAX, int32_option, option
+from moldau.core.base.options import MIB, SHORT_MAX, int32_option, option
 
 MIRROR_RESOURCE = 124
 REPORT = "report"
+LOGIN = "login"
 
 # These two topic configs are set only by the controller.
 MIRROR = "moldau.mirror"  # the name of the mirror that writes the topic
@@ -40,6 +41,12 @@ class MirrorConfig:
     """The settings of one mirror. Commands and the controller manage those that are marked as internal."""
 
     servers: tuple[str, ...] = option("bootstrap.servers", (), doc="The source's brokers, as HOST:PORT.")
+    login: str = option(
+        LOGIN, "", secret=True, doc="The TLS and SASL settings from `--from-config`. They are stored encrypted."
+    )
+    response_bytes_max: int = int32_option(
+        "max.response.bytes", 32 * MIB, at_least=MIB, at_most=256 * MIB, doc="The largest response from the source."
+    )
     topics: str = option(
         "topics", ".*", doc="A regular expression for the names of the topics to copy. `_schemas` is always included."
     )

@@ -19,9 +19,9 @@ from faust.cli.base import prepare_app
 from faust.exceptions import AlreadyConfiguredWarning
 
 from moldau.client.config import Connection, split_address
-from moldau.client.net.access_token import access_token
 from moldau.client.net.authentication import tls_context
 from moldau.core.base.errors import ConfigError
+from moldau.core.net.access_token import access_token
 from moldau.streams.errors import TaskFailed
 from moldau.streams.faust_apps.status import FaustStatus
 from moldau.worker.listener import ListenerSecurity, open_listener

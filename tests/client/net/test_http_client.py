@@ -9,7 +9,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from moldau.client.net.http_client import HttpClient, HttpFailure
+from moldau.core.net.http_client import HttpClient, HttpFailure
 from tests.support.brokers.ports import refusing_port
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"

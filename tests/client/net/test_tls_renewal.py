@@ -16,9 +16,9 @@ from moldau.client.config import Connection, follow_settings_file
 from moldau.client.connect_rest import ConnectClient
 from moldau.client.errors import LoginFailed, NotListening, TlsFailed
 from moldau.client.net import tls_files
-from moldau.client.net.http_client import basic_authorization
 from moldau.client.net.tls_renewal import RenewedClient, TlsErrorLog, TlsWatch
 from moldau.client.pipeline.parts import PartClient, PartUnreachable
+from moldau.core.net.http_client import basic_authorization
 from moldau.eventstore.logs.outages import is_outage
 from moldau.serialization.settings import SerializerSettings
 from moldau.streams.runtime.process_pool import ChildSpec, ParentLink

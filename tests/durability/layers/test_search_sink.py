@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from moldau.client.net.http_client import HttpFailure
+from moldau.core.net.http_client import HttpFailure
 from tests.conftest import Result
 from tests.support.apps.opensearch import OpenSearch
 from tests.support.brokers.broker_under_test import chosen

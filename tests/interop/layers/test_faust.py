@@ -11,8 +11,8 @@ import pytest
 from moldau.cli.platform.resources import topic_sizes
 from moldau.cli.services.faust_apps import check_faust
 from moldau.client.config import Connection
-from moldau.client.net.http_client import basic_authorization
 from moldau.core.base.errors import ConfigError
+from moldau.core.net.http_client import basic_authorization
 from moldau.streams import App
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag

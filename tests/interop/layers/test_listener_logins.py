@@ -24,7 +24,8 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.groups.group_admin import CLASSIC, describe_group
 from moldau.client.model import MemberDescription
-from moldau.client.net.http_client import HttpClient, HttpFailure, basic_authorization, trusting
+from moldau.client.net.http_client import trusting
+from moldau.core.net.http_client import HttpClient, HttpFailure, basic_authorization
 from moldau.security import acl_text
 from moldau.streams.runtime.queries.peers import QueryPeers, local_query_path
 from moldau.streams.runtime.queries.query_key import QueryKey

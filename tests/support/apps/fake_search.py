@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
-from moldau.client.net.http_client import HttpClient
+from moldau.core.net.http_client import HttpClient
 from tests.support.apps.web_server import Reply, Request, WebServer
 
 CONTENT_MAX = 1 << 20  # http.max_content_length, here and in the real one

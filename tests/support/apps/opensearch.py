@@ -15,7 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Self
 
-from moldau.client.net.http_client import HttpFailure
+from moldau.core.net.http_client import HttpFailure
 from tests.support import peer
 from tests.support.apps.fake_search import CONTENT_MAX, SearchApi
 from tests.support.brokers.ports import free_port

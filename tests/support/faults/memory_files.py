@@ -202,7 +202,7 @@ class MemoryFiles:
     def read_file(self, path: str) -> bytes:
         return bytes(self._named(path).content)
 
-    def write_file(self, path: str, content: bytes) -> None:
+    def write_file(self, path: str, content: bytes, mode: int = 0o666) -> None:
         temporary = path + ".tmp"
         handle = self.open_write(temporary)
         try:

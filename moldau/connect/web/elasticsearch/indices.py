@@ -15,7 +15,6 @@ from urllib.parse import quote
 
 import msgspec
 
-from moldau.client.net.http_client import HttpResponse
 from moldau.connect.batching import TargetUnavailable
 from moldau.connect.records import Schema
 from moldau.connect.runtime.tasks import ConnectorTaskFailed
@@ -23,6 +22,7 @@ from moldau.connect.web.elasticsearch.documents import Action, is_entry_list
 from moldau.connect.web.elasticsearch.responses import is_outage, request_error
 from moldau.connect.web.elasticsearch.settings import ElasticsearchSettings
 from moldau.connect.web.endpoint import Endpoint
+from moldau.core.net.http_client import HttpResponse
 
 logger = logging.getLogger("moldau.connect")
 

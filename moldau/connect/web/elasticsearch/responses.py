@@ -18,9 +18,9 @@ from typing import Any
 
 import msgspec
 
-from moldau.client.net.http_client import HttpResponse
 from moldau.connect.web.base import WebSink
 from moldau.core.base.decoding import prepared
+from moldau.core.net.http_client import HttpResponse
 
 _OUTAGE_TYPES = frozenset(
     {

@@ -5,11 +5,12 @@ from __future__ import annotations
 import base64
 import re
 
-from moldau.client.net.http_client import BaseUrl, basic_authorization
+from moldau.client.net.http_client import BaseUrl
 from moldau.connect.settings import BadSettings, Secret, Setting, checking
 from moldau.connect.transforms.java.date_format import DateFormat
 from moldau.connect.web.endpoint import parse_url
 from moldau.connect.web.settings import ConnectionSettings, header_value, secret_text
+from moldau.core.net.http_client import basic_authorization
 
 _VARIABLE = re.compile(r"\$\{(?:topic|timestamp)\}")
 _NOT_IN_NAMES = re.compile(r'[\\/*?"<>|,#:\s]|\$\{')

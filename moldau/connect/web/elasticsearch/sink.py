@@ -6,7 +6,6 @@ import logging
 import sys
 from collections.abc import Sequence
 
-from moldau.client.net.http_client import HttpResponse
 from moldau.connect.batching import TargetUnavailable
 from moldau.connect.log_records import is_log_record
 from moldau.connect.records import Offsets, SinkRecord, TopicPartition
@@ -27,6 +26,7 @@ from moldau.connect.web.elasticsearch.settings import ElasticsearchSettings
 from moldau.connect.web.elasticsearch.strict_mappings import StrictMappings
 from moldau.connect.web.endpoint import Endpoint, retry_after_s
 from moldau.connect.web.settings import secret_text
+from moldau.core.net.http_client import HttpResponse
 
 logger = logging.getLogger("moldau.connect")
 

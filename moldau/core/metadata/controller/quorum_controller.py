@@ -27,7 +27,7 @@ from moldau.core.metadata.controller.config import ControllerConfig
 from moldau.core.metadata.controller.metadata_writer import COMMIT_TIMEOUT_MS, MetadataWriter
 from moldau.core.metadata.decision import Decision, MetadataRecord, MutationQuotaCheck, combine, in_chunks, unlimited
 from moldau.core.metadata.image.metadata_image import MetadataImage
-from moldau.core.metadata.mirrors.mirror_alteration import alter_mirror
+from moldau.core.metadata.mirrors.mirror_alteration import EncryptLogin, alter_mirror
 from moldau.core.metadata.partitions import (
     eligible_leader_replicas,
     leader_changes,
@@ -76,6 +76,7 @@ class ControllerSettings(NamedTuple):
     side_by_side: bool = False
     tenant_limits: TenantLimitsConfig = TenantLimitsConfig()
     node_settings: Callable[[MetadataImage], Mapping[str, str]] = lambda _image: {}
+    encrypt_login: EncryptLogin | None = None
 
 
 class QuorumController:
@@ -285,7 +286,8 @@ class QuorumController:
         if any(alteration.resource_type == MIRROR_RESOURCE for alteration in alterations):
             if len(alterations) > 1:
                 return completed(Refusal(ErrorCode.INVALID_REQUEST, "Each mirror needs a separate request."))
-            decision = combine([alter_mirror(self.latest, alterations[0], self._clock.wall_ms())])
+            encrypt = self.settings.encrypt_login
+            decision = combine([alter_mirror(self.latest, alterations[0], self._clock.wall_ms(), encrypt)])
         elif not any(of_tenants):
             config = dead_letter_config(self.settings.node_settings(self.latest))
             dead_letters = DeadLetterPolicy(self.latest, self.settings.topics, config, voters)

@@ -8,7 +8,7 @@ replicas forget the source's producers. The admin client waits between the steps
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 from moldau.core.base.errors import ConfigError, ErrorCode, Refusal, invalid_request, some_of
 from moldau.core.base.options import parse
@@ -21,6 +21,7 @@ from moldau.core.metadata.mirrors.mirrored_topics import mirror_config, topics_o
 from moldau.core.metadata.partitions.new_history import epoch_records, first_epoch, highest_epoch
 from moldau.core.protocol.mirrors import (
     FORCED_EPOCH,
+    LOGIN,
     MIRROR,
     MIRROR_RESOURCE,
     MIRRORING,
@@ -32,12 +33,17 @@ from moldau.core.protocol.stored.metadata import ConfigRecord
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 
+# Checks the plain login in a mirror's settings, and returns it encrypted. It raises ConfigError if it cannot.
+EncryptLogin = Callable[[MetadataImage, MirrorConfig], str]
+
 
 def unknown_mirror(name: str) -> Refusal:
     return Refusal(ErrorCode.RESOURCE_NOT_FOUND, f"Mirror {name} does not exist.")
 
 
-def alter_mirror(image: MetadataImage, alteration: ConfigAlteration, wall_ms: int) -> list[MetadataRecord] | Refusal:
+def alter_mirror(
+    image: MetadataImage, alteration: ConfigAlteration, wall_ms: int, encrypt: EncryptLogin | None = None
+) -> list[MetadataRecord] | Refusal:
     """Return the records that apply a change to one mirror, or an error."""
     name = alteration.name
     before = image.config(MIRROR_RESOURCE, name)
@@ -56,6 +62,9 @@ def alter_mirror(image: MetadataImage, alteration: ConfigAlteration, wall_ms: in
         return _delete(image, name)
     try:
         config = _validated(image, before, after)
+        after.pop(LOGIN, None)
+        if config.login and config.state != PROMOTED:
+            after[LOGIN] = _login_to_store(image, alteration, config, encrypt)
     except ConfigError as error:
         return Refusal(ErrorCode.INVALID_CONFIG, str(error))
     old_state = mirror_config(before).state
@@ -72,6 +81,20 @@ def alter_mirror(image: MetadataImage, alteration: ConfigAlteration, wall_ms: in
         changes = [(MIRROR, None), *[(FORCED_EPOCH, str(config.stop_epoch))] * config.is_forced]
         records += [ConfigRecord(ResourceType.TOPIC, topic.name, *change) for topic in topics for change in changes]
     return records + change_records(MIRROR_RESOURCE, name, before, after)
+
+
+def _login_to_store(
+    image: MetadataImage, alteration: ConfigAlteration, config: MirrorConfig, encrypt: EncryptLogin | None
+) -> str:
+    """Return the encrypted login for a mirror's new settings `config`, or raise ConfigError."""
+    if any(change.name == LOGIN for change in alteration.changes):
+        if encrypt is None:
+            raise ConfigError("This controller cannot encrypt a login.")
+        return encrypt(image, config)
+    # An operator who does not know the password must not be able to send it to another server.
+    if config.servers != mirror_config(image.config(MIRROR_RESOURCE, alteration.name)).servers:
+        raise ConfigError("The stored login is only for the old address. Give the login again with --from-config.")
+    return config.login
 
 
 def _creation_problem(image: MetadataImage, name: str) -> Refusal | None:

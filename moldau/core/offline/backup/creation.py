@@ -36,6 +36,7 @@ from moldau.core.log.file_names import (
     LOCK_FILE,
     LOG_SUFFIX,
     META_FILE,
+    MIRROR_KEY_FILE,
     RECOVERY_POINTS_FILE,
     REMOTE_START_FILE,
     RESERVE_FILE,
@@ -57,7 +58,7 @@ ATTEMPTS = 10
 PAUSE_S = 0.2
 
 # These files are not backed up, because they are valid only for one process, one boot or one backup.
-_LEFT_OUT = frozenset((LOCK_FILE, CONTROL_FILE, RESERVE_FILE, WRITTEN_POINTS_FILE, MANIFEST))
+_LEFT_OUT = frozenset((MIRROR_KEY_FILE, LOCK_FILE, CONTROL_FILE, RESERVE_FILE, WRITTEN_POINTS_FILE, MANIFEST))
 
 
 class BackupFolder(msgspec.Struct, frozen=True):

@@ -1,8 +1,7 @@
 """Fetches the keys that sign OAuth tokens (JWKS) from a file or over HTTPS.
 
 The fetch blocks, and is limited in time and size. It uses no redirects, proxies or cookies, because only the configured
-address is trusted. `moldau.client.net.http_client` is not reused: the broker may not import that layer, and needs a
-deadline for the whole response.
+address is trusted. `HttpClient` is not used, because it has no deadline for the whole response.
 """
 
 from __future__ import annotations

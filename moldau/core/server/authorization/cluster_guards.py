@@ -164,6 +164,8 @@ def configs(operation: AclOperation) -> Guard:
             allowed = ask.may(operation, kind, name)
             if allowed and kind == AclResourceType.CLUSTER:
                 allowed = _open_to(ctx.tenant, operation, resource)
+            if allowed and resource.resource_type == MIRROR_RESOURCE and operation == AclOperation.ALTER_CONFIGS:
+                allowed = ask.may(AclOperation.ALTER, kind, name)  # because a mirror creates ACLs
             (kept if allowed else refused).append(resource)
         if not refused:
             return handler(ctx, request, version)

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from moldau.core.log.remote.config import KEY_FILE as REMOTE_KEY_FILE
 from moldau.core.log.remote.config import KEYS as REMOTE_KEYS
+from moldau.core.server.config.cluster_config import MIRROR_KEY
 from moldau.core.server.config.tls_config import LISTENER_PREFIX
 
 PROTOCOL_MAP = "listener.security.protocol.map"
@@ -27,7 +28,7 @@ _NAMES = frozenset(
     {
         *("authorizer.class.name", "super.users", "allow.everyone.if.no.acl.found", "connections.max.reauth.ms"),
         *(PROTOCOL_MAP, "inter.broker.listener.name", "security.inter.broker.protocol"),
-        *(REMOTE_KEYS, "moldau.remote.storage.s3.secret.access.key"),
+        *(MIRROR_KEY, REMOTE_KEYS, "moldau.remote.storage.s3.secret.access.key"),
         "moldau.metrics.principal",  # without it, the node exports no lag for the groups that it coordinates
     }
 )

@@ -26,6 +26,7 @@ from moldau.core.server.config.cluster_config import (
     parse_voters,
 )
 from moldau.core.server.config.node_config import NodeConfig
+from moldau.core.server.mirror.login_cipher import LoginCipher
 from moldau.core.server.node.environment import NodeEnvironment
 
 CHOICE_BYTES = 8  # the number of random bytes used to pick each timeout jitter
@@ -78,6 +79,7 @@ def make_controller(
         side_by_side=bool(config.shared_endpoints()),
         tenant_limits=configs.tenant_limits,
         node_settings=view.settings,
+        encrypt_login=LoginCipher(env).encrypt,
     )
     return QuorumController(quorum, settings, env.clock, env.random)
 

@@ -26,6 +26,7 @@ from moldau.core.server.config.broker_config import (
 
 VOTERS, BOOTSTRAP = "controller.quorum.voters", "controller.quorum.bootstrap.servers"
 REJOIN = "moldau.rejoin.enable"
+MIRROR_KEY, MIRROR_KEY_DIR = "moldau.mirror.secret.key", "moldau.mirror.key.dir"
 _ADDRESS = re.compile(r"(?:\[([^\[\]]+)\]|([^\[\]:/\s]+)):(\d+)")
 
 
@@ -66,6 +67,17 @@ class ClusterConfig:
         choices=(PLAINTEXT, "SSL", "SASL_PLAINTEXT", "SASL_SSL"),
         doc="The security protocol between brokers. It selects the listener of that name, unless "
         "inter.broker.listener.name is set.",
+    )
+    mirror_secret: str = option(
+        MIRROR_KEY,
+        "",
+        nullable=True,
+        secret=True,
+        doc="A long random text, equal on all nodes, with which the logins of mirrors are encrypted. The default is "
+        "delegation.token.secret.key. Without either, a cluster on one machine creates a key file.",
+    )
+    mirror_key_dir: str = option(
+        MIRROR_KEY_DIR, "", doc="The directory of the generated file mirror.key. The default is the metadata directory."
     )
     inter_broker_mechanism: str = option(
         "sasl.mechanism.inter.broker.protocol",

@@ -35,7 +35,12 @@ from moldau.core.server.config.broker_config import (
     ListenerAddress,
     metrics_endpoint,
 )
-from moldau.core.server.config.cluster_config import BOOTSTRAP, default_advertised_host, inter_broker_listener
+from moldau.core.server.config.cluster_config import (
+    BOOTSTRAP,
+    MIRROR_KEY_DIR,
+    default_advertised_host,
+    inter_broker_listener,
+)
 from moldau.core.server.config.node_config import parse_node_config
 from moldau.core.server.node.log_directories import log_dir_paths
 
@@ -136,6 +141,7 @@ def _unshared_settings(config: BrokerConfig, common: Mapping[str, str], node_id:
     """Return separate directories and ports for an additional broker, and disable its console."""
     settings = {
         "moldau.console.listener": "",
+        MIRROR_KEY_DIR: common.get(MIRROR_KEY_DIR) or common.get("metadata.log.dir") or config.log_dirs[0],
         "log.dirs": ",".join(_sibling(path, node_id) for path in config.log_dirs),
     }
     for key in ("metadata.log.dir", "moldau.audit.dir"):

@@ -28,7 +28,7 @@ from moldau.core.protocol.messages.describe_configs import (
     DescribeConfigsResult,
     DescribeConfigsSynonym,
 )
-from moldau.core.protocol.mirrors import MIRROR_RESOURCE, REPORT
+from moldau.core.protocol.mirrors import LOGIN, MIRROR_RESOURCE, REPORT
 from moldau.core.server.dispatch.api_registry import handles
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.monitoring import log_levels
@@ -108,7 +108,8 @@ def _mirror_rows(ctx: RequestContext, resource: DescribeConfigsResource) -> list
         # Escape other characters than ASCII, so that each piece also fits when it is counted in bytes.
         text = json.dumps(msgspec.to_builtins(ctx.services.mirrors.report(resource.resource_name)))
         entries = [(REPORT, text[start : start + STRING_MAX]) for start in range(0, len(text), STRING_MAX)]
-    return [ConfigEntry(key, value, ConfigSource.DEFAULT, True, ConfigType.STRING, [], "") for key, value in entries]
+    rows = [ConfigEntry(key, value, ConfigSource.DEFAULT, True, ConfigType.STRING, [], "") for key, value in entries]
+    return [row.hidden() if row.name == LOGIN else row for row in rows]
 
 
 def _usage_rows(ctx: RequestContext, tenant: str) -> list[ConfigEntry]:

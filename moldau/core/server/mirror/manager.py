@@ -90,4 +90,4 @@ class MirrorManager:
 
 def _identity(config: MirrorConfig) -> tuple[object, ...]:
     """Return the settings that a running mirror cannot change without new connections."""
-    return config.created_ms, config.servers
+    return config.created_ms, config.servers, config.login, config.response_bytes_max

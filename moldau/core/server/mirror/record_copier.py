@@ -179,8 +179,9 @@ class RecordCopier:
         if isinstance(outcome, RequestFailure):
             address = self._source.brokers.get(leader)
             where = f"{address.host}:{address.port}" if address else leader
+            cause = self._source.explain(address, outcome)
             for mirrored in (mirrored for mirrored, id in self._leaders.items() if id == leader):
-                mirrored.note_error(f"cannot fetch from the source's broker {where}: {outcome.value}")
+                mirrored.note_error(f"cannot fetch from the source's broker {where}: {cause}")
             self.job.run_soon()
         else:
             if outcome.responses and outcome.responses[0].topic:

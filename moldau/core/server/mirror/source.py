@@ -2,23 +2,33 @@
 
 from __future__ import annotations
 
+import errno
 import hashlib
-from collections.abc import Callable, Iterable
+import os
+from collections.abc import Callable, Iterable, Mapping
+from functools import cache, partial
 from typing import TYPE_CHECKING, Any
 
-from moldau.core.base.errors import ErrorCode
+from moldau.core.base.errors import ConfigError, ErrorCode
 from moldau.core.base.ids import UUID_SIZE
 from moldau.core.base.pending import Pending
+from moldau.core.net.foreign_cluster import ForeignCluster
 from moldau.core.net.network_client import NodeLogin
 from moldau.core.net.node_client import NodeAddress, RequestFailure, RequestOutcome
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from moldau.core.protocol.mirrors import MirrorConfig
 from moldau.core.server.config.cluster_config import parse_address
+from moldau.core.server.mirror.login_cipher import LoginCipher
 from moldau.core.server.mirror.sync_job import Steps, SyncFailed
+from moldau.security.mirror_login import EXTENSIONS
+from moldau.security.redaction import Redactor, secrets_in
+from moldau.security.sasl.sasl_client import OAUTHBEARER
+from moldau.security.tls.client_settings import load_context
 
 if TYPE_CHECKING:
     from moldau.core.server.node.environment import NodeEnvironment
 
+CAUSE_MAX = 500  # the source chooses the text of a failed login, so its length is limited
 _ERROR_NAMES = {code.value: code.name for code in ErrorCode}
 
 
@@ -38,7 +48,27 @@ class MirrorSource:
         self._timeout_ms = env.configs.replication.socket_timeout_ms
         self._label = f"mirror {name}"  # appears in the log in place of a listener name
         self._turn = 0  # selects the broker for requests that any broker can answer
-        self.links = env.connect(f"moldau-mirror-{name}", NodeLogin())
+        self._login_problem = ""  # while this is set, nothing is sent
+        try:
+            login = LoginCipher(env).decrypt(config) if config.login else {}
+        except ConfigError as error:
+            login, self._login_problem = {}, str(error)
+        self._redactor = Redactor(secrets_in(login))
+        self._cluster = ForeignCluster(config.response_bytes_max)
+        self.links = env.connect(f"moldau-mirror-{name}", _node_login(login, self._cluster))
+
+    def explain(self, address: NodeAddress | None, failure: RequestFailure) -> str:
+        """Return why a request to one of the source's brokers has failed, for the mirror's status."""
+        if failure is RequestFailure.UNSUPPORTED:
+            return "the source does not support this request"
+        if address is None or failure not in (RequestFailure.LOGIN, RequestFailure.LOST):
+            return failure.value
+        cause = self._redactor.without_known(self._cluster.failures.get(address, ""))[:CAUSE_MAX]
+        if failure is RequestFailure.LOGIN:
+            return f"{cause}; give a corrected login with --from-config"
+        if cause in ("", os.strerror(errno.ECONNRESET)):
+            return "connection lost; if this persists, check security.protocol and the certificates in --from-config"
+        return cause
 
     def send(self, broker: int, request: Any, then: Callable[[RequestOutcome], None], purpose: str = "") -> None:
         """Send a request to one of the source's brokers. If its address is unknown, `then` is called at once."""
@@ -55,6 +85,8 @@ class MirrorSource:
 
     def ask_any(self, request: Any) -> Steps[Any]:
         """Return the response of any broker. Raise SyncFailed if it does not respond; the next call tries another."""
+        if self._login_problem:
+            raise SyncFailed(self._login_problem)
         bootstrap = [
             NodeAddress(*parse_address("bootstrap.servers", text), self._label) for text in self.config.servers
         ]
@@ -65,7 +97,8 @@ class MirrorSource:
         response = yield outcome
         if isinstance(response, RequestFailure):
             self._turn = turn + 1
-            raise SyncFailed(f"cannot reach the source {','.join(self.config.servers)}: {response.value}")
+            cause = self.explain(address, response)
+            raise SyncFailed(f"cannot reach the source {','.join(self.config.servers)}: {cause}")
         return response
 
     def try_another_broker(self) -> None:
@@ -88,3 +121,22 @@ class MirrorSource:
             if not any(topic.topic_id):  # some managed services have no topic ids
                 topic.topic_id = hashlib.sha256(f"{cluster_id}/{topic.name}".encode()).digest()[:UUID_SIZE]
         return response
+
+
+def _node_login(login: Mapping[str, str], cluster: ForeignCluster) -> NodeLogin:
+    """Convert a mirror's login to the settings of its connections."""
+
+    def token() -> str:
+        from moldau.core.net.access_token import access_token  # imported late, because it loads the HTTP client
+
+        return access_token(login).text
+
+    return NodeLogin(
+        tls=cache(partial(load_context, login)) if login.get("security.protocol", "").endswith("SSL") else None,
+        mechanism=login.get("sasl.mechanism", ""),
+        user=login.get("sasl.username", ""),
+        password=login.get("sasl.password", ""),
+        extensions=tuple(pair.strip() for pair in login.get(EXTENSIONS, "").split(",") if pair),
+        token=token if login.get("sasl.mechanism") == OAUTHBEARER else None,
+        foreign=cluster,
+    )

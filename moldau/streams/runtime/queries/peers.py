@@ -25,8 +25,9 @@ import msgspec
 from moldau.client.config import split_address
 from moldau.client.errors import InvalidAddress
 from moldau.client.model import MemberDescription
-from moldau.client.net.http_client import HttpClient, HttpFailure, trusting
+from moldau.client.net.http_client import trusting
 from moldau.core.base.errors import ConfigError, MoldauError
+from moldau.core.net.http_client import HttpClient, HttpFailure
 from moldau.streams.runtime.queries.query_key import QueryKey
 from moldau.worker.rest import RestError, RestRequest
 

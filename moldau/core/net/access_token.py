@@ -18,16 +18,16 @@ from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import unquote, urlencode, urlsplit
 
-from moldau.client.errors import LoginFailed
-from moldau.client.net.http_client import HttpClient, HttpFailure, basic_authorization
 from moldau.core.base.documents import load_document
+from moldau.core.net.http_client import HttpClient, HttpFailure, basic_authorization
+from moldau.security.errors import LoginFailed
 from moldau.security.tls.trust import client_context
 
 ENDPOINT = "sasl.oauthbearer.token.endpoint.url"
 CLIENT_ID, CLIENT_SECRET, SCOPE = (f"sasl.oauthbearer.{key}" for key in ("client.id", "client.secret", "scope"))
 _ALIASES = {key: key.replace(".client.", ".client.credentials.client.") for key in (CLIENT_ID, CLIENT_SECRET)}
 GRANT = "sasl.oauthbearer.grant.type"
-CA = "https.ca.location"
+CA, CA_PEM = "https.ca.location", "https.ca.pem"
 
 TIMEOUT_S = 10.0
 BYTES_MAX = 1 << 20
@@ -47,7 +47,7 @@ class AccessToken(NamedTuple):
 
 
 _known: dict[tuple[str, ...], tuple[AccessToken, float]] = {}  # cached tokens, and when to refresh them
-_guard = threading.Lock()
+_guards: dict[tuple[str, ...], threading.Lock] = {}  # one lock per token, so that a slow endpoint delays no other
 
 
 def is_token_file(settings: Mapping[str, str]) -> bool:
@@ -81,8 +81,8 @@ def access_token(settings: Mapping[str, str]) -> AccessToken:
             why = error.strerror if isinstance(error, OSError) else "not a text"
             raise LoginFailed(f"no access token in {path}: {why}") from None
         return AccessToken(text, _expiry_of(text) or time.time() + LIFE_S)
-    cache_key = tuple(_setting_value(settings, key) for key in (ENDPOINT, CLIENT_ID, CLIENT_SECRET, SCOPE, CA))
-    with _guard:  # held during the request, so that other threads wait for the same token
+    cache_key = tuple(_setting_value(settings, key) for key in (ENDPOINT, CLIENT_ID, CLIENT_SECRET, SCOPE, CA, CA_PEM))
+    with _guards.setdefault(cache_key, threading.Lock()):  # other threads wait for the same token
         token, due_s = _known.get(cache_key, (None, 0.0))
         if token is None or time.time() >= due_s:
             begun_s = time.time()
@@ -130,7 +130,8 @@ def _post(url: str, settings: Mapping[str, str]) -> tuple[int, bytes]:
     }
     try:
         parts = urlsplit(url)
-        tls = client_context(settings.get(CA) or None) if parts.scheme == "https" else None
+        ca_file, ca_text = settings.get(CA) or None, settings.get(CA_PEM) or None
+        tls = client_context(ca_file, ca_text=ca_text) if parts.scheme == "https" else None
         client = HttpClient(parts.hostname or "", parts.port, tls, timeout_s=TIMEOUT_S, response_max=BYTES_MAX)
         target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
         return client.request("POST", target, urlencode(form).encode(), headers)[:2]

@@ -13,7 +13,7 @@ import pytest
 
 from moldau.client.config import Connection
 from moldau.client.errors import LoginFailed
-from moldau.client.net.access_token import AccessToken, access_token, supports_token_settings
+from moldau.core.net.access_token import AccessToken, access_token, supports_token_settings
 from tests.support.brokers.ports import refusing_port
 
 

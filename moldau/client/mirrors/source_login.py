@@ -1,0 +1,68 @@
+"""Turns a client's properties file into the settings with which a mirror reaches its source."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Mapping
+from pathlib import Path
+
+from moldau.client.config import from_java, properties_text, split_address
+from moldau.core.base.errors import ConfigError
+from moldau.core.base.properties import parse_properties
+from moldau.core.protocol.mirrors import LOGIN
+from moldau.security.mirror_login import EXTENSIONS, LOGIN_KEYS, parse_login
+from moldau.security.sasl.jaas import jaas_options
+from moldau.security.tls.client_settings import SYSTEM_CAS, load_context
+
+_UNSUPPORTED = {
+    "ssl.keystore.location": "convert the key store with `openssl pkcs12 -nodes`, and set ssl.keystore.type=PEM",
+    "ssl.crl.location": "remove the setting to connect without a revocation list",
+}
+
+
+def login_settings(path: str | os.PathLike[str]) -> dict[str, str]:
+    """Read a file of Java or librdkafka properties, and return the mirror settings `login` and `bootstrap.servers`.
+
+    The login is empty for a source without TLS and SASL. The address is left out if the file has none. Properties
+    that do not concern the connection are ignored. Raise ConfigError if the file is unreadable or unusable.
+    """
+    try:
+        properties = parse_properties(properties_text(os.fspath(path)))
+        login = _login(properties)
+        settings = {LOGIN: json.dumps(login) if login else ""}
+        if login:
+            load_context(parse_login(settings[LOGIN]))
+    except OSError as error:
+        why = error.strerror if error.filename else f"a certificate, the key or ssl.key.password is wrong: {error}"
+        raise ConfigError(f"{error.filename or path}: {why}") from None
+    except (ConfigError, ValueError) as error:
+        raise ConfigError(f"{path}: {error}") from None
+    if servers := properties.get("bootstrap.servers"):
+        addresses = map(split_address, servers.split(","))
+        texts = (f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for host, port in addresses)
+        settings["bootstrap.servers"] = ",".join(texts)
+    return settings
+
+
+def _login(properties: Mapping[str, str]) -> dict[str, str]:
+    """Return the TLS and SASL settings among a client's properties, with PEM texts in place of file names."""
+    settings = from_java(properties)
+    if settings.get("security.protocol", "").upper() == "PLAINTEXT":
+        return {}
+    for key, advice in _UNSUPPORTED.items():
+        if settings.get(key):
+            raise ConfigError(f"a mirror cannot use this {key}: {advice}")
+    for name in ("ssl.ca", "ssl.certificate", "ssl.key", "https.ca"):
+        if (location := settings.get(f"{name}.location")) and location != SYSTEM_CAS:
+            settings[f"{name}.pem"] = Path(location).read_text("ascii", "ignore")
+    if settings.get("ssl.key.pem") == settings.get("ssl.certificate.pem"):  # one file has both
+        settings.pop("ssl.key.pem", None)
+    settings.setdefault("sasl.mechanism", settings.get("sasl.mechanisms", ""))
+    extensions = [
+        f"{name.removeprefix('extension_')}={value}"
+        for name, value in jaas_options(properties.get("sasl.jaas.config", "")).items()
+        if name == "tokenauth" or name.startswith("extension_")
+    ]
+    settings[EXTENSIONS] = ",".join(extensions) or settings.get("sasl.oauthbearer.extensions", "")
+    return {key: settings[key] for key in LOGIN_KEYS if settings.get(key)}

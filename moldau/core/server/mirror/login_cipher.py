@@ -1,0 +1,90 @@
+"""Encrypts the logins of mirrors for the metadata log, with AES-256-GCM.
+
+    stored login    1:base64(nonce | ciphertext | tag)        associated data: the source's bootstrap.servers
+    key             HMAC-SHA256 of "mirror login" under the node's secret
+
+The key file is durable before the first login that needs it is appended. Backups leave it out.
+"""
+
+from __future__ import annotations
+
+import hmac
+import os
+from base64 import b64decode, b64encode
+from contextlib import suppress
+from importlib import import_module
+from typing import TYPE_CHECKING, Any
+
+from moldau.core.base.errors import ConfigError
+from moldau.core.base.extras import install_command
+from moldau.core.log.file_names import MIRROR_KEY_FILE
+from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.protocol.mirrors import MirrorConfig
+from moldau.core.server.config.cluster_config import MIRROR_KEY, is_multi_node
+from moldau.security.mirror_login import parse_login
+
+if TYPE_CHECKING:
+    from moldau.core.server.node.environment import NodeEnvironment
+
+SECRET_BYTES = 32
+_FORMAT = "1:"
+
+
+class LoginCipher:
+    """Encrypts and decrypts logins with this node's secrets. Its methods raise ConfigError with the next step."""
+
+    def __init__(self, env: NodeEnvironment) -> None:
+        self._env = env
+        configs = env.configs
+        directory = (
+            configs.cluster.mirror_key_dir or configs.given.get("metadata.log.dir") or configs.broker.log_dirs[0]
+        )
+        self._path = os.path.abspath(f"{directory}/{MIRROR_KEY_FILE}")
+        self._secrets = [text.encode() for text in (configs.cluster.mirror_secret, configs.tokens.secret) if text]
+
+    def encrypt(self, image: MetadataImage, config: MirrorConfig) -> str:
+        """Check the plain login in `config`, and return its stored form."""
+        parse_login(config.login)
+        cipher = _cipher(self._secrets[0] if self._secrets else self._generated_secret(image))
+        return _FORMAT + b64encode(cipher.encrypt(",".join(config.servers), config.login.encode())).decode()
+
+    def decrypt(self, config: MirrorConfig) -> dict[str, str]:
+        """Return the settings of the stored login. All secrets are tried, so that adding one breaks no mirror."""
+        secrets = list(self._secrets)
+        with suppress(OSError):
+            secrets.append(self._env.files.read_file(self._path).strip())
+        for cipher in map(_cipher, secrets):
+            with suppress(ValueError):
+                content = b64decode(config.login.removeprefix(_FORMAT))
+                return parse_login(cipher.decrypt(",".join(config.servers), content).decode())
+        raise ConfigError(
+            f"node {self._env.configs.broker.node_id} has {'the wrong' if secrets else 'no'} key for the mirror's "
+            f"login. Set {MIRROR_KEY} on all nodes to the earlier key (a single node keeps it in the file "
+            f"{MIRROR_KEY_FILE}), or set a new key and give the login again with --from-config"
+        )
+
+    def _generated_secret(self, image: MetadataImage) -> bytes:
+        """Return the secret in the key file, and create the file if needed. All nodes must be able to read it."""
+        config, files = self._env.configs.broker, self._env.files
+        # The brokers of `serve --brokers` share a listener, a rack and the key file.
+        places = {broker.rack if config.shared_endpoints() else id for id, broker in image.brokers.items()}
+        if len(places) > 1 or is_multi_node(config):
+            raise ConfigError(
+                f"The cluster has no key to encrypt the login. Set {MIRROR_KEY} to the same random text on all nodes "
+                "(`openssl rand -hex 32` prints one), and restart them."
+            )
+        try:
+            if not files.exists(self._path):
+                files.write_file(self._path, self._env.random(SECRET_BYTES).hex().encode(), 0o600)
+            return files.read_file(self._path).strip()
+        except OSError as error:
+            raise ConfigError(f"Cannot use {self._path}: {error.strerror}. Fix that, or set {MIRROR_KEY}.") from None
+
+
+def _cipher(secret: bytes) -> Any:
+    """Return the `ObjectCipher` for a secret. Raise ConfigError if the optional library is missing."""
+    try:
+        module = import_module("moldau.security.object_encryption")
+    except ImportError:
+        raise ConfigError(f"A mirror's login needs cryptography on all nodes: {install_command('security')}") from None
+    return module.ObjectCipher(hmac.digest(secret, b"mirror login", "sha256"))
