@@ -17,10 +17,11 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.consumer.headers import headers_of
+from moldau.client.consumer.position_check import ReaderPosition, compare_position, fetch_log_facts
 from moldau.client.diagnostics.read_errors import consumer_error
 from moldau.client.errors import NotFound, ReadStalled, error_text
 from moldau.client.groups.original_records import ABORTED, RECORD_BYTES_MAX, OriginalRecords, Unrecoverable
-from moldau.client.groups.retry_progress import RetryProgress, end_of_epoch
+from moldau.client.groups.retry_progress import RetryProgress
 from moldau.client.model import PartitionKey, TopicDescription
 from moldau.client.net.authentication import can_log_in
 from moldau.core.base.errors import MoldauError
@@ -185,7 +186,12 @@ class DeadLetterRetry(ExitStack):
         if not can_log_in(self._connection.settings):
             self._warn(f"with this login, a truncation of {key[0]}-{key[1]} may not be noticed")
             return progress
-        return progress.shared_with(*end_of_epoch(self._connection, key, progress.epoch))
+        position = ReaderPosition(progress.offset, epoch=progress.epoch)
+        log = fetch_log_facts(self._connection, {key: position}, read_committed=False)[key]
+        check = compare_position(position, log)
+        if check.is_same and check.is_confirmed:
+            return progress
+        return None if log.epoch_end is None else progress.shared_with(*log.epoch_end)
 
     def _commit(self, key: PartitionKey, progress: RetryProgress) -> None:
         if not self._dry_run:

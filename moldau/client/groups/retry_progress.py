@@ -12,34 +12,10 @@ no later than where that epoch began.
 from __future__ import annotations
 
 import re
-import time
-from contextlib import closing
 from typing import NamedTuple
-
-from moldau.client.config import Connection
-from moldau.client.errors import Unreachable, raise_for_error
-from moldau.client.model import PartitionKey
-from moldau.client.net.leader_cache import LeaderCache
-from moldau.core.base.errors import ErrorCode, KafkaError
-from moldau.core.protocol.messages.offset_for_leader_epoch import (
-    OffsetForLeaderEpochRequest,
-    OffsetForLeaderEpochResponse,
-    OffsetForLeaderPartition,
-    OffsetForLeaderTopic,
-)
 
 _EPOCHS_MAX = 16  # only this many epochs are stored, because brokers limit the metadata's size
 _METADATA = re.compile(r"(\S{22})((?: \d+@\d+)*)")
-_CONSUMER_REPLICA_ID = -1
-_RETRY_S = 0.1
-_RETRIED = (
-    ErrorCode.NOT_LEADER_OR_FOLLOWER,
-    ErrorCode.LEADER_NOT_AVAILABLE,
-    ErrorCode.FENCED_LEADER_EPOCH,
-    ErrorCode.UNKNOWN_LEADER_EPOCH,
-    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
-    ErrorCode.KAFKA_STORAGE_ERROR,
-)
 
 
 class RetryProgress(NamedTuple):
@@ -88,34 +64,3 @@ class RetryProgress(NamedTuple):
             return None
         offset = min(self.offset, end_offset, *(start for known, start in self.epochs if known > epoch))
         return self._replace(offset=offset, epochs=tuple(entry for entry in self.epochs if entry[1] < offset))
-
-
-def end_of_epoch(connection: Connection, key: PartitionKey, epoch: int) -> tuple[int, int]:
-    """Return the leader's highest epoch up to `epoch`, and the offset at which that epoch ends.
-
-    Return (-1, -1) if `epoch` is newer than the leader's. The request is retried while there is no leader. Raise
-    Unreachable, LoginFailed or KafkaError on failure.
-    """
-    deadline_s = time.monotonic() + connection.timeout_s
-    while True:
-        try:
-            with closing(LeaderCache(connection)) as leaders:
-                return _ask_leader(leaders, key, epoch)
-        except (KafkaError, Unreachable) as error:
-            is_retried = isinstance(error, Unreachable) or error.code in _RETRIED
-            if not is_retried or time.monotonic() > deadline_s:
-                raise
-        time.sleep(_RETRY_S)
-
-
-def _ask_leader(leaders: LeaderCache, key: PartitionKey, epoch: int) -> tuple[int, int]:
-    """Send OffsetForLeaderEpoch to a partition's leader, and return (epoch, end offset)."""
-    topic, partition = key
-    leaders.refresh([topic])
-    if (leader := leaders.of(key)) is None:
-        raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, f"{topic}-{partition} has no leader")
-    topics = [OffsetForLeaderTopic(topic, [OffsetForLeaderPartition(partition, leader.epoch, epoch)])]
-    request = OffsetForLeaderEpochRequest(_CONSUMER_REPLICA_ID, topics)
-    (result,) = leaders.link(leader.address).ask(request, OffsetForLeaderEpochResponse).topics[0].partitions
-    raise_for_error(result.error_code, resource=f"{topic}-{partition}")
-    return result.leader_epoch, result.end_offset

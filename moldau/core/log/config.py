@@ -249,7 +249,7 @@ class LogConfig:
         RESTORE_EPOCH,
         0,
         at_least=0,
-        at_most=1 << 30,
+        at_most=2_100_000_000,  # above every epoch that is taken from the clock
         internal=True,
         doc="The first leader epoch of a restored topic. It is higher than all epochs in the remote segments.",
     )

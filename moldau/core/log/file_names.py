@@ -33,6 +33,7 @@ ORIGINAL_SUFFIX = ".original"  # a damaged segment as it was before recovery tru
 DAMAGE_FILE = "moldau-damaged"
 FIRST_COPY_FILE = "moldau-first-copy"
 RESTORED_FILE = "moldau-restored"
+NEW_HISTORY_FILE = "moldau-new-history"
 REMOTE_START_FILE = "moldau-remote-start"
 REMOTE_RESTORED_FILE = "moldau-remote-restored"
 REMOTE_CACHE_DIRECTORY = "remote-log-index-cache"  # Kafka's name, so that Kafka can still open the log directory

@@ -16,11 +16,12 @@ from typing import TYPE_CHECKING
 from moldau.core.base.errors import ConfigError, ErrorCode, Refusal, StorageError
 from moldau.core.base.files import unlink_all
 from moldau.core.base.ids import random_uuid
-from moldau.core.log.file_names import RESTORED_FILE
+from moldau.core.log.file_names import NEW_HISTORY_FILE, RESTORED_FILE
 from moldau.core.metadata.configs import remote_topics
 from moldau.core.metadata.configs.config_view import ConfigView
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.metadata.partitions.eligible_leader_replicas import MIN_ISR_CONFIG, overriding_min_isr
+from moldau.core.metadata.partitions.restored_epochs import RestoredEpochs
 from moldau.core.replication.append.time_budget import LoopTimeBudget
 from moldau.core.replication.append.validation_queue import ValidationQueues
 from moldau.core.replication.partition import Partition
@@ -124,6 +125,10 @@ class BrokerServer:
         self.controller.on_image.append(self._image_changed)
 
         self.controller.writer.load()
+        if env.files.exists(path := f"{self.directories.metadata.path}/{NEW_HISTORY_FILE}"):
+            restored = RestoredEpochs(env.files, path, self.controller.writer.stored)
+            self.controller.writer.restore_records = restored.records
+            self.controller.on_image.append(restored.on_image)
         if self.remote is not None and env.files.exists(self._restored_file):
             self.remote.ownership.note_restored(self.controller.writer.stored())
         has_both_roles = set(config.process_roles) == {BROKER, CONTROLLER}

@@ -131,7 +131,7 @@ class ClusterControlManager:
         before = None if known is None else BrokerEpoch(known.id, known.epoch)
         is_local = request.broker_id == self.own_id and known is not None and not known.fenced
         heard = before is not None and (is_local or self._sessions.valid(before, self._clock.monotonic_ms()))
-        refused = None if self._writer.active else NOT_ACTIVE
+        refused = self._writer.finish_restore() if self._writer.active else NOT_ACTIVE
         refused = refused or broker_registration.registration_problem(
             image, request, heard=heard, replaced=request.incarnation_id in self._replaced
         )

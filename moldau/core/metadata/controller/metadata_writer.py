@@ -79,6 +79,8 @@ class MetadataWriter:
         self.on_image: list[ImageListener] = []
         self.on_lead: Callable[[], None] = do_nothing
         self.on_rollback: Callable[[], None] = do_nothing
+        # Returns the records that a restored cluster still needs, given the latest image and the wall-clock time.
+        self.restore_records: Callable[[MetadataImage, int], Sequence[MetadataRecord]] = lambda _image, _wall_ms: ()
         self.active = False
         self.unclean_elections = 0  # the number of unclean elections while this node was the active controller
         self._appended: deque[_UncommittedImage] = deque()
@@ -271,6 +273,10 @@ class MetadataWriter:
         if features.METADATA_VERSION in self.latest.features or not self._bootstrap:
             return None
         return self.append(self._bootstrap)
+
+    def finish_restore(self) -> Refusal | None:
+        """Raise the leader epochs if the cluster was just restored. Call this before a broker is registered."""
+        return self.append_all(in_chunks(self.restore_records(self.latest, self._clock.wall_ms())))
 
     def follow(self, epoch: int, leader_id: int) -> None:
         """Roll back to the committed image, and fail all waiting responses."""

@@ -139,9 +139,10 @@ class QuorumController:
         Complete with True once that is committed. Raise StorageError if the metadata is unusable.
         """
         self.writer.join_quorum()
+        refused = self.writer.finish_restore()
         decision = broker_records.decide_registration(registration, self.quorum.end_offset)
         self.broker_id, self.broker_epoch = registration.broker_id, decision.answer
-        refused = self.writer.append(decision.records)
+        refused = refused or self.writer.append(decision.records)
         if refused is not None:
             return completed(refused)
         return self.writer.accept_all(

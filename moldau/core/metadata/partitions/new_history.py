@@ -10,7 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from moldau.core.log.producer_state.state_manager import HISTORY_GAP
-from moldau.core.metadata.image.metadata_image import TopicImage
+from moldau.core.metadata.image.metadata_image import PartitionImage, TopicImage
+from moldau.core.metadata.quorum_recovery import EPOCH_STEP, awaits_first_leader
 from moldau.core.metadata.topics.topic_records import partition_record
 from moldau.core.protocol.stored.metadata import PartitionRecord
 
@@ -32,8 +33,15 @@ def epoch_records(topics: Iterable[TopicImage], epoch: int) -> list[PartitionRec
     """Return the records that raise all partitions of these topics to a leader epoch. The leaders stay the same."""
     # A PartitionChangeRecord can only add 1 to the epoch, so each partition is written again as a whole.
     return [
-        partition_record(topic.id, index, old._replace(leader_epoch=epoch, partition_epoch=old.partition_epoch + 1))
+        partition_record(topic.id, index, _raised(old, epoch))
         for topic in topics
         for index, old in enumerate(topic.partitions)
         if old.leader_epoch < epoch
     ]
+
+
+def _raised(partition: PartitionImage, epoch: int) -> PartitionImage:
+    """Return a partition with a leader epoch of at least `epoch`."""
+    if awaits_first_leader(partition):  # a quorum recovery marks its partitions with a multiple of EPOCH_STEP
+        epoch += -epoch % EPOCH_STEP
+    return partition._replace(leader_epoch=epoch, partition_epoch=partition.partition_epoch + 1)

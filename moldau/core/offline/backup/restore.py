@@ -14,12 +14,16 @@ import shutil
 import tarfile
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from datetime import datetime
 from typing import IO
+
+import msgspec
 
 from moldau.core.base.documents import load_struct
 from moldau.core.base.errors import StorageError
 from moldau.core.base.files import OsFiles
-from moldau.core.log.file_names import CLEAN_SHUTDOWN_FILE, LOCK_FILE, META_FILE, RESTORED_FILE
+from moldau.core.log.file_names import CLEAN_SHUTDOWN_FILE, LOCK_FILE, META_FILE, NEW_HISTORY_FILE, RESTORED_FILE
+from moldau.core.metadata.partitions.restored_epochs import BackupEpochs
 from moldau.core.offline.backup.creation import BackupFolder, BackupManifest
 from moldau.core.offline.backup.series import reject_series
 from moldau.core.offline.backup.targets import CHUNK, MANIFEST, copy_file, tar_files
@@ -44,7 +48,7 @@ def restore_folder(source: str, paths: Sequence[str], metadata_path: str) -> Bac
                     target = f"{path}/{_PART}/{name}"
                     os.makedirs(os.path.dirname(target), exist_ok=True)
                     copy_file(f"{top}/{name}", target, os.path.getsize(f"{top}/{name}"))
-        _move_into_place({path: f"{path}/{_PART}" for path in places.values()}, metadata_path)
+        _move_into_place({path: f"{path}/{_PART}" for path in places.values()}, metadata_path, manifest)
     return manifest
 
 
@@ -61,7 +65,7 @@ def restore_stream(stream: IO[bytes], paths: Sequence[str], metadata_path: str) 
         os.unlink(f"{part}/{MANIFEST}")
         places = _destinations(manifest, paths, metadata_path)
         _move_into_place(
-            {path: f"{part}/{folder}" if folder else part for folder, path in places.items()}, metadata_path
+            {path: f"{part}/{folder}" if folder else part for folder, path in places.items()}, metadata_path, manifest
         )
     return manifest
 
@@ -101,7 +105,7 @@ def _clear(path: str) -> None:
         shutil.rmtree(place, ignore_errors=True) if os.path.isdir(place) else os.unlink(place)
 
 
-def _move_into_place(tops: Mapping[str, str], metadata_path: str) -> None:
+def _move_into_place(tops: Mapping[str, str], metadata_path: str, manifest: BackupManifest) -> None:
     """Move the complete files from their temporary folders into the log directories."""
     for path, top in tops.items():
         for name in os.listdir(top):
@@ -109,6 +113,8 @@ def _move_into_place(tops: Mapping[str, str], metadata_path: str) -> None:
                 shutil.move(f"{top}/{name}", f"{path}/{name}")
         shutil.move(f"{top}/{META_FILE}", f"{path}/{META_FILE}.tmp")
     OsFiles().write_file(f"{metadata_path}/{RESTORED_FILE}", b"")
+    epochs = BackupEpochs(int(datetime.fromisoformat(manifest.taken).timestamp()))
+    OsFiles().write_file(f"{metadata_path}/{NEW_HISTORY_FILE}", msgspec.json.encode(epochs))
     for path in tops:
         shutil.rmtree(f"{path}/{_PART}", ignore_errors=True)
         _give_to_owner(path)
@@ -132,6 +138,7 @@ def _read(path: str, source: str) -> BackupManifest:
     try:
         with open(path, "rb") as file:
             manifest = load_struct(file.read(), BackupManifest)
+        datetime.fromisoformat(manifest.taken)  # rejects an invalid time
     except FileNotFoundError:
         raise StorageError(f"{source} has no {MANIFEST}: it is not a backup, or the backup is incomplete") from None
     except ValueError as error:

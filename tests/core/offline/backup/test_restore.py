@@ -37,7 +37,7 @@ def contents(root: str) -> dict[str, bytes]:
         str(path.relative_to(root)): path.read_bytes()
         for path in Path(root).rglob("*")
         if path.is_file() and path.name not in (".lock", "moldau-reserve", "moldau-written-point-checkpoint")
-        if path.name != "moldau-restored"
+        if path.name not in ("moldau-restored", "moldau-new-history")
     }
 
 
