@@ -9,6 +9,7 @@ from typing import Self
 
 from moldau.client.config import Connection
 from moldau.client.mirrors.mirror_admin import alter_mirror, mirror_status
+from moldau.client.mirrors.offset_caps import cap_offsets
 from moldau.client.mirrors.status import MirrorStatus
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import MoldauError, some_of
@@ -30,6 +31,7 @@ class ClusterMirrorControl:
         self.name = name
         self.connection = connection
         self.brokers = BrokerPool(connection)
+        self.offset_changes: list[str] = []  # a sentence for each group whose offsets were above the end
         self._timeout_s = timeout_s
         self._deadline: float | None = None
         self._on_wait = on_wait
@@ -59,4 +61,4 @@ class ClusterMirrorControl:
         time.sleep(seconds)
 
     def cap_offsets(self, ends: Mapping[tuple[str, int], int]) -> None:
-        pass
+        self.offset_changes += cap_offsets(self.connection, ends)

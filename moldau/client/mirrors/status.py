@@ -27,11 +27,17 @@ class MirrorStatus:
     jobs: list[SyncReport]
     complete_digest: str = ""  # the mirror's setting
     silent_brokers: tuple[int, ...] = ()  # the live brokers that gave no report
+    active_groups: tuple[str, ...] = ()  # the copied groups that had members at the source at the last contact
 
     @property
     def problems(self) -> list[MirrorProblem]:
         """The distinct problems that do not belong to a single partition."""
-        return list(dict.fromkeys(problem for job in self.jobs for problem in job.problems))
+        return list(dict.fromkeys(problem for job in self.jobs for problem in job.problems if not problem.is_note))
+
+    @property
+    def notes(self) -> list[str]:
+        """The distinct messages that an operator should read, but that do not block a promotion."""
+        return list(dict.fromkeys(problem.text for job in self.jobs for problem in job.problems if problem.is_note))
 
     @property
     def conflicts(self) -> list[str]:
@@ -91,4 +97,5 @@ def combine_reports(reports: Sequence[BrokerReport], failures: Mapping[int, str]
         jobs,
         complete_digest=digest,
         silent_brokers=tuple(failures),
+        active_groups=tuple(sorted({group for report in reports for group in report.active_groups})),
     )

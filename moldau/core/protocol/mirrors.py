@@ -107,6 +107,7 @@ class MirrorProblem:
 
     text: str
     conflict: str = ""
+    is_note: bool = False  # a note informs the operator, and does not block a promotion
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,4 +148,5 @@ class BrokerReport:
     topics: dict[str, int]  # the partition count of every mirrored topic
     partitions: list[PartitionReport]  # only those that this broker leads
     jobs: list[SyncReport]  # the controller's job, and this broker's jobs
+    active_groups: list[str] = field(default_factory=list)  # copied groups that have members at the source
     complete_digest: str = ""  # the mirror's setting

@@ -121,7 +121,7 @@ class BrokerServer:
         self.coordinators = Coordinators(env, self.controller, self.replicas, view)
         self.replicas.on_became_leader = self.coordinators.on_partition_led
         self._make_remote_log_manager()
-        self.mirrors = MirrorManager(env, self.controller, self.replicas)
+        self.mirrors = MirrorManager(env, self.controller, self.replicas, self.coordinators)
         self.controller.on_image.append(self._image_changed)
 
         self.controller.writer.load()

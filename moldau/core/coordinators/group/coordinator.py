@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.group import transactional_offsets
+from moldau.core.coordinators.group import copied_offsets, transactional_offsets
 from moldau.core.coordinators.group.config import OFFSETS_TOPIC, GroupConfig
 from moldau.core.coordinators.group.consumer.manager import GroupEnvironment
 from moldau.core.coordinators.group.consumer.requests import (
@@ -212,6 +212,10 @@ class GroupCoordinator:
         The empty group id is allowed, as in Kafka.
         """
         return self._ask(request.group_id, lambda shard, waiter, now: shard.commit(request, waiter, now))
+
+    def copy(self, source: copied_offsets.SourceOffsets) -> CoordinatorReply[ErrorCode]:
+        """Store the offsets that a group has at a mirror's source."""
+        return self._ask(source.group_id, lambda shard, waiter, now: copied_offsets.copy(shard, source, waiter, now))
 
     def commit_in_transaction(
         self, request: OffsetCommitParams, producer: tuple[int, int]

@@ -4,7 +4,7 @@ For a classic group, the retention period normally starts when the group becomes
 instead if no member ever joined, or if a stable group no longer subscribes to the topic. For a KIP-848 group, it always
 starts at the commit, but the offsets of subscribed topics are kept. An expiry time in the commit (OffsetCommit up to
 v4) replaces the retention period. Offsets of deleted topics expire at once. This covers topics that were deleted while
-the group had no coordinator.
+the group had no coordinator. An offset that a mirror has copied does not expire until the mirror is promoted.
 """
 
 from __future__ import annotations
@@ -22,10 +22,13 @@ from moldau.core.coordinators.group.offsets import OffsetStore
 from moldau.core.coordinators.group.records import OffsetAndMetadata, OffsetKey
 from moldau.core.coordinators.group.states import ClassicGroupState
 from moldau.core.coordinators.shard import CoordinatorRecord, CoordinatorResult
+from moldau.core.metadata.mirrors.mirrored_topics import mirror_of
 
 # Offsets per step, and the pause between steps, so that a large check does not block the event loop.
 STEP_OFFSETS = 2000
 STEP_PAUSE_MS = 5
+# A copied offset gets a new commit time this often per retention period, so most of the period is left at a promotion.
+RENEWALS = 10
 
 
 @dataclass(slots=True, eq=False)
@@ -94,12 +97,23 @@ class OffsetExpiry:
         for topic, partition, offset in self.offsets.of_group(group_id):
             looked_at += 1
             key = OffsetKey(group_id, topic, partition)
+            if self._needs_renewal(key, offset, wall_ms):
+                renewed = records.offset_value(offset._replace(committed_ms=wall_ms))
+                out.records.append(CoordinatorRecord(records.offset_key(key), renewed))
+                kept = True
+                continue
             is_used = topic in topics or not self._is_expired(offset, since_ms, wall_ms)
             if (is_used and not self._is_gone(offset.topic_id)) or self.offsets.is_pending(key):
                 kept = True
             else:
                 out.records.append(CoordinatorRecord(records.offset_key(key), None))
         return looked_at, kept
+
+    def _needs_renewal(self, key: OffsetKey, offset: OffsetAndMetadata, wall_ms: int) -> bool:
+        """Return whether an offset is a copy in a mirrored topic, and is old enough to get a new commit time."""
+        if not offset.is_copied or self.offsets.is_pending(key) or not mirror_of(self.consumers.image, key.topic):
+            return False
+        return (wall_ms - offset.committed_ms) * RENEWALS >= self.config.offsets_retention_ms
 
     def _is_gone(self, topic_id: bytes) -> bool:
         """Return whether the topic with this id was deleted. ZERO_UUID stands for an unknown id."""
@@ -108,5 +122,5 @@ class OffsetExpiry:
     def _is_expired(self, offset: OffsetAndMetadata, since_ms: int, wall_ms: int) -> bool:
         if offset.expires_ms != records.NO_EXPIRY:
             return wall_ms >= offset.expires_ms
-        base_ms = since_ms if since_ms >= 0 else offset.committed_ms
+        base_ms = max(since_ms, offset.committed_ms) if since_ms < 0 or offset.is_copied else since_ms
         return wall_ms - base_ms >= self.config.offsets_retention_ms

@@ -57,6 +57,7 @@ class OffsetAndMetadata(NamedTuple):
     committed_ms: int
     expires_ms: int = NO_EXPIRY
     topic_id: bytes = ZERO_UUID
+    is_copied: bool = False  # whether a mirror has copied the offset from its source
 
 
 def group_key(group_id: str) -> bytes:
@@ -88,6 +89,7 @@ def offset_value(offset: OffsetAndMetadata) -> bytes:
         commit_timestamp=offset.committed_ms,
         expire_timestamp=offset.expires_ms,
         topic_id=offset.topic_id,
+        is_copied=offset.is_copied,
     )
     return _INT16.pack(version) + codec.encoder(OffsetCommitValue, version)(message)
 
@@ -122,4 +124,5 @@ def parse_offset(value: bytes) -> OffsetAndMetadata:
         message.commit_timestamp,
         message.expire_timestamp,
         message.topic_id,
+        message.is_copied,
     )

@@ -5,7 +5,18 @@ The record types 0 and 1 are committed offsets, and type 2 is a group's metadata
 
 from __future__ import annotations
 
-from moldau.core.protocol.schema import array, int32, int64, message, octets, string, struct, uuid
+from moldau.core.protocol.schema import (
+    EXTENSION_TAGS_FROM,
+    array,
+    boolean,
+    int32,
+    int64,
+    message,
+    octets,
+    string,
+    struct,
+    uuid,
+)
 
 
 @message("coordinator-key", 1, "0")
@@ -23,6 +34,7 @@ class OffsetCommitValue:
     commit_timestamp: int = int64()
     expire_timestamp: int = int64("1", default=-1, ignorable=True)
     topic_id: bytes = uuid("4+", tag=0, ignorable=True)
+    is_copied: bool = boolean("4+", tag=EXTENSION_TAGS_FROM)  # A Moldau extension, which Apache Kafka ignores.
 
 
 @message("coordinator-key", 2, "0")

@@ -10,11 +10,13 @@ from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.metadata.mirrors.mirrored_topics import active_mirrors, mirror_config, topics_of
 from moldau.core.protocol.mirrors import MIRROR_RESOURCE, BrokerReport, MirrorConfig, MirrorProblem, SyncReport
 from moldau.core.replication.replica_manager import ReplicaManager
+from moldau.core.server.mirror.group_sync import GroupSync
 from moldau.core.server.mirror.metadata_sync import MetadataSync
 from moldau.core.server.mirror.record_copier import RecordCopier
 from moldau.core.server.mirror.source import MirrorSource
 
 if TYPE_CHECKING:
+    from moldau.core.server.node.coordinators import Coordinators
     from moldau.core.server.node.environment import NodeEnvironment
 
 
@@ -24,9 +26,11 @@ class RunningMirror(NamedTuple):
     source: MirrorSource
     metadata: MetadataSync
     records: RecordCopier
+    groups: GroupSync
 
     def close(self) -> None:
         self.metadata.job.cancel()
+        self.groups.job.cancel()
         self.records.stop()
         self.source.links.close()
 
@@ -34,10 +38,13 @@ class RunningMirror(NamedTuple):
 class MirrorManager:
     """Runs all mirrors that are not promoted yet."""
 
-    def __init__(self, env: NodeEnvironment, controller: QuorumController, replicas: ReplicaManager) -> None:
+    def __init__(
+        self, env: NodeEnvironment, controller: QuorumController, replicas: ReplicaManager, coordinators: Coordinators
+    ) -> None:
         self._env = env
         self._controller = controller
         self._replicas = replicas
+        self._coordinators = coordinators
         self.running: dict[str, RunningMirror] = {}
         self._is_closed = False
 
@@ -47,6 +54,7 @@ class MirrorManager:
             self._reconfigure(active_mirrors(image))
         for mirror in self.running.values():
             mirror.records.update()
+            mirror.groups.update()
 
     def _reconfigure(self, configs: dict[str, MirrorConfig]) -> None:
         """Start, update and stop mirrors so that exactly those in `configs` run."""
@@ -58,7 +66,8 @@ class MirrorManager:
             if name not in self.running:
                 source = MirrorSource(env, name, config, controller.settings.cluster_id)
                 records = RecordCopier(env, self._replicas, source)
-                self.running[name] = RunningMirror(source, MetadataSync(env, controller, source), records)
+                groups = GroupSync(env, controller, self._coordinators, source)
+                self.running[name] = RunningMirror(source, MetadataSync(env, controller, source), records, groups)
             self.running[name].source.config = config
 
     def tick(self, now_ms: int) -> None:
@@ -66,6 +75,7 @@ class MirrorManager:
             mirror.source.links.tick(now_ms)
             mirror.metadata.tick(now_ms)
             mirror.records.tick(now_ms)
+            mirror.groups.tick(now_ms)
 
     def report(self, name: str) -> BrokerReport:
         """Return what this broker knows about an existing mirror."""
@@ -75,11 +85,16 @@ class MirrorManager:
         if mirror is None:
             return BrokerReport(state=config.state, topics=topics, partitions=[], jobs=[])
         partitions = [mirrored.report(config.stop_epoch) for mirrored in mirror.records.partitions]
-        jobs = [load_struct(config.metadata_report, SyncReport), mirror.records.job.report]
+        jobs = [load_struct(config.metadata_report, SyncReport), mirror.records.job.report, mirror.groups.job.report]
         if mirror.records.job.is_overdue(self._env.clock.monotonic_ms()):
             jobs.append(SyncReport(None, [MirrorProblem("cannot reach the source: it does not respond")]))
         return BrokerReport(
-            state=config.state, topics=topics, partitions=partitions, jobs=jobs, complete_digest=config.complete_digest
+            state=config.state,
+            topics=topics,
+            partitions=partitions,
+            jobs=jobs,
+            complete_digest=config.complete_digest,
+            active_groups=mirror.groups.active_groups,
         )
 
     def close(self) -> None:

@@ -1,0 +1,177 @@
+"""Copies the offsets of a source's consumer groups and share groups. Each broker copies the groups it coordinates.
+
+An offset may be above the end of the local log, until the promotion caps it. A promotion without force relies on this
+job: a run that reports no problem has copied every offset that was committed before the mirror's `check` was set.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING
+
+from moldau.core.base.documents import load_struct
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.pending import Pending
+from moldau.core.coordinators.group.config import OFFSETS_TOPIC
+from moldau.core.coordinators.group.copied_offsets import IN_USE, SourceOffsets, copied_keys
+from moldau.core.coordinators.group.requests import SHARE_TYPE, WRONG_GROUP_TYPE, OffsetToCommit
+from moldau.core.coordinators.pending_results import gather_pending
+from moldau.core.coordinators.share.operations import SUMMARIZE
+from moldau.core.coordinators.share.state import SharePartitionKey
+from moldau.core.metadata.controller.quorum_controller import QuorumController
+from moldau.core.metadata.features import SHARE_VERSION
+from moldau.core.metadata.image.metadata_image import NO_LEADER
+from moldau.core.protocol.messages.read_share_group_state_summary import PartitionData
+from moldau.core.protocol.mirrors import MIRRORING, MirrorProblem, SyncReport
+from moldau.core.server.mirror.source import MirrorSource
+from moldau.core.server.mirror.source_groups import SourceGroup, SourceGroups, request_batches
+from moldau.core.server.mirror.sync_job import Steps, SyncFailed, SyncJob
+from moldau.core.server.share.group_state import first_error
+
+if TYPE_CHECKING:
+    from moldau.core.server.node.coordinators import Coordinators
+    from moldau.core.server.node.environment import NodeEnvironment
+
+# Group names with these endings have consecutive hashes, so they cover an offsets topic of up to 200 partitions.
+_PROBES = [f"-mirror-probe-{number // 31}{chr(ord('A') + number % 31)}" for number in range(200)]
+_REASONS = {
+    IN_USE: "these groups have consumed in this cluster, and keep their own offsets",
+    WRONG_GROUP_TYPE: "these groups have another type here than at the source; delete them here",
+    ErrorCode.UNKNOWN_LEADER_EPOCH: "the offsets of these groups wait for a leader epoch that has not begun here",
+    ErrorCode.UNSUPPORTED_VERSION: "run `moldau cluster upgrade --feature share.version=1` to copy these share groups",
+}
+
+
+class GroupSync:
+    """Copies group offsets for one mirror. `active_groups` read mirrored topics and have members at the source."""
+
+    def __init__(
+        self, env: NodeEnvironment, controller: QuorumController, coordinators: Coordinators, source: MirrorSource
+    ) -> None:
+        self._env = env
+        self._controller = controller
+        self._groups, self._share = coordinators.groups, coordinators.share
+        self._source = source
+        self._config = source.config
+        self._leaders: list[int] = []  # by partition of the local offsets topic
+        self._probed_check = ""  # the latest check for which the source had all its coordinators
+        self._stable_checks: dict[str, str] = {}  # by group, the latest check for which it had no open transaction
+        self.active_groups: list[str] = []
+        self.job = SyncJob(source.name, self._run)
+
+    def update(self) -> None:
+        """Apply new metadata. Abandon the current run if the mirror stops or a local coordinator has moved."""
+        config, topic = self._source.config, self._controller.image.topics_by_name.get(OFFSETS_TOPIC)
+        # A run answers a check only after the controller has answered it, because topics may be missing until then.
+        self._config = replace(config, check=load_struct(config.metadata_report, SyncReport).check or "")
+        leaders = [partition.leader for partition in topic.partitions] if topic else []
+        if config.state != MIRRORING or leaders != self._leaders:
+            self.job.cancel()
+        self._leaders = leaders
+
+    def tick(self, now_ms: int) -> None:
+        if self._config.state == MIRRORING and self._controller.broker_id in self._controller.image.brokers:
+            self.job.tick(self._config, now_ms)
+
+    def _run(self) -> Steps[list[MirrorProblem]]:
+        """Copy the offsets of all groups that this broker coordinates."""
+        check = self._config.check
+        metadata = yield from self._source.metadata(None)
+        reader = SourceGroups(self._source, metadata, self._controller.image)
+        listed = yield from reader.list_groups()
+        if check != self._probed_check:
+            # The listing silently lacks the groups that have no coordinator. The probes extend the name of a visible
+            # group, because the login's rights may be limited to a prefix.
+            visible = min(listed, key=len, default="moldau")
+            yield from reader.locate([visible + ending for ending in _PROBES])
+            if not reader.problems:
+                self._probed_check = check
+        if listed and not self._leaders:
+            yield self._controller.ensure_topics([OFFSETS_TOPIC])
+            raise SyncFailed(f"group offsets wait until {OFFSETS_TOPIC} is created here")
+        if NO_LEADER in self._leaders:
+            reader.report("some groups have no coordinator here, because a partition has no leader", OFFSETS_TOPIC)
+        groups = yield from self._own_groups(reader, listed)
+        self._stable_checks = {group.name: self._stable_checks.get(group.name, "") for group in groups}
+        active: list[str] = []
+        for batch in request_batches(groups):
+            # Only a check requires stable offsets. A busy group is nearly always in a transaction, and the offsets of
+            # its committed transactions must still be copied.
+            if unchecked := [group for group in batch if self._stable_checks[group.name] != check]:
+                stable = yield from reader.offsets(unchecked, stable=True)
+                self._stable_checks |= dict.fromkeys(stable, check)
+            offsets = yield from reader.offsets(batch)
+            active += (reader.prefix + group.name for group in batch if group.has_members and offsets.get(group.name))
+            yield from self._store(reader, offsets, is_share=batch[0].kind == SHARE_TYPE)
+        self.active_groups = active
+        return reader.problems
+
+    def _own_groups(self, reader: SourceGroups, listed: dict[str, SourceGroup]) -> Steps[list[SourceGroup]]:
+        """Return the source's groups that this broker coordinates, and the copied groups that are no longer listed."""
+        unlisted: list[str] = []
+        for shard in self._groups.shards():
+            for group_id in [*shard.groups, *shard.consumers.by_id]:
+                name = group_id.removeprefix(reader.prefix)
+                if name not in listed and copied_keys(shard, group_id, reader.topics):
+                    unlisted.append(name)
+            yield self._next_turn()
+        groups = yield from reader.locate(unlisted)
+        for batch in request_batches(listed.values()):
+            for group in batch:
+                if self._leaders[self._groups.partition_for(reader.prefix + group.name)] == self._controller.broker_id:
+                    groups.append(group)
+            yield self._next_turn()
+        return groups
+
+    def _store(self, reader: SourceGroups, offsets: dict[str, list[OffsetToCommit]], *, is_share: bool) -> Steps[None]:
+        """Pass the offsets of some groups to the local coordinators, and report the groups that were not updated."""
+        replies: dict[str, ErrorCode | Pending[ErrorCode]] = {}
+        for name, rows in offsets.items():
+            yield self._next_turn()
+            group_id, topics = reader.prefix + name, reader.topics
+            if is_share:
+                replies[group_id] = (yield from self._store_starts(group_id, rows)) if rows else ErrorCode.NONE
+            elif any(row.leader_epoch > topics[row.topic].partitions[row.partition].leader_epoch for row in rows):
+                replies[group_id] = ErrorCode.UNKNOWN_LEADER_EPOCH  # a consumer would reject this cluster's metadata
+            else:
+                replies[group_id] = self._groups.copy(SourceOffsets(group_id, topics, rows, self._config.created_ms))
+        codes = yield gather_pending(list(replies.values()))
+        for group_id, code in zip(replies, codes, strict=True):
+            if code:
+                text = _REASONS.get(code, f"cannot store the offsets of these groups ({code.name})")
+                reader.report(text, group_id, is_note=code is IN_USE)
+
+    def _store_starts(self, group_id: str, rows: Sequence[OffsetToCommit]) -> Steps[ErrorCode]:
+        """Set the start offsets of a share group that differ from the source's.
+
+        If the group has had members here since the mirror was created, its start offsets are never lowered.
+        """
+        if not self._controller.image.features.get(SHARE_VERSION):
+            return ErrorCode.UNSUPPORTED_VERSION
+        group = yield self._groups.change_share_group(group_id, lambda _draft, _image: None, create=True)
+        if isinstance(group, Refusal):
+            return WRONG_GROUP_TYPE if group.code is ErrorCode.GROUP_ID_NOT_FOUND else group.code
+        has_moved = bool(group.members) or group.target.assignment_timestamp >= self._config.created_ms
+        starts, initialized = {(row.topic_id, row.partition): row.offset for row in rows}, group.initialized
+        keys = [SharePartitionKey(group_id, id, index) for id, index in starts if index in initialized.get(id, ())]
+        states = yield gather_pending(
+            [self._share.persister.run(SUMMARIZE, key, PartitionData(key.partition)) for key in keys]
+        )
+        for key, state in zip(keys, states, strict=True):
+            if state.error_code:
+                return ErrorCode(state.error_code)
+            if state.start_offset == starts[key[1:]] or (has_moved and state.start_offset > starts[key[1:]]):
+                del starts[key[1:]]
+        if starts and not group.members:
+            results = yield self._share.states.alter(group_id, starts)
+            if error := results if isinstance(results, Refusal) else first_error(results):
+                return error.code
+        return IN_USE if has_moved else ErrorCode.NONE
+
+    def _next_turn(self) -> Pending[bool]:
+        """Return a result that arrives after the event loop has served its clients."""
+        turn: Pending[bool] = Pending()
+        self._env.soon(partial(turn.complete, True))
+        return turn

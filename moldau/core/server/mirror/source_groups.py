@@ -1,0 +1,146 @@
+"""Reads the groups of a mirror's source and their offsets. Groups that the login may not describe are left out."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, NamedTuple
+
+from moldau.core.base.batching import batched
+from moldau.core.base.errors import ErrorCode, some_of
+from moldau.core.coordinators.group.requests import CLASSIC_TYPE, NO_EPOCH, SHARE_TYPE, OffsetToCommit
+from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.metadata.mirrors.mirrored_topics import name_prefix, topics_of
+from moldau.core.net.node_client import RequestFailure
+from moldau.core.protocol.messages.describe_share_group_offsets import (
+    DescribeShareGroupOffsetsRequest,
+    DescribeShareGroupOffsetsRequestGroup,
+)
+from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest
+from moldau.core.protocol.messages.list_groups import ListGroupsRequest
+from moldau.core.protocol.messages.metadata import MetadataResponse
+from moldau.core.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
+from moldau.core.protocol.mirrors import MirrorProblem
+from moldau.core.server.mirror.source import MirrorSource, error_name
+from moldau.core.server.mirror.sync_job import Steps
+
+GROUPS_PER_REQUEST = 50  # so that one response keeps the event loop busy for only a few milliseconds
+_HIDDEN = (ErrorCode.GROUP_AUTHORIZATION_FAILED, ErrorCode.GROUP_ID_NOT_FOUND)
+
+
+class SourceGroup(NamedTuple):
+    """A group at a mirror's source, with the id of its coordinator there."""
+
+    name: str
+    broker: int
+    kind: str = CLASSIC_TYPE
+    has_members: bool = False
+
+
+def request_batches(groups: Iterable[SourceGroup]) -> Iterator[Sequence[SourceGroup]]:
+    """Split groups into batches whose offsets can be read with one request."""
+    alike: dict[tuple[int, bool], list[SourceGroup]] = {}
+    for group in groups:
+        alike.setdefault((group.broker, group.kind == SHARE_TYPE), []).append(group)
+    for members in alike.values():
+        yield from batched(members, GROUPS_PER_REQUEST)
+
+
+class SourceGroups:
+    """Reads the source's groups during one run of a job, and collects the problems of that run.
+
+    `topics` has the mirror's topics that the source still has with the same id, by their names in this cluster.
+    """
+
+    def __init__(self, source: MirrorSource, metadata: MetadataResponse, image: MetadataImage) -> None:
+        self._source = source
+        self.prefix = name_prefix(source.config)
+        ids = {topic.topic_id for topic in metadata.topics if topic.partitions}
+        self.topics = {topic.name: topic for topic in topics_of(image, source.name) if topic.id in ids}
+        self._names = {topic.id: name for name, topic in self.topics.items()}
+        self._silent_brokers: set[int] = set()
+        self._reported: dict[tuple[str, bool], set[str]] = {}
+
+    def report(self, text: str, subject: str, *, is_note: bool = False) -> None:
+        """Record a problem with a group or a broker. All subjects with the same text share one message."""
+        self._reported.setdefault((text, is_note), set()).add(subject)
+
+    @property
+    def problems(self) -> list[MirrorProblem]:
+        return [
+            MirrorProblem(f"{text}: {some_of(sorted(subjects))}", is_note=is_note)
+            for (text, is_note), subjects in self._reported.items()
+        ]
+
+    def list_groups(self) -> Steps[dict[str, SourceGroup]]:
+        """Return the groups of all the source's brokers, by name."""
+        groups = {}
+        answers = {broker: self._source.ask(broker, ListGroupsRequest()) for broker in sorted(self._source.brokers)}
+        for broker, answer in answers.items():
+            response = yield answer
+            if self._has_responded(broker, response) and self._is_readable(f"broker {broker}", response.error_code):
+                for row in response.groups:
+                    has_members = row.group_state.lower() not in ("", "empty", "dead")
+                    groups[row.group_id] = SourceGroup(row.group_id, broker, row.group_type.lower(), has_members)
+        return groups
+
+    def locate(self, names: Sequence[str]) -> Steps[list[SourceGroup]]:
+        """Look up the coordinators of consumer groups, which need not exist."""
+        groups = []
+        for batch in batched(names, GROUPS_PER_REQUEST):
+            response = yield from self._source.ask_any(FindCoordinatorRequest(coordinator_keys=list(batch)))
+            rows = [row for row in response.coordinators if self._is_readable("no coordinator", row.error_code)]
+            groups += [SourceGroup(row.key, row.node_id) for row in rows]
+        return groups
+
+    def offsets(self, batch: Sequence[SourceGroup], *, stable: bool = False) -> Steps[dict[str, list[OffsetToCommit]]]:
+        """Return the committed offsets in the mirror's topics, for each group of the batch that can be read.
+
+        With `stable`, a group cannot be read while it has offsets in an open transaction.
+        """
+        broker, is_share = batch[0].broker, batch[0].kind == SHARE_TYPE
+        if broker in self._silent_brokers:
+            return {}
+        request: object
+        if is_share:
+            shares = [DescribeShareGroupOffsetsRequestGroup(group.name, None) for group in batch]
+            request = DescribeShareGroupOffsetsRequest(shares)
+        else:
+            consumers = [OffsetFetchRequestGroup(group.name, topics=None) for group in batch]
+            request = OffsetFetchRequest(groups=consumers, require_stable=stable)
+        response = yield self._source.ask(broker, request)
+        offsets = {}
+        for group in response.groups if self._has_responded(broker, response) else ():
+            rows = list(self._rows(group, is_share=is_share))
+            if all(self._is_readable(group.group_id, code) for code in (group.error_code, *dict(rows))):
+                offsets[group.group_id] = [offset for _, offset in rows if offset.offset >= 0]
+        return offsets
+
+    def _rows(self, group: Any, *, is_share: bool) -> Iterator[tuple[int, OffsetToCommit]]:
+        """Yield the error code and the offset of each mirrored partition in one group's part of a response."""
+        for row in group.topics:
+            name = row.topic_name if is_share else row.name  # OffsetFetch has only topic ids from version 10 on
+            topic = self.topics.get(self.prefix + name if name else self._names.get(row.topic_id, ""))
+            if topic is None:
+                continue
+            for part in row.partitions:
+                if is_share:
+                    position = (part.start_offset, NO_EPOCH, "")
+                else:
+                    position = (part.committed_offset, part.committed_leader_epoch, part.metadata or "")
+                if 0 <= part.partition_index < len(topic.partitions):
+                    yield part.error_code, OffsetToCommit(topic.name, topic.id, part.partition_index, *position)
+
+    def _has_responded(self, broker: int, outcome: object) -> bool:
+        """Return whether a request got a response. If not, report the broker and skip it for the rest of the run."""
+        if isinstance(outcome, RequestFailure):
+            self._silent_brokers.add(broker)
+            self.report(f"cannot read groups at the source ({outcome.value})", f"broker {broker}")
+        return not isinstance(outcome, RequestFailure)
+
+    def _is_readable(self, subject: str, code: int) -> bool:
+        """Return whether `code` means success. Report an error, unless the group is hidden from the login or gone."""
+        if code == ErrorCode.UNSTABLE_OFFSET_COMMIT:
+            self.report("a transaction is open at the source with offsets of these groups", subject)
+        elif code and code not in _HIDDEN:
+            self.report(f"cannot read groups at the source ({error_name(code)})", subject)
+        return not code
