@@ -128,11 +128,15 @@ def describe(connection: Connection, output: str, names: tuple[str, ...], all_co
 @click.argument("names", metavar="NAME...", nargs=-1, required=True)
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @click.option("--if-exists", is_flag=True, help="Skip topics that do not exist.")
+@click.option("--purge", is_flag=True, help="Delete remote records now, also those of earlier topics with these names.")
 @click.option("--dry-run", is_flag=True, help="Show what would be deleted and delete nothing.")
 @connection_options
 @output_option
 def delete(connection: Connection, output: str, names: tuple[str, ...], **flags: bool) -> None:
     """Delete topics and all their records.
+
+    The uploaded records of a tiered topic stay in remote storage for moldau.remote.delete.delay.ms (one day by
+    default), so that `moldau remote restore` can recover them. --purge also works for a topic that is already deleted.
 
     \b
     Example:
@@ -144,16 +148,39 @@ def delete(connection: Connection, output: str, names: tuple[str, ...], **flags:
         try:
             existing += cluster.topics([name])
         except NotFound:
-            if not flags["if_exists"]:
+            if not flags["if_exists"] and not flags["purge"]:
                 raise
     rows = [_topic_row(item) for item in existing]
+    targets = [item.name for item in existing]
+    if flags["purge"]:
+        targets.append(f"the remote records of deleted topics named {' or '.join(names)}")
     if flags["dry_run"]:
-        message(f"would delete {', '.join(item.name for item in existing) or 'nothing'}")
+        message(f"would delete {', '.join(targets) or 'nothing'}")
+    elif flags["purge"]:
+        confirm(f"Delete {', '.join(targets)}? No record can be restored.", yes=flags["yes"])
+        unknown = [name for name in names if not cluster.purge_topic(name)]
+        if unknown and not flags["if_exists"]:
+            raise CliError(f"no existing or restorable topic is named {' or '.join(unknown)}", code=Exit.NOT_FOUND)
     elif existing:
-        confirm(f"Delete {', '.join(item.name for item in existing)} and all records?", yes=flags["yes"])
+        confirm(f"Delete {', '.join(targets)} and all records?", yes=flags["yes"])
         for item in existing:
-            cluster.delete_topic(item.name)
+            _delete_with_note(cluster, item.name)
     emit_rows(output, ("name", "partitions", "replication_factor"), rows)
+
+
+def _delete_with_note(cluster: Admin, name: str) -> None:
+    """Delete a topic. If it may be tiered, say that its remote records stay."""
+    try:
+        configs = {config.name: config.value or "" for config in cluster.topic_configs(name)}
+        may_be_tiered = configs.get("remote.storage.enable", "").lower() == "true"
+    except (MoldauError, KafkaException):  # a user who may delete a topic need not be allowed to read its configs
+        may_be_tiered = True
+    cluster.delete_topic(name)
+    if may_be_tiered:
+        message(
+            f"note: any records of {name} in remote storage stay for moldau.remote.delete.delay.ms (one day by "
+            f"default). `moldau remote restore` recovers them, and `moldau topic delete {name} --purge` erases them"
+        )
 
 
 @topic.command()

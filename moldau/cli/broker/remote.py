@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from moldau.cli.broker.log_tools import print_stored_records
-from moldau.cli.broker.remote_restore import restore_topic
+from moldau.cli.broker.remote_restore import RestoreOptions, restore_all, restore_topic
 from moldau.cli.broker.remote_verify import leader_logs, missing_topics, verify_partitions
 from moldau.cli.broker.storage import running_settings_of, settings_options
 from moldau.cli.common.errors import CliError, Exit
@@ -23,7 +23,7 @@ from moldau.cli.common.options import (
 from moldau.cli.common.output import emit_rows, message, printable, table
 from moldau.cli.common.platform_defaults import platform_use
 from moldau.client.config import Connection
-from moldau.core.base.errors import MoldauError, some_of
+from moldau.core.base.errors import MoldauError
 from moldau.core.offline.remote.catalog import Catalog, StoredTopic, key_names
 from moldau.core.offline.remote.histories import History, kept_histories
 from moldau.core.offline.remote.records import kept_records, listed_records
@@ -59,6 +59,8 @@ def list_partitions(output: str, topic: str | None, **options: Any) -> int:
     part of the log, and stay until the topic is deleted. `moldau remote records --kept` prints them. Exits with 6 if a
     manifest is missing or damaged.
 
+    Only a deleted topic has PURGE AT. It can be restored until that time.
+
     \b
     Example:
       moldau remote list -c /etc/moldau/moldau.toml
@@ -69,6 +71,7 @@ def list_partitions(output: str, topic: str | None, **options: Any) -> int:
     rows = []
     for stored in topics:
         problems += stored.problems.values()
+        purge_at = catalog.purge_time(stored)
         for partition in range(stored.partitions):
             manifest = stored.manifests.get(partition)
             keys = kept = None
@@ -77,9 +80,9 @@ def list_partitions(output: str, topic: str | None, **options: Any) -> int:
                 kept = len(manifest.kept)
             details = {"keys": keys, "kept": kept, "cluster_id": cluster_id, "problem": stored.problems.get(partition)}
             plain = None if manifest is None else sum(not segment.key for segment in manifest.segments)
-            rows.append(_row(stored, partition) | details | {"plain": plain})
+            rows.append(_row(stored, partition) | details | {"plain": plain, "purge_at": purge_at})
     message(printable(f"{catalog.config.url} belongs to cluster {cluster_id or '(unknown)'}"))
-    emit_rows(output, (*_COLUMNS, "keys", "plain", "kept"), rows)
+    emit_rows(output, (*_COLUMNS, "keys", "plain", "kept", "purge_at"), rows)
     return _report(problems)
 
 
@@ -178,8 +181,12 @@ def records(topic: str, topic_id: str | None, kept: bool, history: str | None, a
 
 
 @remote.command()
-@click.argument("topic")
+@click.argument("topic", required=False)
 @_id_option
+@click.option(
+    "--all", "all_topics", is_flag=True, help="Restore every topic that the cluster lacks, except deleted ones."
+)
+@click.option("--include-deleted", is_flag=True, help="With --all, also restore deleted topics.")
 @replication_factor_option
 @pairs_option("--set", "configs", help="Replace a topic config; may be repeated.")
 @click.option(
@@ -198,8 +205,10 @@ def records(topic: str, topic_id: str | None, kept: bool, history: str | None, a
 def restore(
     connection: Connection,
     output: str,
-    topic: str,
+    topic: str | None,
     topic_id: str | None,
+    all_topics: bool,
+    include_deleted: bool,
     replication_factor: int | None,
     configs: tuple[tuple[str, str], ...],
     wait_s: float,
@@ -212,6 +221,9 @@ def restore(
     must use this bucket. Records that were never uploaded and the offsets of consumer groups are not restored. For a
     tenant's topic, create the tenant first, and restore TENANT.TOPIC with an operator's login.
 
+    A deleted topic can be restored for moldau.remote.delete.delay.ms, which cancels the deletion of its objects. With
+    --all, a topic that fails does not stop the others.
+
     A new cluster only reads the bucket until it becomes the owner of the bucket's prefix; this command prints how to
     take the prefix over. After that, objects are deleted when they expire or when the topic is deleted. If the command
     is interrupted, repeat it.
@@ -220,18 +232,15 @@ def restore(
     Example:
       moldau remote restore logs -r 3 -c /etc/moldau/moldau.toml -b localhost:9092
     """
+    if all_topics == (topic is not None) or (topic_id if all_topics else include_deleted):
+        raise CliError("give either TOPIC [--id ID] or --all [--include-deleted]", code=Exit.USAGE)
     if fixed := [name for name, _ in configs if name in FIXED_CONFIGS]:
         raise CliError(f"--set cannot change {fixed[0]}: the restore sets it", code=Exit.USAGE)
     catalog = _catalog(options)
-    stored = _chosen(list(_topics(catalog, topic)), topic_id)
-    if stored.problems:
-        raise CliError(
-            printable(f"topic {topic} cannot be restored: {some_of(list(stored.problems.values()))}"),
-            hint="restore the manifests from the bucket's earlier versions or from a copy. Nothing was changed",
-        )
-    return restore_topic(
-        connection, catalog, stored, replication_factor or -1, dict(configs), wait_s=wait_s, yes=yes, output=output
-    )
+    wanted = RestoreOptions(replication_factor or -1, dict(configs), wait_s, yes, output)
+    if all_topics:
+        return restore_all(connection, catalog, _topics(catalog, None), wanted, include_deleted=include_deleted)
+    return restore_topic(connection, catalog, _chosen(list(_topics(catalog, topic)), topic_id), wanted)
 
 
 def _catalog(options: dict[str, Any]) -> Catalog:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from itertools import groupby
+from typing import NamedTuple
 
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.output import confirm, emit_rows, message, printable
+from moldau.cli.common.output import OutputRow, confirm, emit_rows, message, printable
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.metadata import cluster_state
 from moldau.client.admin.offsets import partition_offsets
@@ -20,6 +22,7 @@ from moldau.client.errors import NotFound, Unreachable, raise_for_error
 from moldau.client.model import EARLIEST, LATEST, PartitionKey
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import KafkaError, some_of
+from moldau.core.log.config import FOLDER_ID
 from moldau.core.offline.remote.catalog import Catalog, StoredTopic
 from moldau.core.offline.remote.restore_plan import ID_CONFIG, expiring_offsets, restore_configs
 from moldau.core.protocol.messages.create_topics import (
@@ -29,25 +32,95 @@ from moldau.core.protocol.messages.create_topics import (
     CreateTopicsResponse,
 )
 
+_COLUMNS = ("topic", "partition", "start", "end")
 
-def restore_topic(
+
+class RestoreOptions(NamedTuple):
+    """The command's options. If `replicas` is -1, the broker's default applies."""
+
+    replicas: int
+    overrides: Mapping[str, str]
+    wait_s: float
+    yes: bool
+    output: str
+
+
+class _OriginalExists(CliError):
+    """The cluster still has the topic that has uploaded these objects."""
+
+
+def restore_topic(connection: Connection, catalog: Catalog, topic: StoredTopic, options: RestoreOptions) -> Exit:
+    """Restore one topic, and print its offsets."""
+    takeover = _takeover(connection, catalog)
+    return _print_result(_restore(connection, catalog, topic, options, takeover), options.output, takeover)
+
+
+def restore_all(
     connection: Connection,
     catalog: Catalog,
-    topic: StoredTopic,
-    replicas: int,
-    overrides: Mapping[str, str],
+    topics: Iterable[StoredTopic],
+    options: RestoreOptions,
     *,
-    wait_s: float,
-    yes: bool,
-    output: str,
+    include_deleted: bool,
 ) -> Exit:
-    """Create a topic from its manifests in the bucket, and wait until its remote records can be read.
+    """Restore `topics`, which are ordered by name, and print their offsets. Report each skipped or failed topic."""
+    takeover, code = _takeover(connection, catalog), Exit.OK
+    rows: list[OutputRow] = []
+    for name, group in groupby(topics, lambda topic: topic.name):
+        try:
+            if topic := _choose(catalog, list(group), include_deleted=include_deleted):
+                message(printable(f"restoring topic {name}"))
+                rows += _restore(connection, catalog, topic, options, takeover)
+        except _OriginalExists as error:
+            message(f"skipped: {error}")
+        except (CliError, KafkaError) as error:
+            code = Exit.ERROR
+            message(printable(f"error: topic {name}: {error}"))
+            if isinstance(error, CliError) and error.hint:
+                message(f"hint: {error.hint}")
+    return _print_result(rows, options.output, takeover) or code
 
-    All manifests of `topic` must be intact. If `replicas` is -1, the broker's default applies.
-    """
+
+def _choose(catalog: Catalog, topics: list[StoredTopic], *, include_deleted: bool) -> StoredTopic | None:
+    """Choose among topics with the same name, and prefer one that is not deleted. Raise CliError if several qualify."""
+    chosen = [topic for topic in topics if not catalog.purge_time(topic)] or (topics if include_deleted else [])
+    if len(chosen) > 1:
+        raise CliError("the bucket has several topics with this name", hint="restore one by its name and --id")
+    for topic in topics:
+        if topic not in chosen:
+            command = f"moldau remote restore {topic.name} --id={topic.id}"
+            message(printable(f"skipped: a deleted topic {topic.name}, which `{command}` restores"))
+    return chosen[0] if chosen else None
+
+
+def _takeover(connection: Connection, catalog: Catalog) -> str:
+    """Return the command that makes this cluster the bucket's owner, or "" if no other cluster owns the bucket."""
+    owner = catalog.owner()
+    return "" if owner is None or owner.cluster_id == Admin(connection).description().id else owner.takeover
+
+
+def _print_result(rows: list[OutputRow], output: str, takeover: str) -> Exit:
+    """Print the restored offsets and the next steps. Return CHECK_FAILED if a start offset is unknown."""
+    emit_rows(output, _COLUMNS, rows)
+    if rows:
+        _print_limits(takeover)
+    return Exit.CHECK_FAILED if any(row["start"] is None for row in rows) else Exit.OK
+
+
+def _restore(
+    connection: Connection, catalog: Catalog, topic: StoredTopic, options: RestoreOptions, takeover: str
+) -> list[OutputRow]:
+    """Create a topic from its manifests, wait until its remote records can be read, and return its offset ranges."""
+    if topic.problems:
+        raise CliError(
+            printable(f"topic {topic.name} cannot be restored: {some_of(list(topic.problems.values()))}"),
+            hint="restore the manifests from the bucket's earlier versions or from a copy. Nothing was changed",
+        )
     _check_tenants(connection, topic)
-    cluster, owner = Admin(connection), catalog.owner()
-    takeover = "" if owner is None or owner.cluster_id == cluster.description().id else owner.takeover
+    replicas, overrides, wait_s, yes, _ = options
+    cluster = Admin(connection)
+    if takeover and (purge_at := catalog.purge_time(topic)):
+        message(f"warning: the bucket's owner has deleted this topic. Without a takeover, it is purged at {purge_at}")
     if _is_restored(cluster, topic):
         message(f"topic {topic.name} was already created from the bucket: its replicas and configs stay as they are")
     else:
@@ -74,10 +147,8 @@ def restore_topic(
             "delete the topic: if this cluster owns the bucket prefix, its remote records would be deleted too",
             code=Exit.TIMEOUT,
         )
-    is_complete = _print_offsets(connection, topic, offsets, output)
     _check_readable(connection, topic)
-    _print_limits(takeover)
-    return Exit.OK if is_complete else Exit.CHECK_FAILED
+    return _offset_rows(connection, topic, offsets)
 
 
 def _confirm_event_store(topic: StoredTopic, *, yes: bool) -> None:
@@ -126,10 +197,11 @@ def _is_restored(cluster: Admin, topic: StoredTopic) -> bool:
         (existing,) = cluster.topics([topic.name])
     except NotFound:
         return False
-    if any(config.name == ID_CONFIG and config.value == topic.id for config in cluster.topic_configs(topic.name)):
+    configs = {config.name: config.value for config in cluster.topic_configs(topic.name)}
+    if configs.get(ID_CONFIG) == topic.id:
         return True
-    if existing.id == topic.id:
-        raise CliError(
+    if (configs.get(FOLDER_ID) or existing.id) == topic.id:
+        raise _OriginalExists(
             f"the original topic {topic.name} still exists in this cluster",
             hint="restore it into another cluster, because a restored topic keeps its name. Do not delete the "
             "original: that also deletes its remote records",
@@ -137,7 +209,8 @@ def _is_restored(cluster: Admin, topic: StoredTopic) -> bool:
     raise CliError(
         f"the cluster already has a topic {topic.name} with another id, perhaps created by a client",
         hint=f"if you do not need the existing topic, stop its clients, run `moldau topic delete {topic.name}`, and "
-        "repeat this command. The objects that you want to restore stay in the bucket",
+        "repeat this command. Without --purge, the objects that you want to restore stay in the bucket. To keep the "
+        f"existing topic, copy the records with `moldau remote records {topic.name} --id={topic.id}`",
     )
 
 
@@ -181,8 +254,8 @@ def _behind(topic: StoredTopic, ends: Mapping[int, int]) -> list[str]:
     return [str(index) for index, manifest in topic.manifests.items() if ends.get(index, -1) < manifest.end_offset]
 
 
-def _print_offsets(connection: Connection, topic: StoredTopic, ends: Mapping[int, int], output: str) -> bool:
-    """Print the restored topic's offset ranges, and return whether all start offsets could be read.
+def _offset_rows(connection: Connection, topic: StoredTopic, ends: Mapping[int, int]) -> list[OutputRow]:
+    """Return the restored topic's offset ranges. A start offset that cannot be read is None.
 
     If a range differs from the range in the bucket, only a warning is printed. Records may have expired or been
     produced since the restore.
@@ -190,7 +263,7 @@ def _print_offsets(connection: Connection, topic: StoredTopic, ends: Mapping[int
     starts = read_until(
         lambda: _offsets(connection, topic, EARLIEST), lambda offsets: len(offsets) == len(ends), connection.timeout_s
     )
-    rows = []
+    rows: list[OutputRow] = []
     for partition, manifest in topic.manifests.items():
         start, end = starts.get(partition), ends[partition]
         rows.append({"topic": topic.name, "partition": partition, "start": start, "end": end})
@@ -199,8 +272,7 @@ def _print_offsets(connection: Connection, topic: StoredTopic, ends: Mapping[int
                 f"warning: partition {partition} had start {manifest.start_offset} and end {manifest.end_offset} in "
                 "the bucket, but differs now. Records have expired or were added, or the leader does not respond"
             )
-    emit_rows(output, ("topic", "partition", "start", "end"), rows)
-    return len(starts) == len(ends)
+    return rows
 
 
 def _check_readable(connection: Connection, topic: StoredTopic) -> None:

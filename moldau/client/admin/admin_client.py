@@ -48,6 +48,7 @@ from moldau.client.errors import (
     UNKNOWN_TOPIC,
     NotFound,
     OffsetsUnknown,
+    raise_for_error,
     require_offsets,
     require_time_offsets,
 )
@@ -68,6 +69,7 @@ from moldau.client.net.broker_pool import BrokerPool, ask_cluster
 from moldau.client.net.tls_renewal import RenewedClient
 from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError, MoldauError
 from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
+from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicsResponse, DeleteTopicState
 
 T = TypeVar("T")
 
@@ -241,6 +243,19 @@ class Admin:
     def delete_topic(self, name: str) -> None:
         with _changing("delete", name):
             self._with_retries(lambda: self._admin.delete_topics([name], **self._limits())[name])
+
+    def purge_topic(self, name: str) -> bool:
+        """Delete a topic, and delete the remote objects of all topics that have had its name without the usual delay.
+
+        Return False if there was nothing to delete.
+        """
+        timeout_ms = int(self._connection.timeout_s * 1000)
+        request = DeleteTopicsRequest([DeleteTopicState(name)], timeout_ms=timeout_ms, purge=True)
+        with _changing("delete", name):
+            (result,) = ask_cluster(self._connection, request, DeleteTopicsResponse).responses
+            if result.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+                raise_for_error(result.error_code, result.error_message)
+        return not result.error_code
 
     def topic_configs(self, name: str) -> list[ConfigDescription]:
         with explain_authorization("describe-configs", TOPIC, name):

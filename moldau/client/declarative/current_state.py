@@ -38,9 +38,8 @@ from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.security import acl_text
 
 FORBIDDEN = 403
-# Configs with this prefix are left out. They cannot be changed, and they name the folder in remote storage from which
-# the topic was restored.
-_OF_RESTORE = "moldau.remote.restore."
+# Configs with this prefix are left out. They cannot be changed, and they name the topic's folder in remote storage.
+_OF_REMOTE_FOLDER = "moldau.remote."
 _NOT_THERE = (ErrorCode.SECURITY_DISABLED, ErrorCode.UNSUPPORTED_VERSION)
 
 
@@ -68,7 +67,7 @@ def current_state(
     for name, topic in topics.items():
         items[ItemKey(TOPIC, name)] = TopicSize(len(topic.partitions), topic.replication_factor)
         for config in cluster.topic_configs(name) if names is None or name in names else ():
-            if config.own and config.value is not None and not config.name.startswith(_OF_RESTORE):
+            if config.own and config.value is not None and not config.name.startswith(_OF_REMOTE_FOLDER):
                 items[ItemKey(SETTING, name, config.name)] = config.value
     if USER in kinds:
         for user in users(connection):

@@ -27,6 +27,7 @@ PAGE_CACHE = "page-cache"
 AS_TOTAL_RETENTION = -2  # setting local.retention.* to this value means "use retention.*"
 RESTORE_ID = "moldau.remote.restore.topic.id"
 RESTORE_EPOCH = "moldau.remote.restore.leader.epoch"
+FOLDER_ID = "moldau.remote.folder.id"
 KEY_VERSION = "key-version"
 
 _COMPRESSIONS = ("uncompressed", "zstd", "lz4", "snappy", "gzip", "producer")
@@ -252,6 +253,9 @@ class LogConfig:
         at_most=2_100_000_000,  # above every epoch that is taken from the clock
         internal=True,
         doc="The first leader epoch of a restored topic. It is higher than all epochs in the remote segments.",
+    )
+    remote_folder_id: str = option(
+        FOLDER_ID, "", check=_topic_id, internal=True, doc="Replaces the topic id in the paths of remote objects."
     )
     mirror: str = option(MIRROR, "", internal=True, doc="The mirror that writes this topic. Clients can only read it.")
     forced_epoch: int = int32_option(

@@ -16,7 +16,6 @@ from moldau.core.base.errors import StorageError, some_of
 from moldau.core.base.files import Files, OsFiles, reading
 from moldau.core.base.options import LONG_MAX
 from moldau.core.log.cleaner.transaction_metadata import ABORT, marker_type
-from moldau.core.log.config import RESTORE_EPOCH, RESTORE_ID
 from moldau.core.log.file_names import (
     CLEANER_OFFSETS_FILE,
     LOG_SUFFIX,
@@ -38,7 +37,7 @@ from moldau.core.log.segments.batch_scan import (
 )
 from moldau.core.log.segments.damage import load_damage
 from moldau.core.log.segments.preallocation import is_preallocated
-from moldau.core.metadata.configs.remote_topics import is_tiered
+from moldau.core.metadata.configs.remote_topics import ORIGIN_CONFIGS, is_tiered
 from moldau.core.offline.backup.series import reject_series
 from moldau.core.offline.topic_layout import TopicLayout, held_partitions, topic_layout
 from moldau.core.offline.verify_repair import segments_of
@@ -129,9 +128,7 @@ def stored_layout(topic: str, directories: Sequence[str]) -> TopicLayout:
     # Leave out the restore settings, which would make a new topic reuse the original's folder in remote storage.
     # The settings of a mirror are left out too, because no client may set them.
     configs = {
-        name: value
-        for name, value in layout.configs.items()
-        if name not in (RESTORE_ID, RESTORE_EPOCH, MIRROR, FORCED_EPOCH)
+        name: value for name, value in layout.configs.items() if name not in (*ORIGIN_CONFIGS, MIRROR, FORCED_EPOCH)
     }
     return layout._replace(partitions=max(layout.partitions, with_records), configs=configs)
 

@@ -299,7 +299,7 @@ def test_a_disk_snapshot_deletes_nothing_before_it_can_know_that_it_is_one(tmp_p
         moldau, expired = Commands(copy.bootstrap, capsys), TieredTopic(copy.bootstrap, "expired")
         moldau("topic alter expired -X retention.bytes=1")
         moldau("topic trim trimmed --before 100 --yes")
-        moldau("topic delete deleted --yes")
+        moldau("topic delete deleted --yes --purge")
         wait_until(lambda: copy.log_tail(100).count("is not running on a disk snapshot") >= 2, "both wait")
         expired.write(range(100, 200))
         expired.wait_remote(200)

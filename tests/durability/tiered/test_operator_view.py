@@ -89,6 +89,7 @@ def test_local_and_remote_sizes_are_shown(broker, topic, folder, moldau, metric)
     assert "Local size Remote size" in console_page(broker, "/topics")
     partitions = console_page(broker, "/topics/logs/partitions")
     assert "0 B local" in partitions
+    assert "Records in remote storage stay" in partitions
     assert f"200 0 B {size / 1024:.1f} KiB" in partitions
     assert "emote" not in console_page(broker, "/topics/plain/partitions")
 

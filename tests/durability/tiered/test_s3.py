@@ -68,7 +68,7 @@ def test_records_outlast_an_outage_of_s3_and_are_deleted_with_their_topic(tmp_pa
         server.start()
         topic.wait_remote(500)
         broker.kill()
-        broker.configs |= QUICK_STAMPS
+        broker.configs |= QUICK_STAMPS | {"moldau.remote.delete.delay.ms": "1"}
         broker.start()  # with an empty cache
         assert topic.read() == list(range(600))
         assert any(key.endswith(".log") for key in keys())

@@ -113,7 +113,7 @@ def test_trimming_retention_and_deletion_remove_objects(broker, topic, folder, m
     moldau("topic alter logs --set retention.bytes=10000")
     wait_until(lambda: topic.offset(EARLIEST) > 440, "older records expire")
     assert 70 <= len(topic.read()) < 160
-    moldau("topic delete logs --yes")
+    moldau("topic delete logs --yes --purge")
     wait_until(lambda: not objects(folder), "nothing is left")
 
 

@@ -118,9 +118,11 @@ def test_remote_records_are_read_only_through_a_share(tenants, folder):
     (original,) = (folder / "topics" / "red.logs").iterdir()
     restore = f"{CONFIGS} -X {RESTORE_EPOCH}=5 -X {RESTORE_ID}="
     path = f"../red.logs/{original.name}"
-    assert "must be a topic id" in tenants.moldau(f"topic create logs {restore}{path}", "blue/admin", Exit.ERROR)
+    assert "must be a topic id" in tenants.moldau(f"topic create blue.logs {restore}{path}", ROOT, Exit.ERROR)
     for name in ("logs", "red.logs"):
-        tenants.moldau(f"topic create {name} --partitions 1 {restore}{original.name}", "blue/admin")
+        options = f"--partitions 1 {restore}{original.name}"
+        assert "Only an operator" in tenants.moldau(f"topic create {name} {options}", "blue/admin", Exit.ERROR)
+        tenants.moldau(f"topic create blue.{name} {options}")
         TieredTopic(tenants.log.bootstrap, f"blue.{name}").write([7])
         assert tenants.read(name, "blue/admin") == [7]
     tenants.moldau("tenant share red logs --with blue --as red-logs")
@@ -151,3 +153,35 @@ def test_a_restore_needs_the_tenant_and_an_operator(tenants, tmp_path, folder):
         assert "logs" not in tenants.moldau("topic list")
         tenants.moldau(restore)
         assert tenants.read("logs", "red/admin") == list(range(200))
+
+
+def test_purging_a_deleted_topic_needs_the_delete_right_in_its_tenant(tenants, folder):
+    tenants.moldau("topic delete logs --yes", "red/admin")
+    tenants.moldau("topic delete logs red.logs --purge --yes", "blue/admin", Exit.NOT_FOUND)
+    tenants.site.add_user("red/ann")
+    tenants.moldau("acl create allow User:ann describe on topic logs", "red/admin")
+    tenants.moldau("topic delete logs --purge --yes", "red/ann", Exit.DENIED)
+    tenants.moldau("acl create allow User:ann delete on topic logs", "red/admin")
+    tenants.moldau("topic delete logs --purge --yes", "red/ann")
+    wait_until(lambda: not objects(folder), "nothing is left")
+
+
+def test_deleted_topics_stay_within_the_remote_limit_and_end_with_their_tenant(tenants, folder):
+    tenants.moldau("tenant alter red --remote-storage 40KiB")
+    (first,) = (folder / "topics" / "red.logs").iterdir()
+    tenants.moldau("topic delete logs --yes", "red/admin")
+    tenants.moldau(f"topic create logs --partitions 1 {CONFIGS}", "red/admin")
+    tenants.log.write(range(200))
+    tenants.log.wait_remote(200)
+    assert first.exists()
+    tenants.moldau("topic delete logs --yes", "red/admin")
+    wait_until(lambda: not first.exists(), "the older topic is purged")
+    assert record_bytes(folder)
+    tenants.moldau("tenant delete red --yes")
+    wait_until(lambda: not objects(folder), "nothing is left")
+
+
+def test_a_new_tenant_does_not_inherit_deleted_topics(tenants):
+    tenants.moldau("tenant delete red --yes --keep-data")
+    tenants.moldau("topic delete red.logs --yes")
+    assert "deleted topics: red.logs" in tenants.moldau("tenant create red", expected=Exit.ERROR)

@@ -18,7 +18,7 @@ from unittest.mock import patch
 
 from moldau.core.base.executors import do_nothing
 from moldau.core.log import async_truncation
-from moldau.core.metadata.configs.remote_topics import DELETIONS
+from moldau.core.metadata.configs.remote_topics import DELAYED, DELETIONS
 from moldau.core.metadata.image.metadata_image import PartitionImage, ResourceType
 from moldau.core.metadata.partitions.partition_reassignment import ReassignmentTarget
 from moldau.core.protocol.messages.alter_replica_log_dirs import (
@@ -80,6 +80,7 @@ TIERED_SETTINGS = {
     "moldau.remote.storage.chunk.bytes": "1024",
     "moldau.remote.storage.claim.interval.ms": "500",
     "moldau.remote.storage.sweep.interval.ms": "2000",
+    "moldau.remote.delete.delay.ms": "300",
     "moldau.remote.storage.purge.ms": "12000",  # longer than a node is cut off, plus the delay of a late write
 }
 
@@ -432,7 +433,7 @@ class TieredWorld(World):
                 return f"node {id} reports a problem: {problem}"
         if not ledger.is_deleted and (work := self._overdue_work()):
             return work
-        if self.controller().image.config(*DELETIONS):
+        if self.controller().image.config(*DELETIONS) or self.controller().image.config(*DELAYED):
             return "a deleted topic is not purged"
         stored, listed = self.service.store.objects.keys() - {"cluster.json"}, ledger.listed_keys()
         if stored != listed:

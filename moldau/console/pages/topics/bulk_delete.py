@@ -35,7 +35,15 @@ def review(context: PageContext) -> Response:
     counts = counted_records(context, "chosen-topics", listing, [topic.name for topic in chosen])
     rows = [(topic, counts.get(topic.name)) for topic in chosen]
     total, is_complete = total_count(counts.values()), len(counts) == len(chosen)
-    return context.page("chosen_topics.html", what=_what(context), rows=rows, total=total, is_complete=is_complete)
+    has_tiered = any(key in listing.tiered for topic in chosen for key in topic.keys)
+    return context.page(
+        "chosen_topics.html",
+        what=_what(context),
+        rows=rows,
+        total=total,
+        is_complete=is_complete,
+        has_tiered=has_tiered,
+    )
 
 
 def _what(context: PageContext) -> str:

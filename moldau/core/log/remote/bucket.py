@@ -26,10 +26,12 @@ from moldau.core.log.remote.config import KEY_FILE, KEYS, TAKEOVER, URL
 from moldau.core.log.remote.manifest import (
     ABANDONED,
     CLAIM,
+    DELETED,
     INDEX,
     MANIFEST,
     TOPICS,
     Claim,
+    Deletion,
     Manifest,
     RemoteSegment,
     SegmentIndex,
@@ -211,6 +213,25 @@ class Bucket:
         """
         names = [name for name in self.store.folders(path) if name.startswith(ABANDONED)] if manifest.kept else []
         return [stored.manifest for name in sorted(names) if (stored := self.manifest(f"{path}/{name}")) is not None]
+
+    def mark_deleted(self, topic_folder: str, deletion: Deletion) -> int | None:
+        """Mark a topic as deleted, and return the bytes of its segments. Return None if there is nothing to restore.
+
+        Raise NotOwner if the topic was restored after this deletion.
+        """
+        home, size = f"{TOPICS}/{topic_folder}", 0
+        paths = [f"{home}/{partition}" for partition in self.store.folders(home)]
+        for path in paths:
+            with suppress(DamagedObject):  # a damaged topic must be deletable too
+                if (stored := self.manifest(path)) is None:
+                    continue
+                if stored.manifest.leader_epoch > deletion.leader_epoch:
+                    raise NotOwner("another cluster has restored the topic")
+                size += sum(segment.size for segment in stored.manifest.segments)
+        if not any(map(self.store.folders, paths)):
+            return None
+        self.store.put(f"{home}/{DELETED}", encode(deletion))
+        return size
 
     def delete_topic(self, topic_folder: str) -> None:
         self.store.delete_folder(f"{TOPICS}/{topic_folder}")

@@ -19,6 +19,7 @@ ENDPOINT = "moldau.remote.storage.s3.endpoint"
 REGION = "moldau.remote.storage.s3.region"
 ETAG_QUOTES = "moldau.remote.storage.s3.etag.quotes"
 TIMEOUT = "moldau.remote.storage.timeout.ms"
+DELETE_DELAY = "moldau.remote.delete.delay.ms"
 
 _NAME = re.compile(r"[\w.-]+", re.ASCII)
 _ENDPOINT = re.compile(r"https?://([\w.-]+|\[[\da-fA-F:.]+\])(:(?P<port>\d{1,5}))?(/[\w.~/-]*)?", re.ASCII)
@@ -156,6 +157,14 @@ class RemoteConfig:
         at_least=1,
         update=CLUSTER_WIDE,
         doc="How often an idle partition checks its manifest, and deletes the objects of interrupted uploads.",
+    )
+    delete_delay_ms: int = option(
+        DELETE_DELAY,
+        24 * MS_PER_HOUR,
+        at_least=0,
+        at_most=3650 * 24 * MS_PER_HOUR,
+        update=CLUSTER_WIDE,
+        doc="How long a deleted topic's objects stay, so that it can be restored. A change applies to later deletions.",
     )
     purge_ms: int = option(
         "moldau.remote.storage.purge.ms",

@@ -11,7 +11,16 @@ from moldau.core.base.files import Files
 from moldau.core.log.remote import download, run_transfer, upload
 from moldau.core.log.remote.bucket import Bucket, StoredManifest, Writer, may_delete, require_known_stamp
 from moldau.core.log.remote.download import ChunkFile
-from moldau.core.log.remote.manifest import PRODUCERS, Chunk, Claim, Manifest, RemoteRun, RemoteSegment, SegmentIndex
+from moldau.core.log.remote.manifest import (
+    PRODUCERS,
+    Chunk,
+    Claim,
+    Deletion,
+    Manifest,
+    RemoteRun,
+    RemoteSegment,
+    SegmentIndex,
+)
 from moldau.core.log.remote.object_store import Conflict, RemoteError
 
 
@@ -159,6 +168,19 @@ class DeleteTopic(Job, frozen=True):
         return True
 
 
+class MarkDeleted(Job, frozen=True):
+    result = int | None
+    writes = True
+    topic_folder: str
+    writer: Writer
+    deletion: Deletion
+
+    def run(self, bucket: Bucket, files: Files) -> int | None:  # noqa: ARG002
+        """Mark the topic as deleted, if this cluster may write. Return its size, or None if it has no segments."""
+        bucket.claim(self.writer, uploads=False)
+        return bucket.mark_deleted(self.topic_folder, self.deletion)
+
+
 class LoadIndex(Job, frozen=True):
     result = SegmentIndex
     path: str
@@ -216,6 +238,7 @@ AnyJob = (
     | UploadRuns
     | ClaimPrefix
     | DeleteTopic
+    | MarkDeleted
     | LoadIndex
     | LoadProducers
     | DownloadChunk

@@ -1,6 +1,7 @@
 """Defines the layout and file formats of the bucket (docs/internals/tiered-storage.md).
 
     cluster.json                                     the cluster that may write
+    topics/<topic>/<topic id>/deleted.json           says that the topic was deleted
     topics/<topic>/<topic id>/<partition>/
         manifest.json                                the segments; written conditionally
         abandoned-<generation>-<revision>/           the manifest before a takeover shortened it
@@ -11,8 +12,8 @@
         <offset>-<generation>-<leader epoch>-<random>/
             streams-000000.run                       a piece of one file of an event topic's stream index
 
-Only cluster.json and manifest.json ever change. Any other object becomes part of the log only when a manifest lists its
-folder.
+Only cluster.json, deleted.json and manifest.json ever change. Any other object becomes part of the log only when a
+manifest lists its folder.
 
 All paths are below a configured key prefix, which one cluster owns at a time. In a *takeover*, an operator gives the
 prefix to another cluster. The *generation* is a number that rises with each takeover.
@@ -38,9 +39,21 @@ FORMAT = 1
 TOPICS = "topics"
 CLAIM = "cluster.json"
 MANIFEST = "manifest.json"
+DELETED = "deleted.json"
 ABANDONED = "abandoned-"
 INDEX = "index.json"
 PRODUCERS = "producers.snapshot"
+
+
+class Deletion(msgspec.Struct, frozen=True):
+    """The content of deleted.json, which tells readers of the bucket that a topic was deleted.
+
+    The file stays when the topic is restored. It no longer applies once a manifest has a later epoch than
+    `leader_epoch`.
+    """
+
+    kept_until_ms: int
+    leader_epoch: int
 
 
 class Claim(msgspec.Struct, frozen=True):
@@ -233,14 +246,14 @@ def writer_of(name: str) -> tuple[int, int] | None:
     return (int(parts[1]), int(parts[2])) if len(parts) == 4 and "".join(parts[:3]).isdecimal() and all(parts) else None
 
 
-def encode(content: Claim | Manifest) -> bytes:
-    """Encode the content of cluster.json or manifest.json, together with a format version and a checksum."""
+def encode(content: Claim | Deletion | Manifest) -> bytes:
+    """Encode cluster.json, deleted.json or manifest.json, together with a format version and a checksum."""
     text = msgspec.json.encode(content)
     return msgspec.json.encode(_Envelope(FORMAT, crc32c(text), msgspec.Raw(text))) + b"\n"
 
 
 def decode(data: bytes, kind: type[T], key: str) -> T:
-    """Decode cluster.json or manifest.json. Raise DamagedObject if its format version or checksum is wrong."""
+    """Decode the result of `encode`. Raise DamagedObject if its format version or checksum is wrong."""
     envelope = decode_json(data, _Envelope, key)
     if envelope.format != FORMAT:
         raise DamagedObject(f"{key} has format {envelope.format}, but this release reads {FORMAT}: upgrade Moldau")

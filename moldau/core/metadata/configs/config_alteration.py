@@ -175,6 +175,8 @@ def _alter(
         return problem
     if kind == ResourceType.TOPIC and (text := _topic_change_problem(image, name, after, policy)):
         return Refusal(ErrorCode.INVALID_CONFIG, text)
+    if kind == ResourceType.TOPIC:
+        after = {**after, **remote_topics.own_folder(image, name, after)}
     # Write a broker config even if it is unchanged. This makes Kafka's brokers reload any file that the config refers
     # to.
     named = {change.name for change in alteration.changes} if kind == ResourceType.BROKER else set()

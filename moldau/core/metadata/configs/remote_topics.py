@@ -3,17 +3,19 @@
 Objects are deleted only if the metadata records a deletion. It is not enough that a topic is missing from the metadata,
 because the metadata may have been restored from an older backup. When a tiered topic is deleted or its tiering is
 disabled, its folder is added to the metadata entry DELETIONS. The active controller removes the folder from DELETIONS
-once its objects are gone.
+once its objects are gone. `topics/deleted_topics.py` delays this for deleted topics.
 """
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Collection, Mapping
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.ids import uuid_text
 from moldau.core.base.options import parse
-from moldau.core.log.config import RESTORE_EPOCH, RESTORE_ID, LogConfig
+from moldau.core.log.config import FOLDER_ID, RESTORE_EPOCH, RESTORE_ID, LogConfig
+from moldau.core.log.producer_state.state_manager import HISTORY_GAP
 from moldau.core.log.remote.config import ENABLE as SYSTEM_ENABLE
 from moldau.core.metadata.features import REMOTE_STORAGE_VERSION
 from moldau.core.metadata.image.metadata_delta import MetadataDelta
@@ -27,8 +29,10 @@ ENABLE = "remote.storage.enable"
 # cannot access it.
 REMOTE_RESOURCE = 125
 DELETIONS = (REMOTE_RESOURCE, "deletions")  # its keys are the folders to delete
+DELAYED = (REMOTE_RESOURCE, "delayed")  # its keys are the folders of deleted topics that can still be restored
 RESTORED = (REMOTE_RESOURCE, "restored")  # records that the cluster was restored; see `remote/ownership.py`
 CLAIMED = (REMOTE_RESOURCE, "claimed")  # records which remote store is in use; see `remote/ownership.py`
+ORIGIN_CONFIGS = (RESTORE_ID, RESTORE_EPOCH, FOLDER_ID)  # these configs are never copied to another topic
 NAMED = 5  # how many brokers or topics an error message lists
 
 
@@ -44,21 +48,35 @@ def tiered_topics(image: MetadataImage) -> list[str]:
 
 def topic_folder(name: str, topic_id: bytes, settings: Mapping[str, str]) -> str:
     """Return a topic's folder in the bucket, `NAME/ID`. A restored topic keeps its original folder."""
-    return f"{name}/{settings.get(RESTORE_ID, '').strip() or uuid_text(topic_id)}"
+    return f"{name}/{settings.get(RESTORE_ID, '').strip() or settings.get(FOLDER_ID) or uuid_text(topic_id)}"
+
+
+def own_folder(image: MetadataImage, name: str, after: Mapping[str, str]) -> dict[str, str]:
+    """Return the config that gives a topic a unique folder, if `after` enables tiering and the topic may be a copy.
+
+    A mirror's copy has the same id as its source and as earlier copies, so the id must not name its folder. Every copy
+    has a high leader epoch, also after its promotion.
+    """
+    is_enabled = is_tiered(after) and not is_tiered(image.config(ResourceType.TOPIC, name))
+    if not is_enabled or origin(after) or image.topics_by_name[name].partitions[0].leader_epoch < HISTORY_GAP:
+        return {}
+    return {FOLDER_ID: uuid_text(hashlib.sha256(f"{image.cluster_id}/{image.offset}".encode()).digest()[:16])}
 
 
 def origin(settings: Mapping[str, str]) -> dict[str, str]:
-    """Return the configs that say where a restored topic came from.
+    """Return the configs that tie a topic to its folder in the bucket.
 
     These configs are kept even if an AlterConfigs request omits them.
     """
-    return {key: settings[key] for key in (RESTORE_ID, RESTORE_EPOCH) if key in settings}
+    return {key: settings[key] for key in ORIGIN_CONFIGS if key in settings}
 
 
 def creation_problem(
     image: MetadataImage, name: str, settings: Mapping[str, str], defaults: LogConfig | None
 ) -> str | None:
     """Return why a topic cannot be created with these tiered storage settings, or None if it can."""
+    if FOLDER_ID in settings:
+        return f"Only the controller sets {FOLDER_ID}: leave it out."
     if not is_tiered(settings):
         return f"{RESTORE_ID} needs {ENABLE}=true" if origin(settings) else None
     if RESTORE_ID in settings and topic_folder(name, b"", settings) in image.config(*DELETIONS):
@@ -77,7 +95,7 @@ def change_problem(image: MetadataImage, name: str, after: Mapping[str, str], de
     """
     before = image.config(ResourceType.TOPIC, name)
     if origin(before) != origin(after):
-        return f"{RESTORE_ID} and {RESTORE_EPOCH} are set when a topic is restored, and cannot be changed."
+        return f"{', '.join(ORIGIN_CONFIGS)} tie a topic to its remote objects, and cannot be changed."
     if not is_tiered(after):
         if is_tiered(before) and not parse(LogConfig, after).remote_log_delete_on_disable:
             return (
@@ -161,6 +179,12 @@ def note_deletion(draft: MetadataDelta, name: str, topic_id: bytes, settings: Ma
     """Mark a tiered topic's folder in the bucket for deletion. Do nothing for other topics."""
     if is_tiered(settings):
         draft.configs[DELETIONS] = {**(draft.configs.get(DELETIONS) or {}), topic_folder(name, topic_id, settings): ""}
+
+
+def restore_records(image: MetadataImage, name: str, settings: Mapping[str, str]) -> list[ConfigRecord]:
+    """Return the records that cancel the deletion of the objects from which a new topic is restored."""
+    folder = topic_folder(name, b"", settings) if RESTORE_ID in settings else ""
+    return [remote_record(DELAYED, folder, None)] if folder in image.config(*DELAYED) else []
 
 
 def remote_record(resource: tuple[int, str], key: str, value: str | None) -> ConfigRecord:

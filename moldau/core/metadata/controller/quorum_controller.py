@@ -202,11 +202,14 @@ class QuorumController:
         *,
         timeout_ms: int = COMMIT_TIMEOUT_MS,
         admit: MutationQuotaCheck = unlimited,
+        remote_delay_ms: int = 0,
+        purge: bool = False,
     ) -> Pending[list[TopicDeletionResult] | Refusal]:
-        """Delete topics by name or id."""
+        """Delete topics by name or id. Their remote objects stay for `remote_delay_ms`, unless `purge` is true."""
         if timeout_ms <= 0:
             return completed(Refusal(ErrorCode.REQUEST_TIMED_OUT))
-        decision = topic_records.decide_deletion(self.latest, doomed, admit)
+        until_ms = self._clock.wall_ms() + remote_delay_ms if remote_delay_ms else 0
+        decision = topic_records.decide_deletion(self.latest, doomed, admit, kept_until_ms=until_ms, purge=purge)
         # A result such as "unknown topic" needs no write to the log, so an inactive controller can return it too.
         if not decision.records and not self.writer.active:
             return completed(decision.answer)

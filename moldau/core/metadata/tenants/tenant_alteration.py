@@ -29,6 +29,7 @@ from moldau.core.metadata.features import controllers_with_tenants
 from moldau.core.metadata.image.metadata_image import CLUSTER_DEFAULT, NO_LEADER, MetadataImage, ResourceType
 from moldau.core.metadata.tenants import shares, tenant_resources
 from moldau.core.metadata.tenants.tenant_settings import settings_problem
+from moldau.core.metadata.topics.deleted_topics import deleted_topics, purge_records
 from moldau.core.metadata.topics.topic_names import CONSUMER_OFFSETS, TRANSACTION_STATE
 from moldau.core.metadata.topics.topic_records import OPERATIONS_MAX, TOO_MANY_OPERATIONS
 from moldau.core.protocol.stored.metadata import ConfigRecord, FeatureLevelRecord
@@ -43,7 +44,7 @@ from moldau.security.tenants.settings import (
     TENANT_VERSION,
     unknown_tenant,
 )
-from moldau.security.tenants.tenant import tenant_name_problem
+from moldau.security.tenants.tenant import NAME_SEPARATOR, tenant_name_problem
 
 # How many names of deleted tenants are remembered. They must fit into one config value, even at their maximum length.
 DELETED_NAMES_MAX = 900
@@ -128,6 +129,9 @@ def _creation_problem(image: MetadataImage, name: str, id: str, voters: Collecti
         return Refusal(ErrorCode.UNSUPPORTED_VERSION, text)
     if conflicts := tenant_resources.overlaps(image, name):
         return tenant_resources.overlap_refusal(name, conflicts)
+    if names := [topic.folder.partition("/")[0] for topic in deleted_topics(image, name + NAME_SEPARATOR)]:
+        text = f"Tenant {name} would own the remote records of these deleted topics: {some_of(names)}."
+        return Refusal(ErrorCode.POLICY_VIOLATION, f"{text} Run `moldau topic delete --purge` for them first.")
     return _coordinators_problem(image)
 
 
@@ -180,6 +184,8 @@ def _decide_deletion(image: MetadataImage, name: str, *, keep_data: bool) -> Dec
         return Decision([], [refused])
     records = [item.removal for item in tenant_resources.belongings(image, name, group_configs=not keep_data)]
     records += shares.shares_of_topics(image, tenant_resources.topics(image, name))
+    if not keep_data:
+        records += purge_records(image, deleted_topics(image, name + NAME_SEPARATOR))
     if len(records) > OPERATIONS_MAX:
         text = f"Tenant {name} is too large to delete in one request: repeat the request."
         return Decision(records[:OPERATIONS_MAX], [Refusal(ErrorCode.THROTTLING_QUOTA_EXCEEDED, text)])

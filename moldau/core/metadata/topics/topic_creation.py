@@ -199,6 +199,7 @@ def _create(
     live = {broker.id for broker in image.live_brokers()}
     epoch = int(configs.get(RESTORE_EPOCH, topic.leader_epoch))
     records += [new_partition(image, id, index, replicas, live, epoch) for index, replicas in enumerate(placed)]
+    records += remote_topics.restore_records(image, topic.name, configs)
     return CreatedTopic(id, len(placed), len(placed[0]), configs), records
 
 

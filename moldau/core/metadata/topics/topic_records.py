@@ -19,6 +19,7 @@ from moldau.core.metadata.image.metadata_image import (
     PartitionImage,
     ResourceType,
 )
+from moldau.core.metadata.topics.deleted_topics import delay_records, deleted_topics, purge_records
 from moldau.core.metadata.topics.topic_names import collision_key
 from moldau.core.protocol.stored.metadata import (
     ClearElrRecord,
@@ -55,20 +56,32 @@ class TopicDeletionResult(NamedTuple):
 
 
 def decide_deletion(
-    image: MetadataImage, doomed: Sequence[TopicToDelete], admit: MutationQuotaCheck = unlimited
+    image: MetadataImage,
+    doomed: Sequence[TopicToDelete],
+    admit: MutationQuotaCheck = unlimited,
+    *,
+    kept_until_ms: int = 0,
+    purge: bool = False,
 ) -> Decision[list[TopicDeletionResult]]:
-    """Delete topics, with one result per requested name or id."""
+    """Delete topics, with one result per requested name or id.
+
+    Their remote objects stay until `kept_until_ms`, unless that is 0. With `purge`, the objects are deleted now,
+    together with the objects of earlier topics that had one of the requested names.
+    """
     answers, wanted = _distinct(doomed)
     topics = [image.topics_by_id.get(id) if name is None else image.topics_by_name.get(name) for name, id in wanted]
     by_id = Counter(topic.id for topic in topics if topic is not None)
     records: list[MetadataRecord] = []
     for entry, topic in zip(wanted, topics, strict=True):
+        purges = purge_records(image, deleted_topics(image, f"{entry.name}/")) if purge and entry.name else []
         if topic is None:
-            answers.append(TopicDeletionResult(entry.name, entry.id, _unknown(entry)))
+            records += purges
+            answers.append(TopicDeletionResult(entry.name, entry.id, None if purges else _unknown(entry)))
         elif by_id[topic.id] == 1:
             refused = admit(len(topic.partitions))
             if refused is None:
                 records.append(RemoveTopicRecord(topic_id=topic.id))
+                records += delay_records(image, topic, kept_until_ms) if kept_until_ms and not purge else purges
             answers.append(TopicDeletionResult(topic.name, topic.id, refused))
         elif by_id[topic.id] > 1:
             by_id[topic.id] = 0

@@ -7,14 +7,26 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from functools import partial
 
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.files import OsFiles
 from moldau.core.log.remote.bucket import Bucket, takeover_hint
 from moldau.core.log.remote.config import URL, RemoteConfig
-from moldau.core.log.remote.manifest import CLAIM, MANIFEST, TOPICS, Claim, Manifest, decode, partition_path
+from moldau.core.log.remote.manifest import (
+    CLAIM,
+    DELETED,
+    MANIFEST,
+    TOPICS,
+    Claim,
+    Deletion,
+    Manifest,
+    decode,
+    partition_path,
+)
 from moldau.core.log.remote.object_store import DamagedObject
 from moldau.core.server.cluster.join_state import read_joined
 from moldau.core.server.config.node_config import parse_node_config
@@ -82,6 +94,16 @@ class Catalog:
         There are several if different clusters used the name, or a deleted topic is not purged yet.
         """
         return [self._topic(name, topic_id) for topic_id in self.ids(name)]
+
+    def purge_time(self, topic: StoredTopic) -> str | None:
+        """Return when the objects of a deleted topic are purged, in ISO format. Return None for any other topic."""
+        stored = self.bucket.store.get(key := f"{TOPICS}/{topic.name}/{topic.id}/{DELETED}")
+        if stored is not None:
+            with suppress(DamagedObject):  # a damaged marker must not prevent a restore
+                deletion = decode(stored.content, Deletion, key)
+                if all(manifest.leader_epoch <= deletion.leader_epoch for manifest in topic.manifests.values()):
+                    return datetime.fromtimestamp(deletion.kept_until_ms // 1000, UTC).isoformat()
+        return None
 
     def _topic(self, name: str, topic_id: str) -> StoredTopic:
         """Load the manifests of a topic's partitions, and note which are missing or damaged."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from moldau.core.protocol.schema import array, int16, int32, message, string, struct, uuid
+from moldau.core.protocol.schema import EXTENSION_TAGS_FROM, array, boolean, int16, int32, message, string, struct, uuid
 
 
 @struct
@@ -18,6 +18,7 @@ class DeleteTopicsRequest:
     topics: list[DeleteTopicState] = array(DeleteTopicState, "6+")
     topic_names: list[str] = array(string(), "1-5", ignorable=True, entity="topicName")
     timeout_ms: int = int32()
+    purge: bool = boolean("4+", tag=EXTENSION_TAGS_FROM, ignorable=True)  # Moldau only: delete remote objects now
 
 
 @struct

@@ -219,8 +219,8 @@ def delete_topics(handler: Handler, ctx: RequestContext, request: DeleteTopicsRe
         if name is None or (everywhere and ask.reaches(AclOperation.DELETE, AclResourceType.TOPIC, name)):
             return True
         described = ask.topic(AclOperation.DESCRIBE, name)
-        # A client with DESCRIBE may learn that the topic does not exist.
-        if described and (image is None or ask.topic(AclOperation.DELETE, name)):
+        # A client with DESCRIBE may learn that the topic does not exist. A purge also affects deleted topics.
+        if described and ((image is None and not request.purge) or ask.topic(AclOperation.DELETE, name)):
             return True
         shown_name = None if by_id and not described else name
         rows.append(DeletableTopicResult(shown_name, topic.topic_id, DENIED, DENIED_TEXT))

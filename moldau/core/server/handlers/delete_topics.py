@@ -3,7 +3,8 @@
 v3: TOPIC_DELETION_DISABLED if `delete.topic.enable` is off. v4: flexible. v5: error messages. v6: topics by id.
 
 Responds once the deletion is committed; the files are removed afterwards. v5: topics over the client's
-`controller_mutation_rate` are rejected; older versions are throttled. Deviations: none.
+`controller_mutation_rate` are rejected; older versions are throttled. Deviations: remote objects stay for
+`moldau.remote.delete.delay.ms`, unless the tagged field `purge` is set.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from __future__ import annotations
 from moldau.core.base.errors import ErrorCode, Refusal, code_and_message
 from moldau.core.base.pending import Pending, completed
 from moldau.core.coordinators.pending_results import with_weight
+from moldau.core.log.remote.config import RemoteConfig
 from moldau.core.metadata.topics.topic_records import TopicDeletionResult, TopicToDelete
 from moldau.core.protocol.messages.delete_topics import (
     DeletableTopicResult,
@@ -41,7 +43,14 @@ def delete_topics(ctx: RequestContext, request: DeleteTopicsRequest, version: in
 
     if not ctx.config.delete_topic_enable:
         return completed(decided(_disabled(version)))
-    deleting = ctx.controller.delete_topics(doomed, timeout_ms=request.timeout_ms, admit=quota.admit)
+    remote = RemoteConfig() if ctx.services.remote is None else ctx.services.remote.context.config
+    deleting = ctx.controller.delete_topics(
+        doomed,
+        timeout_ms=request.timeout_ms,
+        admit=quota.admit,
+        remote_delay_ms=remote.delete_delay_ms,
+        purge=request.purge,
+    )
     return with_weight(deleting.map(decided), len(doomed))
 
 

@@ -8,13 +8,12 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from moldau.core.base.errors import ConfigError
-from moldau.core.log.config import RESTORE_EPOCH, RESTORE_ID
 from moldau.core.log.file_names import REMOTE_CACHE_DIRECTORY
 from moldau.core.log.remote.chunk_cache import ChunkCache
 from moldau.core.log.remote.config import TAKEOVER, RemoteConfig
 from moldau.core.log.remote.local_start import LocalStart
 from moldau.core.log.remote.manifest import Manifest, partition_path
-from moldau.core.metadata.configs.remote_topics import tiered_topics, topic_folder
+from moldau.core.metadata.configs.remote_topics import ORIGIN_CONFIGS, tiered_topics, topic_folder
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType, TopicImage
 from moldau.core.metadata.partitions.partition_change import LeaderRecoveryState
 from moldau.core.server.remote.open_bucket import check_remote_storage
@@ -50,7 +49,7 @@ class RemoteLogManager:
         self.ownership = Ownership(
             controller, self._runner.run, env.files, env.clock, directories.metadata.path, config.location
         )
-        self.purge = TopicPurge(controller, self._runner.run, self.ownership)
+        self.purge = TopicPurge(controller, self._runner.run, self.ownership, env.clock)
         home = f"{(directories.online or [directories.metadata])[0].path}/{REMOTE_CACHE_DIRECTORY}"
         if config.cache_directory:  # The cache empties its folder, so each node needs a separate one.
             home = f"{config.cache_directory}/{REMOTE_CACHE_DIRECTORY}-{replicas.node_id}"
@@ -143,7 +142,7 @@ class RemoteLogManager:
     def _describe(self, name: str) -> Manifest:
         """Return a manifest without segments that has a topic's partition count, settings and tenant."""
         configs = self._image.config(ResourceType.TOPIC, name)
-        kept = {key: value for key, value in sorted(configs.items()) if key not in (RESTORE_ID, RESTORE_EPOCH)}
+        kept = {key: value for key, value in sorted(configs.items()) if key not in ORIGIN_CONFIGS}
         partitions, tenant = self._image.topics_by_name[name].partitions, owner_of(self._image.tenants, name)
         return Manifest(name, len(partitions), kept, tenant="" if tenant is None else tenant.name)
 

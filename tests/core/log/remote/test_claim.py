@@ -7,9 +7,9 @@ import pytest
 from moldau.core.base.clock import SystemClock
 from moldau.core.base.executors import do_nothing
 from moldau.core.log.remote.bucket import Bucket, Writer
-from moldau.core.log.remote.jobs import ClaimPrefix, CommitManifest, DeleteTopic, LoadManifest
-from moldau.core.log.remote.manifest import Manifest
-from moldau.core.log.remote.object_store import RemoteError, Superseded
+from moldau.core.log.remote.jobs import ClaimPrefix, CommitManifest, DeleteTopic, LoadManifest, MarkDeleted
+from moldau.core.log.remote.manifest import Deletion, Manifest
+from moldau.core.log.remote.object_store import NotOwner, RemoteError, Superseded
 from moldau.core.server.remote.store_check import StoreCheck
 from tests.support.virtual_cluster.object_store import MemoryStore
 
@@ -65,3 +65,17 @@ def test_a_leader_gets_no_claim_with_a_stamp_that_its_cluster_has_not_issued():
         assert run(LoadManifest(PATH, SETTLED._replace(stamps=stamps), True), store).claim.stamp == 20
     with pytest.raises(Superseded):
         run(LoadManifest(PATH, SETTLED._replace(stamps=(0, 10)), True), store)
+
+
+def test_a_topic_is_marked_as_deleted_only_by_the_cluster_that_has_used_it_last():
+    store = MemoryStore()
+    run(ClaimPrefix(NEW), store)
+    run(CommitManifest(PATH, SETTLED, Manifest("logs", 1, {}, leader_epoch=7), None), store)
+    assert run(MarkDeleted("logs/id", SETTLED, Deletion(5000, 7)), store) is None
+    store.put(f"{PATH}/segment/index.json", b"")
+    for writer, epoch in ((SETTLED._replace(cluster_id="other"), 7), (SETTLED, 6)):
+        with pytest.raises(NotOwner):
+            run(MarkDeleted("logs/id", writer, Deletion(5000, epoch)), store)
+    assert store.get("topics/logs/id/deleted.json") is None
+    run(MarkDeleted("logs/id", SETTLED, Deletion(5000, 7)), store)
+    assert b'"content":{"kept_until_ms":5000,"leader_epoch":7}' in store.get("topics/logs/id/deleted.json").content

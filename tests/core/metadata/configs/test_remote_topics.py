@@ -8,7 +8,7 @@ import pytest
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.ids import uuid_text
-from moldau.core.log.config import RESTORE_EPOCH, RESTORE_ID, LogConfig
+from moldau.core.log.config import FOLDER_ID, RESTORE_EPOCH, RESTORE_ID, LogConfig
 from moldau.core.metadata.brokers.broker_records import decide_registration
 from moldau.core.metadata.configs.config_alteration import (
     AlterConfigOp,
@@ -16,10 +16,20 @@ from moldau.core.metadata.configs.config_alteration import (
     ConfigChange,
     decide_alterations,
 )
-from moldau.core.metadata.configs.remote_topics import DELETIONS, ENABLE, broker_problem, creation_problem
+from moldau.core.metadata.configs.remote_topics import (
+    DELAYED,
+    DELETIONS,
+    ENABLE,
+    broker_problem,
+    creation_problem,
+    remote_record,
+)
 from moldau.core.metadata.features import METADATA_VERSION, REMOTE_STORAGE, SUPPORTED, FeatureRange
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
+from moldau.core.metadata.partitions.new_history import first_epoch
+from moldau.core.metadata.topics.deleted_topics import deleted_topics, purge_records
 from moldau.core.metadata.topics.topic_creation import NewTopic
+from moldau.core.metadata.topics.topic_records import TopicToDelete, decide_deletion
 from moldau.core.protocol.stored.metadata import RemoveTopicRecord
 from tests.support.metadata.images import EMPTY, created, registration, replayed, with_topics
 
@@ -141,3 +151,38 @@ def test_a_broker_without_tiered_storage_is_rejected_only_while_a_topic_is_tiere
     assert "tiered topics (t)" in str(refusal.message)
     assert broker_problem(image, ENABLED) is None
     assert broker_problem(deleted(image), SUPPORTED) is None
+
+
+def deleted_with_delay(image: MetadataImage, *, purge: bool = False) -> MetadataImage:
+    return replayed(image, decide_deletion(image, [TopicToDelete("t")], kept_until_ms=5000, purge=purge).records)
+
+
+def test_of_a_restore_and_a_purge_only_the_first_succeeds() -> None:
+    settings = TIERED | {RESTORE_ID: ORIGINAL, RESTORE_EPOCH: "4"}
+    image = deleted_with_delay(with_topic(settings))
+    assert (image.config(*DELAYED), image.config(*DELETIONS)) == ({f"t/{ORIGINAL}": "5000,4"}, {})
+    assert not deleted_topics(with_topic(settings, image))
+    assert "That topic was deleted" in creation(deleted_with_delay(image, purge=True), settings)
+
+
+def test_a_topic_that_an_earlier_release_has_restored_is_not_purged() -> None:
+    image = replayed(with_topic(TIERED | {RESTORE_ID: ORIGINAL}), [remote_record(DELAYED, f"t/{ORIGINAL}", "5000,4")])
+    image = replayed(image, purge_records(image, deleted_topics(image)))
+    assert (image.config(*DELAYED), image.config(*DELETIONS)) == ({}, {})
+
+
+def test_a_purge_includes_the_earlier_topics_with_exactly_that_name() -> None:
+    image = deleted_with_delay(with_topic(TIERED | {RESTORE_ID: ORIGINAL}))
+    image = replayed(with_topic(TIERED, image), [remote_record(DELAYED, f"t2/{ORIGINAL}", "5000,4")])
+    image = deleted_with_delay(image, purge=True)
+    assert (list(image.config(*DELAYED)), len(image.config(*DELETIONS))) == ([f"t2/{ORIGINAL}"], 2)
+
+
+def test_each_copy_of_a_mirrored_topic_gets_its_own_folder() -> None:
+    copy, image = NewTopic("t", 1, 1, source_id=b"s" * 16, leader_epoch=first_epoch(0, 0)), CLUSTER
+    for _ in range(2):
+        image, _ = altered(with_topics(copy, image=image), TIERED)
+        assert "cannot be changed" in altered(image, {FOLDER_ID: ORIGINAL})[1]
+        image = deleted_with_delay(image)
+    assert len({*image.config(*DELAYED), f"t/{uuid_text(copy.source_id)}"}) == 3
+    assert "Only the controller" in creation(image, TIERED | {FOLDER_ID: ORIGINAL})

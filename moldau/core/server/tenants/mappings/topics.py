@@ -12,6 +12,7 @@ from typing import Any
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.ids import ZERO_UUID
+from moldau.core.log.config import RESTORE_ID
 from moldau.core.protocol.messages.create_partitions import CreatePartitionsRequest
 from moldau.core.protocol.messages.create_topics import CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse
 from moldau.core.protocol.messages.delete_records import DeleteRecordsRequest
@@ -33,15 +34,19 @@ CONSUMER = -1  # the replica id that consumers send
 READ_ONLY = "Topic '{}' is shared by another tenant and can only be read."
 
 
-def _create_unless_shared(scope: TenantScope, request: CreateTopicsRequest, serve: Serve) -> Any:
-    """Serve a tenant's CreateTopics, rejecting the names of topics that another tenant shares with it."""
-    shares = scope.tenant.shares
-    shared = dict.fromkeys(topic.name for topic in request.topics if topic.name in shares)
-    if not shared:
+def _create_if_allowed(scope: TenantScope, request: CreateTopicsRequest, serve: Serve) -> Any:
+    """Serve a tenant's CreateTopics. Reject restores, and the names of topics that another tenant shares with it."""
+    rejected: dict[str, tuple[ErrorCode, str]] = {}
+    for topic in request.topics:
+        if topic.name in scope.tenant.shares:
+            rejected[topic.name] = ErrorCode.TOPIC_ALREADY_EXISTS, READ_ONLY.format(topic.name)
+        elif any(config.name == RESTORE_ID for config in topic.configs):
+            # A restore of only some partitions would keep objects that no storage limit counts.
+            rejected[topic.name] = ErrorCode.POLICY_VIOLATION, f"Only an operator can set {RESTORE_ID}: leave it out."
+    if not rejected:
         return serve(request)
-    code = ErrorCode.TOPIC_ALREADY_EXISTS
-    rows = [CreatableTopicResult(name, error_code=code, error_message=READ_ONLY.format(name)) for name in shared]
-    allowed = [topic for topic in request.topics if topic.name not in shares]
+    rows = [CreatableTopicResult(name, error_code=code, error_message=text) for name, (code, text) in rejected.items()]
+    allowed = [topic for topic in request.topics if topic.name not in rejected]
     answer = serve(changed(request, topics=allowed)) if allowed else CreateTopicsResponse()
     return then(scope, answer, lambda response: changed(response, topics=response.topics + rows))
 
@@ -78,7 +83,7 @@ def _as_consumer(_scope: TenantScope, request: Any, serve: Serve) -> Any:
     return serve(changed(request, replica_id=CONSUMER) if request.replica_id >= 0 else request)
 
 
-declare(CreateTopicsRequest, plain="configs.name configs.value", outside=_create_unless_shared)
+declare(CreateTopicsRequest, plain="configs.name configs.value", outside=_create_if_allowed)
 declare(DeleteTopicsRequest, outside=_delete_unless_shared)
 declare(CreatePartitionsRequest)
 declare(DeleteRecordsRequest)
