@@ -113,6 +113,8 @@ def delete_tenant(connection: Connection, name: str, *, keep_data: bool = False)
     prefixed names and without ACLs.
     """
     if keep_data:
+        # Do not suspend a tenant that cannot be deleted, for example because it has a mirror.
+        tenants.alter_tenant(connection, name, {SUSPENDED: "true", DELETING: "true"}, validate_only=True)
         tenants.alter_tenant(connection, name, {SUSPENDED: "true"}, [DELETING])
     else:
         tenants.alter_tenant(connection, name, {SUSPENDED: "true", DELETING: "true"})

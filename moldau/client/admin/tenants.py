@@ -21,6 +21,7 @@ from moldau.client.admin.configs import alter_configs, describe_configs
 from moldau.client.admin.propagation import read_until
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound, Unreachable, raise_for_error
+from moldau.client.mirrors.mirror_admin import mirror_names
 from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.broker_pool import BrokerPool, ask_cluster
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
@@ -32,6 +33,7 @@ from moldau.core.protocol.messages.describe_transactions import (
 from moldau.core.protocol.messages.list_config_resources import ListConfigResourcesRequest, ListConfigResourcesResponse
 from moldau.core.protocol.messages.list_groups import ListGroupsRequest, ListGroupsResponse
 from moldau.core.protocol.messages.list_transactions import ListTransactionsRequest, ListTransactionsResponse
+from moldau.core.protocol.mirrors import MIRROR_RESOURCE, SOURCE_TENANTS
 from moldau.security.tenants.ownership import overlap_text
 from moldau.security.tenants.settings import DELETING, ID, SHARE, SUSPENDED, TENANT_RESOURCE, USAGE, tenant_from
 from moldau.security.tenants.tenant import Tenant, tenant_name_problem
@@ -145,12 +147,22 @@ def create_tenant(
         _names(brokers.any)
         alter_configs(brokers.any, TENANT_RESOURCE, name, wanted, (), validate_only=True)
         conflicts = [f"group {group}" for group in groups_of(connection, name)]
+        if conflicts and _exists_at_a_source(brokers, name):
+            conflicts = []
         conflicts += [f"transactional id {id}" for id in transactional_ids_of(connection, name)]
         if conflicts:
             raise KafkaError(ErrorCode.POLICY_VIOLATION, overlap_text(name, conflicts))
         if not validate_only:
             alter_configs(brokers.any, TENANT_RESOURCE, name, wanted, ())
             await_brokers(brokers, name, [ID], bool, connection.timeout_s)
+
+
+def _exists_at_a_source(brokers: BrokerPool, name: str) -> bool:
+    """Return whether a mirror's source has this tenant. The groups with the tenant's prefix are then its own."""
+    with suppress(KafkaError):  # an earlier release has no mirrors
+        results = describe_configs(brokers.any, MIRROR_RESOURCE, mirror_names(brokers), [SOURCE_TENANTS])
+        return any(name in (row.value or "").split(",") for result in results for row in result.configs)
+    return False
 
 
 def alter_tenant(

@@ -13,6 +13,8 @@ from moldau.core.base.options import MIB, SHORT_MAX, int32_option, option
 
 MIRROR_RESOURCE = 124
 REPORT = "report"
+ALL_TOPICS = ".*"
+SOURCE_TENANTS = "status.tenants"
 LOGIN = "login"
 
 # These two topic configs are set only by the controller.
@@ -48,7 +50,9 @@ class MirrorConfig:
         "max.response.bytes", 32 * MIB, at_least=MIB, at_most=256 * MIB, doc="The largest response from the source."
     )
     topics: str = option(
-        "topics", ".*", doc="A regular expression for the names of the topics to copy. `_schemas` is always included."
+        "topics",
+        ALL_TOPICS,
+        doc="A regular expression for the names of the topics to copy. `_schemas` is always included.",
     )
     excluded_topics: str = option(
         "topics.exclude",
@@ -79,6 +83,7 @@ class MirrorConfig:
     interval_ms: int = int32_option(
         "sync.interval.ms", 5000, at_least=100, doc="How often topics, settings, group offsets and ACLs are copied."
     )
+    copies_acls: bool = option("sync.acls", True, doc="Whether ACLs are copied. Turning it off keeps earlier copies.")
     state: str = option("state", MIRRORING, choices=STATES, internal=True, doc="How far the promotion has come.")
     is_forced: bool = option("forced", False, internal=True, doc="Whether the promotion may have lost records.")
     check: str = option(
@@ -92,6 +97,7 @@ class MirrorConfig:
     )
     created_ms: int = option("status.created.ms", 0, internal=True, doc="When the mirror was created.")
     cluster_id: str = option("status.cluster.id", "", internal=True, doc="The source's id at the first contact.")
+    source_tenants: tuple[str, ...] = option(SOURCE_TENANTS, (), internal=True, doc="The source's tenants.")
     stop_epoch: int = option("status.stop.epoch", 0, internal=True, doc="The first epoch that is not the source's.")
     metadata_report: str = option("status.metadata", "{}", internal=True, doc="The controller's SyncReport, as JSON.")
 

@@ -118,6 +118,8 @@ def _validated(image: MetadataImage, before: Mapping[str, str], after: Mapping[s
         raise ConfigError("The tenant of a mirror cannot be changed. Create another mirror instead.")
     if not before and config.tenant and config.tenant not in image.tenants:
         raise ConfigError(f"Tenant {config.tenant} does not exist. Create it first.")
+    if not before and config.tenant and image.tenants[config.tenant].deleting:
+        raise ConfigError(f"Tenant {config.tenant} is being deleted. Choose another tenant.")
     for key in config.local_configs:
         if key not in topic_options() or key in (CONDITION, FORCED_EPOCH):
             raise ConfigError(f"topic.configs.local: {key} is not a topic setting that may differ from the source.")

@@ -27,6 +27,7 @@ from moldau.core.metadata.configs.dead_letters import records_for_kept_groups
 from moldau.core.metadata.decision import Decision, MetadataRecord, combine
 from moldau.core.metadata.features import controllers_with_tenants
 from moldau.core.metadata.image.metadata_image import CLUSTER_DEFAULT, NO_LEADER, MetadataImage, ResourceType
+from moldau.core.metadata.mirrors import mirrored_tenants
 from moldau.core.metadata.tenants import shares, tenant_resources
 from moldau.core.metadata.tenants.tenant_settings import settings_problem
 from moldau.core.metadata.topics.deleted_topics import deleted_topics, purge_records
@@ -105,6 +106,8 @@ def _alter(image: MetadataImage, alteration: ConfigAlteration, around: Surroundi
         return unknown_tenant(name)
     elif ID not in after:
         return invalid_request("The deletion of a tenant must be the only change in its request.")
+    elif after.get(DELETING) == "true" and (refused := mirrored_tenants.deletion_problem(image, name)):
+        return refused
     problem = settings_problem(after, before) or shares.shares_problem(image, name, after)
     if problem is not None:
         return Refusal(ErrorCode.INVALID_CONFIG, problem)
@@ -127,7 +130,7 @@ def _creation_problem(image: MetadataImage, name: str, id: str, voters: Collecti
             f"{some_of(nodes)}. Restart them with an authorizer, upgrade them, or remove them first."
         )
         return Refusal(ErrorCode.UNSUPPORTED_VERSION, text)
-    if conflicts := tenant_resources.overlaps(image, name):
+    if conflicts := tenant_resources.overlaps(mirrored_tenants.without_copies(image, name), name):
         return tenant_resources.overlap_refusal(name, conflicts)
     if names := [topic.folder.partition("/")[0] for topic in deleted_topics(image, name + NAME_SEPARATOR)]:
         text = f"Tenant {name} would own the remote records of these deleted topics: {some_of(names)}."
@@ -161,6 +164,8 @@ def _nodes_without_tenants(image: MetadataImage, voters: Collection[int]) -> lis
 
 
 def _deletion_problem(image: MetadataImage, name: str, *, keep_data: bool) -> AlterConfigResult:
+    if refused := mirrored_tenants.deletion_problem(image, name):
+        return refused
     mark = SUSPENDED if keep_data else DELETING
     if image.config(TENANT_RESOURCE, name).get(mark) != "true":
         text = f"Tenant {name} must be marked with {mark}=true first: use `moldau tenant delete`."

@@ -1,4 +1,4 @@
-"""Copies a source's topics, partitions and topic configs into the metadata. Only the active controller does this."""
+"""Copies a source's topics, configs and ACLs into the metadata. Only the active controller does this."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from dataclasses import asdict
 from typing import TYPE_CHECKING
 
 from moldau.core.base.batching import batched
+from moldau.core.base.errors import some_of
 from moldau.core.metadata.configs.config_records import change_records, too_long
 from moldau.core.metadata.configs.config_view import ConfigSource
 from moldau.core.metadata.controller.quorum_controller import QuorumController
@@ -21,9 +22,12 @@ from moldau.core.protocol.messages.describe_configs import (
     DescribeConfigsResource,
     DescribeConfigsResult,
 )
-from moldau.core.protocol.messages.metadata import MetadataResponseTopic
-from moldau.core.protocol.mirrors import MIRROR_RESOURCE, MIRRORING, MirrorProblem, SyncReport
+from moldau.core.protocol.messages.metadata import MetadataResponse, MetadataResponseTopic
+from moldau.core.protocol.mirrors import MIRROR_RESOURCE, MIRRORING, SOURCE_TENANTS, MirrorProblem, SyncReport
+from moldau.core.server.mirror.access_sync import SourceTenants, copy_acls, read_tenants
+from moldau.core.server.mirror.group_config_sync import GroupConfigSync
 from moldau.core.server.mirror.source import MirrorSource, error_name
+from moldau.core.server.mirror.source_groups import SourceGroups
 from moldau.core.server.mirror.sync_job import Steps, SyncFailed, SyncJob
 
 if TYPE_CHECKING:
@@ -42,6 +46,7 @@ class MetadataSync:
         self._env = env
         self._controller = controller
         self._source = source
+        self._group_configs = GroupConfigSync(controller, source, lambda: self._may_write)
         self.job = SyncJob(source.name, self._run)
         self._stored_report = self.job.report
 
@@ -63,11 +68,28 @@ class MetadataSync:
         self.job.tick(self._source.config, now_ms)
 
     def _run(self) -> Steps[list[MirrorProblem]]:
-        """Read the source's topics and their configs, and update the copies."""
+        """Update the copies of the source's topics, ACLs and group configs."""
+        source, controller = self._source, self._controller
         metadata = yield from self._source.metadata(None)
         self._set_status("status.cluster.id", metadata.cluster_id or "")
+        tenants = yield from read_tenants(source, metadata.cluster_id or "")
+        if not tenants.are_hidden and not too_long(names := ",".join(tenants.shares)):
+            self._set_status(SOURCE_TENANTS, names)
+        problems = yield from self._sync_topics(metadata, tenants)
+        if source.config.copies_acls:
+            problems += yield from copy_acls(source, tenants, controller, self._env.configs.broker, self._append)
+        problems += yield from self._group_configs.run(SourceGroups(source, metadata, controller.latest))
+        return problems + tenants.notes(controller.latest)
+
+    def _sync_topics(self, metadata: MetadataResponse, tenants: SourceTenants) -> Steps[list[MirrorProblem]]:
+        """Read the configs of the selected topics, and update their copies."""
         topics = {topic.name: topic for topic in metadata.topics if topic.name and self._is_selected(topic)}
         problems: list[MirrorProblem] = []
+        exposed = {name for name in topics if tenants.lacks_owner(self._controller.latest, name)}
+        if exposed and self._env.configs.broker.allow_everyone_without_acl:
+            text = "everyone could read these topics here (allow.everyone.if.no.acl.found); create their tenants first"
+            problems.append(MirrorProblem(f"{text}: {some_of(sorted(exposed))}"))
+            topics = {name: topic for name, topic in topics.items() if name not in exposed}
         for names in batched(sorted(topics), TOPICS_PER_REQUEST):
             resources = [DescribeConfigsResource(ResourceType.TOPIC, name, None) for name in names]
             response = yield from self._source.ask_any(DescribeConfigsRequest(resources))
@@ -126,6 +148,8 @@ def _encode(report: SyncReport) -> str:
     count, text = len(report.problems), json.dumps(asdict(report))
     while too_long(text):
         count //= 2
-        rest = MirrorProblem(f"{len(report.problems) - count} more problems are in the active controller's log")
+        cut = report.problems[count:]
+        summary = f"{len(cut)} more problems are in the active controller's log"
+        rest = MirrorProblem(summary, is_note=all(problem.is_note for problem in cut))
         text = json.dumps(asdict(SyncReport(report.check, [*report.problems[:count], rest])))
     return text

@@ -7,11 +7,13 @@ from typing import Any
 
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.metadata.topics.topic_names import NAME_MAX, topic_name_problem
+from moldau.core.protocol.mirrors import MIRROR_RESOURCE
 from moldau.core.server.authorization.redaction import words_of
 from moldau.core.server.tenants.topic_names import own_topic
 from moldau.security.tenants.tenant import USER_SEPARATOR, Tenant
 
 _WORD = re.compile(r"[A-Za-z0-9._-]+(?:/(?=\S))?")
+_MIRROR = re.compile(r"\b([Mm])irror (\S+)")
 _INVALID_TOPIC = re.compile(r"Topic name is invalid: (?:the length of )?'(.*)' (?:contains one|is longer) [^\n]*", re.S)
 
 
@@ -32,7 +34,13 @@ class ErrorTexts:
         name = None if invalid is None else own_topic(self._tenant, invalid[1])
         if name is not None:
             return self._topic_name_problem(name)
-        return _WORD.sub(self._own_word, text)
+        return _WORD.sub(self._own_word, _MIRROR.sub(self._unnamed_mirror, text))
+
+    def _unnamed_mirror(self, match: re.Match[str]) -> str:
+        """Remove a mirror's name from an error message, because only operators may see mirrors."""
+        if not self._image.config(MIRROR_RESOURCE, match[2]) or match[2] in words_of(self._request):
+            return match[0]
+        return "A mirror" if match[1] == "M" else "a mirror"
 
     def _topic_name_problem(self, name: str) -> str:
         """Explain why a tenant's topic name is invalid, allowing for the length of the tenant's prefix."""

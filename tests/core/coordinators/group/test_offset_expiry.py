@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from moldau.core.coordinators.group.copied_offsets import IN_USE, SourceOffsets
 from moldau.core.coordinators.group.offset_expiry import STEP_OFFSETS, STEP_PAUSE_MS
+from moldau.core.coordinators.group.records import OffsetAndMetadata, parse_offset
+from moldau.core.coordinators.group.requests import OffsetToCommit
 from moldau.core.coordinators.group.states import ClassicGroupState
-from moldau.core.metadata.image.metadata_image import MetadataImage, TopicImage
+from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType, TopicImage
+from moldau.core.protocol.mirrors import MIRROR
 from tests.core.coordinators.group.classic.test_subscription import metadata
 from tests.support.coordinators.classic_groups import GROUP, Groups
 
@@ -156,3 +160,27 @@ def test_many_offsets_are_looked_at_in_steps() -> None:
     groups.wait(STEP_PAUSE_MS)
     assert len(groups.shard().offsets) == 0
     assert groups.shard().groups == {}
+
+
+def test_an_offset_is_copied_into_an_empty_group_and_expires_only_after_the_promotion() -> None:
+    groups = made()
+    mirrored = MetadataImage(configs={(ResourceType.TOPIC, "t"): {MIRROR: "old"}})
+    groups.coordinator.on_image(mirrored, MetadataImage())
+    source = SourceOffsets(GROUP, {"t"}, [OffsetToCommit("t", bytes(16), 0, 7, -1, "")], 0)
+    [member] = groups.stable(1)
+    assert groups.coordinator.copy(source) is IN_USE
+    groups.leave(member)
+    groups.coordinator.copy(source)
+    groups.restart()
+    groups.coordinator.on_image(mirrored, MetadataImage())
+    groups.wait(3 * RETENTION)
+    groups.coordinator.on_image(MetadataImage(), mirrored)
+    groups.wait(RETENTION - 2 * CHECK)
+    assert groups.committed() == {("t", 0): 7}
+    groups.wait(3 * CHECK)
+    assert groups.committed() == {}
+
+
+def test_the_stored_mark_of_a_copied_offset() -> None:
+    stored = bytes.fromhex("0004 0000000000000007 00000002 01 0000000000000009 01 904e 01 01")
+    assert parse_offset(stored) == OffsetAndMetadata(7, 2, "", 9, is_copied=True)

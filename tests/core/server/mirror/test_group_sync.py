@@ -10,13 +10,14 @@ from moldau.core.protocol.messages import offset_commit
 from moldau.core.protocol.messages.delete_groups import DeleteGroupsRequest
 from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest
 from moldau.core.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchResponse
-from tests.support.brokers.threaded_broker import ThreadedBroker
+from tests.support.brokers.threaded_broker import ThreadedBroker, ThreadedCluster
 from tests.support.mirrors import mirror_control, promote_mirror, start_mirror, wait_until_caught_up
 from tests.support.waiting import wait_until
 from tests.support.wire.batches import build
 from tests.support.wire.connection import Wire
 from tests.support.wire.share_member import ShareMember, call, progress, reset_offset
 from tests.support.wire.simple_requests import new_topic, produce
+from tests.support.wire.transactional_producer import Producer
 
 SETTINGS = {"share.coordinator.state.topic.num.partitions": "1", "moldau.durability": "page-cache"}
 
@@ -111,3 +112,30 @@ def test_an_offset_with_a_future_epoch_waits(sites):
     commit(sites.there, "early", sites.topic, 5, 2**31 - 1)
     wait_until(lambda: "has not begun here: early" in problems(sites.new), "the group is reported")
     assert committed(sites.here, "early") == []
+
+
+def test_offsets_in_an_open_transaction_block_a_promotion_until_it_ends(sites):
+    commit(sites.there, "program", sites.topic, 3)
+    producer = Producer(sites.there.call, "program")
+    producer.begin()
+    producer.add_group("program")
+    producer.commit_offset("program", "orders", 6)
+    assert "a transaction is open" in str(wait_until_caught_up(sites.new).problems)
+    assert committed(sites.here, "program") == [(3, -1, "")]
+    producer.end()
+    promote_mirror(sites.new)
+    assert committed(sites.here, "program") == [(6, -1, "")]
+
+
+def test_a_missing_coordinator_at_the_source_blocks_a_promotion(tmp_path):
+    settings = {"offsets.topic.num.partitions": "3", "offsets.topic.replication.factor": "1"}
+    with ThreadedCluster(tmp_path / "old", settings) as old, ThreadedBroker(tmp_path / "new") as new:
+        first, _, last = old.nodes.values()
+        with Wire("127.0.0.1", first.port) as wire:
+            lookup = FindCoordinatorRequest(coordinator_keys=list("abc"))
+            wait_until(lambda: {row.node_id for row in call(wire, lookup).coordinators} == set(old.nodes))
+        last.stop()
+        start_mirror(new.bootstrap, first.bootstrap, {"check": "1"})
+        wait_until(lambda: "no coordinator" in problems(new.bootstrap), "the missing coordinator is reported")
+        last.start()
+        wait_until_caught_up(new.bootstrap)

@@ -22,6 +22,7 @@ from moldau.core.protocol.messages.describe_configs import (
 )
 from moldau.core.protocol.messages.describe_configs import DescribeConfigsResourceResult as ConfigEntry
 from moldau.core.protocol.messages.list_config_resources import ListConfigResourcesRequest
+from moldau.core.protocol.mirrors import MIRROR
 from moldau.core.server.tenants.declarations import NOT_FOR_TENANTS, Step, declare, rewriting
 from moldau.core.server.tenants.fields import GROUP, PLAIN, TOPIC, FieldKind, changed, depending_on, unless_empty
 from moldau.core.server.tenants.partial_requests import rejecting
@@ -100,13 +101,16 @@ def _own_settings(scope: TenantScope, answer: DescribeConfigsResponse) -> Descri
 
 
 def _own_result(scope: TenantScope, result: DescribeConfigsResult) -> DescribeConfigsResult:
-    """Return the DescribeConfigs result for a broker or tenant, with only the settings that the tenant may see."""
+    """Return the DescribeConfigs result for one resource, with only the settings that the tenant may see."""
     if result.resource_type == ResourceType.BROKER:
         configs = [shown for entry in result.configs if (shown := _own_broker_setting(scope, entry)) is not None]
     elif result.resource_type == TENANT_RESOURCE:
         configs = [_own_tenant_setting(entry) for entry in result.configs]
-    else:
-        return result
+    else:  # a tenant sees that a topic is mirrored, but not the mirror's name
+        configs = [
+            changed(entry, value="(hidden)", synonyms=[]) if entry.name == MIRROR and entry.value else entry
+            for entry in result.configs
+        ]
     return changed(result, configs=configs)
 
 

@@ -1,0 +1,145 @@
+"""Decides which ACLs of a mirror's source apply in this cluster, and how the stored ACLs must change.
+
+The id of a copied ACL is derived from the mirror and from the ACL's contents. The mirror deletes only ACLs with such an
+id, so it never deletes an ACL that was created here.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from bisect import bisect_left
+from collections.abc import Callable, Iterable, Sequence
+
+from moldau.core.base.errors import some_of
+from moldau.core.base.ids import UUID_SIZE
+from moldau.core.metadata.decision import MetadataRecord
+from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.metadata.mirrors.mirrored_topics import topics_of
+from moldau.core.metadata.security.acls import acl_problem, has_filter_only_value
+from moldau.core.protocol.mirrors import ALL_TOPICS, MirrorConfig, MirrorProblem
+from moldau.core.protocol.stored.metadata import AccessControlEntryRecord, RemoveAccessControlEntryRecord
+from moldau.security.acl import ANY_NAME, AclBinding, AclPermissionType, AclResourceType, PatternType
+from moldau.security.acl_text import format_acl
+from moldau.security.tenants.acls import stored_resource
+from moldau.security.tenants.tenant import NAME_SEPARATOR, USER_SEPARATOR, Tenant, tenant_of_principal
+
+_OF_CLIENTS = (AclResourceType.GROUP, AclResourceType.TRANSACTIONAL_ID)
+
+
+def copied_acl_id(mirror: str, config: MirrorConfig, acl: AclBinding) -> bytes:
+    """Return the id of a mirror's copy of an ACL. A later mirror with the same name gives it another id."""
+    return hashlib.sha256(json.dumps([mirror, config.created_ms, *acl]).encode()).digest()[:UUID_SIZE]
+
+
+class AclSync:
+    """Compares the source's ACLs with this cluster's once. `notes` collects what the operator must know."""
+
+    def __init__(self, image: MetadataImage, mirror: str, config: MirrorConfig) -> None:
+        self._image = image
+        self._mirror = mirror
+        self._config = config
+        self._topics = sorted(topic.name for topic in topics_of(image, mirror))
+        self.notes: list[MirrorProblem] = []
+
+    def steps(
+        self, source: Sequence[AclBinding], is_missing_tenant: Callable[[str], bool], *, allows_everyone: bool
+    ) -> list[list[MetadataRecord]]:
+        """Return the records that update the copies, in steps. Records that take rights away come first.
+
+        `is_missing_tenant` says whether a name may be a tenant at the source, but is none here. `allows_everyone` is
+        this cluster's allow.everyone.if.no.acl.found.
+        """
+        valid = [acl for acl in source if not (acl_problem(acl) or has_filter_only_value(acl))]
+        if len(valid) < len(source):
+            self.notes.append(MirrorProblem("ACLs of a kind that Moldau does not have are not copied", is_note=True))
+        named = _in_tenant(Tenant(name=self._config.tenant), valid) if self._config.tenant else valid
+        wanted = named if self._config.topics == ALL_TOPICS else self._for_selected_topics(named)
+        early = (acl for acl in wanted if (tenant := _confining_tenant(acl)) and is_missing_tenant(tenant))
+        wanted = self._without(wanted, early, "these ACLs are copied once their users' tenants exist here")
+        wanted = self._without_lockout(wanted, allows_everyone=allows_everyone)
+        kept, stored = set(wanted), set(self._image.acls.values())
+        extra = {id: acl for id, acl in self._image.acls.items() if acl not in kept}
+        revoked = {id: acl for id, acl in extra.items() if id == self._id(acl)}
+        local = set(extra.values()).difference(revoked.values(), named)
+        self._note("the source lacks these local ACLs; delete any that were revoked", filter(self._is_related, local))
+        added = sorted(kept - stored, key=lambda acl: (not _denies(acl), acl))
+        return [
+            [RemoveAccessControlEntryRecord(id) for id, acl in revoked.items() if not _denies(acl)],
+            [AccessControlEntryRecord(self._id(acl), *acl) for acl in added],
+            [RemoveAccessControlEntryRecord(id) for id, acl in revoked.items() if _denies(acl)],
+        ]
+
+    def _id(self, acl: AclBinding) -> bytes:
+        return copied_acl_id(self._mirror, self._config, acl)
+
+    def _for_selected_topics(self, acls: list[AclBinding]) -> list[AclBinding]:
+        """Limit ACLs to the mirrored topics, and to the groups and transactional ids of those topics' users."""
+        of_topics = [
+            acl._replace(name=name, pattern=PatternType.LITERAL) for acl in acls for name in self._matching_topics(acl)
+        ]
+        users = {acl.principal for acl in of_topics if not _denies(acl)}
+        are_public = any(user.endswith(ANY_NAME) for user in users)
+        return of_topics + [
+            acl
+            for acl in acls
+            if acl.resource in _OF_CLIENTS
+            and (are_public or acl.principal in users or acl.principal.endswith(ANY_NAME) or _denies(acl))
+        ]
+
+    def _matching_topics(self, acl: AclBinding) -> list[str]:
+        """Return the mirrored topics to which an ACL applies."""
+        if acl.resource != AclResourceType.TOPIC:
+            return []
+        if (acl.name, acl.pattern) == (ANY_NAME, PatternType.LITERAL):
+            return self._topics
+        end = acl.name + ("\x7f" if acl.pattern == PatternType.PREFIXED else "\0")  # topic names are printable ASCII
+        return self._topics[bisect_left(self._topics, acl.name) : bisect_left(self._topics, end)]
+
+    def _without_lockout(self, acls: list[AclBinding], *, allows_everyone: bool) -> list[AclBinding]:
+        """Leave out the ACLs on the cluster if they could take rights from its nodes or operators."""
+        unconfined = [acl for acl in acls if tenant_of_principal(self._image.tenants, acl.principal) is None]
+        broad = (acl for acl in unconfined if acl.name == ANY_NAME and (allows_everyone or _denies(acl)))
+        self._note("these copied ACLs also restrict the local topics and groups", broad)
+        on_cluster = [acl for acl in unconfined if acl.resource == AclResourceType.CLUSTER]
+        if not allows_everyone and not any(map(_denies, on_cluster)):
+            return acls
+        # Leave out the allowing ACLs too, because they would grant too much without the denying ones.
+        text = "these ACLs are not copied, because they could lock out nodes or operators; add those that you need"
+        return self._without(acls, on_cluster, text)
+
+    def _is_related(self, acl: AclBinding) -> bool:
+        """Return whether a local ACL grants rights in the part of this cluster that the mirror fills."""
+        tenant = self._config.tenant
+        if _denies(acl) or (tenant and Tenant(name=tenant).own_principal(acl.principal) is None):
+            return False
+        return self._config.topics == ALL_TOPICS or bool(self._matching_topics(acl))
+
+    def _without(self, acls: list[AclBinding], unwanted: Iterable[AclBinding], why: str) -> list[AclBinding]:
+        """Return `acls` without the unwanted ones. Add a note about those that were not created here either."""
+        left_out = set(unwanted)
+        self._note(why, left_out.difference(self._image.acls.values()))
+        return [acl for acl in acls if acl not in left_out]
+
+    def _note(self, text: str, acls: Iterable[AclBinding]) -> None:
+        if lines := sorted(map(format_acl, acls)):
+            self.notes.append(MirrorProblem(f"{text}: {some_of(lines)}", is_note=True))
+
+
+def _denies(acl: AclBinding) -> bool:
+    return acl.permission == AclPermissionType.DENY
+
+
+def _confining_tenant(acl: AclBinding) -> str:
+    """Return the tenant in an ACL's principal if the ACL grants rights outside that tenant's prefix, or else ""."""
+    tenant, separator, _ = acl.principal.partition(":")[2].partition(USER_SEPARATOR)
+    return tenant if separator and not _denies(acl) and not acl.name.startswith(tenant + NAME_SEPARATOR) else ""
+
+
+def _in_tenant(tenant: Tenant, acls: Iterable[AclBinding]) -> list[AclBinding]:
+    """Return ACLs as they would be stored if the tenant's administrator had created them."""
+    return [
+        acl._replace(name=resource[0], pattern=resource[1], principal=tenant.stored_principal(acl.principal))
+        for acl in acls
+        if (resource := stored_resource(tenant, *acl[:3]))
+    ]

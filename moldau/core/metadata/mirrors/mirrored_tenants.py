@@ -1,0 +1,43 @@
+"""Decides how mirrors affect the creation and deletion of tenants."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
+from moldau.core.metadata.mirrors.acl_sync import copied_acl_id
+from moldau.core.metadata.mirrors.mirrored_topics import active_mirrors, mirror_config, mirror_of
+from moldau.core.metadata.partitions.new_history import highest_epoch
+from moldau.core.metadata.tenants import tenant_resources
+from moldau.core.protocol.mirrors import MIRROR_RESOURCE
+
+
+def without_copies(image: MetadataImage, tenant: str) -> MetadataImage:
+    """Return the metadata without the topics, ACLs and group configs from sources that have this tenant.
+
+    These copies already belong to the tenant at the source, so they do not prevent creating the tenant here.
+    """
+    mirrors = {name: mirror_config(stored) for (kind, name), stored in image.configs.items() if kind == MIRROR_RESOURCE}
+    for mirror, config in mirrors.items():
+        if tenant in config.source_tenants:
+            # A promoted topic no longer names its mirror, but the promotion has raised its leader epoch.
+            topics = {
+                name: topic
+                for name, topic in image.topics_by_name.items()
+                if mirror_of(image, name) != mirror and not 0 < config.stop_epoch <= highest_epoch([topic])
+            }
+            acls = {id: acl for id, acl in image.acls.items() if id != copied_acl_id(mirror, config, acl)}
+            configs = {key: settings for key, settings in image.configs.items() if key[0] != ResourceType.GROUP}
+            image = replace(image, topics_by_name=topics, acls=acls, configs=configs)
+    return image
+
+
+def deletion_problem(image: MetadataImage, tenant: str) -> Refusal | None:
+    """Return an error if a mirror writes into the tenant, because it would copy the deleted data again."""
+    writers = {mirror_of(image, topic) for topic in tenant_resources.topics(image, tenant)}
+    for name, config in active_mirrors(image).items():
+        if config.tenant == tenant or (name in writers and tenant in config.source_tenants):
+            step = "Promote the mirror" if config.tenant else "Delete the tenant at the source, or promote the mirror"
+            return Refusal(ErrorCode.INVALID_REQUEST, f"Mirror {name} copies into tenant {tenant}. {step} first.")
+    return None

@@ -1,0 +1,104 @@
+"""Reads a source's tenants and copies its ACLs, as steps of the active controller's job."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import NamedTuple
+
+from moldau.core.base.batching import batched
+from moldau.core.base.errors import ErrorCode, some_of
+from moldau.core.metadata.controller.quorum_controller import QuorumController
+from moldau.core.metadata.decision import MetadataRecord
+from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.metadata.mirrors.acl_sync import AclSync
+from moldau.core.metadata.tenants.metadata_caps import exceeded_cap
+from moldau.core.net.node_client import RequestFailure
+from moldau.core.protocol.messages.api_versions import ApiVersionsRequest
+from moldau.core.protocol.messages.describe_acls import DescribeAclsRequest
+from moldau.core.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
+from moldau.core.protocol.messages.list_config_resources import ListConfigResourcesRequest
+from moldau.core.protocol.mirrors import MirrorProblem
+from moldau.core.server.config.broker_config import BrokerConfig
+from moldau.core.server.mirror.source import MirrorSource, error_name
+from moldau.core.server.mirror.sync_job import Steps, SyncFailed
+from moldau.security.acl import AclBinding, AclFilter
+from moldau.security.tenants.settings import ID, TENANT_RESOURCE, TENANT_VERSION, shares_in
+from moldau.security.tenants.tenant import NAME_SEPARATOR
+
+ACLS_PER_BATCH = 1000
+
+
+class SourceTenants(NamedTuple):
+    """The tenants of a source. `shares` has the topics that are shared with each tenant, by tenant and alias."""
+
+    shares: dict[str, dict[str, str]]
+    are_hidden: bool = False  # the source has tenants, but the login may not list them
+
+    def is_missing(self, image: MetadataImage, name: str) -> bool:
+        """Return whether the source may have a tenant with this name, although this cluster has none."""
+        return name not in image.tenants and (self.are_hidden or name in self.shares)
+
+    def lacks_owner(self, image: MetadataImage, topic: str) -> bool:
+        """Return whether a topic of the source may belong to a tenant that does not exist here."""
+        name, separator, _ = topic.partition(NAME_SEPARATOR)
+        return bool(separator) and self.is_missing(image, name)
+
+    def notes(self, image: MetadataImage) -> list[MirrorProblem]:
+        """Return a note if tenants or their shared topics may be missing here."""
+        if self.are_hidden:
+            text = "cannot list the source's tenants; the login there needs the right describe-configs on the cluster"
+            return [MirrorProblem(text, is_note=True)]
+        local = image.tenants
+        names = [name for name, shares in self.shares.items() if name not in local or local[name].shares != shares]
+        text = f"these tenants are missing here, or have other shared topics; run `moldau apply`: {some_of(names)}"
+        return [MirrorProblem(text, is_note=True)] if names else []
+
+
+def read_tenants(source: MirrorSource, cluster_id: str) -> Steps[SourceTenants]:
+    """Return the source's tenants. There are none if the mirror reads from one tenant or writes into one tenant."""
+    versions = yield from source.ask_any(ApiVersionsRequest("moldau", "mirror"))
+    if source.config.tenant or all(feature.name != TENANT_VERSION for feature in versions.finalized_features):
+        return SourceTenants({})
+    listing = yield from source.ask_any(ListConfigResourcesRequest([TENANT_RESOURCE]))
+    resources = [DescribeConfigsResource(TENANT_RESOURCE, row.resource_name, None) for row in listing.config_resources]
+    response = yield from source.ask_any(DescribeConfigsRequest(resources))
+    shares = {}
+    for result in response.results:
+        settings = {row.name: row.value or "" for row in result.configs}
+        if not result.error_code and settings.get(ID) != cluster_id:  # a tenant's users see its id as the cluster id
+            shares[result.resource_name] = dict(shares_in(settings))
+    return SourceTenants(shares, are_hidden=bool(listing.error_code))
+
+
+def copy_acls(
+    source: MirrorSource,
+    tenants: SourceTenants,
+    controller: QuorumController,
+    node: BrokerConfig,
+    append: Callable[[list[MetadataRecord]], bool],
+) -> Steps[list[MirrorProblem]]:
+    """Update the copies of the source's ACLs through `append`, and return the problems and notes."""
+    response = yield source.ask(min(source.brokers, default=-1), DescribeAclsRequest(*AclFilter()))
+    if isinstance(response, RequestFailure) and response is not RequestFailure.UNSUPPORTED:
+        return [MirrorProblem(f"cannot read the source's ACLs: {response.value}")]
+    if isinstance(response, RequestFailure) or response.error_code == ErrorCode.SECURITY_DISABLED:
+        return []
+    if response.error_code:
+        advice = "give the login there the right describe on the cluster, or set sync.acls=false"
+        return [MirrorProblem(f"cannot read the source's ACLs ({error_name(response.error_code)}); {advice}")]
+    acls = []
+    for row in response.resources:
+        pattern = (row.resource_type, row.resource_name, row.pattern_type)
+        acls += [AclBinding(*pattern, acl.principal, acl.host, acl.operation, acl.permission_type) for acl in row.acls]
+    sync = AclSync(controller.latest, source.name, source.config)
+    is_missing = partial(tenants.is_missing, controller.latest)
+    for records in sync.steps(acls, is_missing, allows_everyone=node.allow_everyone_without_acl):
+        if reached := exceeded_cap(controller.latest, records, controller.settings.tenant_limits):
+            return [MirrorProblem(f"cannot copy new ACLs: {reached.refusal().message}")]
+        if not all(append(list(batch)) for batch in batched(records, ACLS_PER_BATCH)):
+            raise SyncFailed("the controller cannot write the metadata")
+    if not node.authorizer_class_name:
+        text = "this cluster has no authorizer, so every client may read the copies; set authorizer.class.name"
+        sync.notes.append(MirrorProblem(text, is_note=True))
+    return sync.notes

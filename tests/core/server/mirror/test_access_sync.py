@@ -1,0 +1,168 @@
+"""A mirror copies ACLs and group configs, and keeps tenants apart."""
+
+import pytest
+
+from moldau.client.admin import tenants
+from moldau.client.admin.acls import acls, create_acls, delete_acls
+from moldau.client.admin.configs import TOPIC_RESOURCE, describe_configs
+from moldau.client.admin.tenant_deletion import delete_tenant
+from moldau.client.groups.group_configs import own_group_configs
+from moldau.client.mirrors.mirror_admin import alter_mirror, mirror_names, mirror_settings
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.base.errors import KafkaError
+from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest
+from moldau.security.acl import AclFilter
+from moldau.security.acl_text import parse
+from tests.support.brokers.ports import free_port
+from tests.support.brokers.threaded_broker import ThreadedBroker
+from tests.support.mirrors import NAME, mirror_control, promote_mirror, start_mirror, wait_until_caught_up
+from tests.support.security.login_relay import LoginRelay
+from tests.support.tenants import OF_PROCESSES, PASSWORD, ROOT, Site
+from tests.support.waiting import wait_until
+from tests.support.wire.batches import build
+from tests.support.wire.share_member import call, configure_group, progress, reset_offset
+from tests.support.wire.simple_requests import new_topic, produce
+
+SHARE_SETTINGS = {"share.delivery.count.limit": "3"}
+OPEN = {"allow.everyone.if.no.acl.found": "true"}
+
+
+@pytest.fixture
+def site(tmp_path, request):
+    """Return a function that starts a broker with an authorizer. Its PLAINTEXT listener has a super user."""
+
+    def start(settings=None):
+        port = free_port()
+        defaults = {**OF_PROCESSES, "share.coordinator.state.topic.num.partitions": "1"}
+        broker = ThreadedBroker(tmp_path / str(port), defaults | (settings or {}))
+        broker.more_listeners.append(f"SASL_PLAINTEXT://127.0.0.1:{port}")
+        request.addfinalizer(broker.__enter__().stop)
+        return Site(broker, [port])
+
+    return start
+
+
+def fill(source, user=ROOT):
+    """Create the topic `orders`, and the share group `jobs` at its offset 2."""
+    with source.wire(user) as wire:
+        topic = new_topic(wire, name="orders")
+        produce(wire, topic, build([b"order"] * 5))
+        call(wire, FindCoordinatorRequest(coordinator_keys=["jobs"]))
+        assert reset_offset(wire, "jobs", topic, 2) == 0
+        configure_group(wire, "jobs", SHARE_SETTINGS)
+    return topic
+
+
+def assert_filled(target, user):
+    with target.wire(user) as wire, BrokerPool(target.connection(user)) as brokers:
+        assert progress(wire, "jobs") == {("orders", 0): (2, 3)}
+        assert own_group_configs(brokers.any, ["jobs"]) == {"jobs": SHARE_SETTINGS}
+
+
+def test_acls_follow_the_source_without_touching_local_ones_or_locking_anybody_out(site):
+    old, new = site(), site()
+    local, revoked, late, *on_cluster = everything = parse(
+        "allow User:local read on topic orders\nallow User:ann read on topic orders\nallow User:bo read on group g\n"
+        "allow User:* alter on cluster\ndeny User:eve alter on cluster"
+    )
+    create_acls(old.root, everything)
+    create_acls(new.root, [local])
+    start_mirror(new.root, old.server.bootstrap)
+    assert "could lock out" in str(wait_until_caught_up(new.root).notes)
+    assert set(acls(new.root)) == {local, revoked, late}
+
+    delete_acls(old.root, [AclFilter(*acl) for acl in (local, revoked, *on_cluster)])
+    promote_mirror(new.root)
+    assert set(acls(new.root)) == {local, late}
+
+    delete_acls(new.root, [AclFilter(*late)])
+    start_mirror(old.root, new.server.bootstrap)
+    assert "were revoked: allow User:bo" in str(wait_until_caught_up(old.root).notes)
+
+
+def test_selected_topics_bring_no_other_rights_and_missing_rights_are_reported(site):
+    old, new = site({"super.users": f"User:{ROOT}"}), site()
+    fill(old)
+    rights = "read on topic *", "describe-configs on topic *", "describe on group *"
+    reader = "".join(f"allow User:ANONYMOUS {right}\n" for right in rights)
+    create_acls(old.root, parse(reader + "allow User:bo read on topic other\nallow User:bo read on group g"))
+    start_mirror(new.root, old.server.bootstrap, {"topics": "orders", "sync.acls": "false"})
+    assert "describe-configs on them): jobs" in str(wait_until_caught_up(new.root).notes)
+    with mirror_control(new.root) as control:
+        control.alter({"sync.acls": "true"})
+        wait_until(lambda: "set sync.acls=false" in str(control.status().problems), "the denial is reported")
+
+    create_acls(old.root, parse("allow User:ANONYMOUS describe on cluster"))
+    wait_until_caught_up(new.root)
+    assert set(acls(new.root)) == set(parse(reader.replace("topic *", "topic orders")))
+
+
+def test_a_tenant_moves_into_another_tenant_that_cannot_see_the_mirror(site, request):
+    old, new, relay_port = site(), site(), free_port()
+    old.add_tenant("blue")
+    topic = fill(old, "blue/admin")
+    rights = parse("allow User:* read on topic *\nallow User:ann alter on cluster")
+    create_acls(old.connection("blue/admin"), rights)
+    old.server.stop()
+    relayed = f"127.0.0.1:{relay_port}"
+    old.server.configs["advertised.listeners"] = f"PLAINTEXT://{old.server.bootstrap},SASL_PLAINTEXT://{relayed}"
+    old.server.start()
+    request.addfinalizer(LoginRelay(relay_port, old.listeners[0].port, "blue/admin", PASSWORD).close)
+    new.add_tenant("red")
+    start_mirror(new.root, relayed, {"tenant": "red"})
+
+    assert wait_until_caught_up(new.root).notes == []
+    assert set(acls(new.connection("red/admin"))) == set(rights)
+    assert len(acls(new.root)) == len(rights)
+    for keep_data in (False, True):
+        with pytest.raises(KafkaError, match="Promote the mirror first"):
+            delete_tenant(new.root, "red", keep_data=keep_data)
+    assert_filled(new, "red/admin")
+    with new.wire("red/admin") as wire, BrokerPool(new.connection("red/admin")) as brokers:
+        assert "until a mirror is promoted" in produce(wire, topic, build([b"late"])).error_message
+        assert repr(NAME) not in str(describe_configs(brokers.any, TOPIC_RESOURCE, ["orders"], None))
+        assert mirror_names(brokers) == []
+        with pytest.raises(KafkaError):
+            mirror_settings(brokers, NAME)
+        with pytest.raises(KafkaError):
+            alter_mirror(brokers, NAME, {"state": "stopping"})
+
+
+@pytest.mark.parametrize("is_promoted", [False, True])
+def test_only_the_sources_tenants_can_be_created_over_copies(site, is_promoted):
+    old, new = site(), site()
+    old.add_tenant("red")
+    fill(old, "red/admin")
+    create_acls(old.connection("red/admin"), parse("allow User:ann read on topic *\nallow User:ann alter on cluster"))
+    with old.wire(ROOT) as wire:
+        new_topic(wire, name="sales.secret")
+    start_mirror(new.root, old.server.bootstrap)
+    assert "run `moldau apply`: red" in str(wait_until_caught_up(new.root).notes)
+    assert [acl.name for acl in acls(new.root)] == ["red."]
+    if is_promoted:
+        promote_mirror(new.root)
+
+    with pytest.raises(KafkaError, match="overlaps"):
+        new.add_tenant("sales")
+    new.add_tenant("red")
+    new.add_tenant("blue")
+    tenants.share_topic(new.root, "red", "orders", "blue")
+    assert_filled(new, "red/admin")
+    if not is_promoted:
+        wait_until_caught_up(new.root)
+        assert set(acls(new.root)) == set(acls(old.root))
+        with pytest.raises(KafkaError, match="Delete the tenant at the source"):
+            delete_tenant(new.root, "red")
+
+
+def test_an_open_cluster_copies_a_tenants_topics_only_once_the_tenant_exists(site):
+    old, new = site(), site(OPEN)
+    old.add_tenant("red")
+    fill(old, "red/admin")
+    start_mirror(new.root, old.server.bootstrap)
+    with mirror_control(new.root) as control:
+        wait_until(lambda: "tenants first: red.orders" in str(control.status().problems), "the topic is reported")
+        assert control.status().partitions == []
+    new.add_tenant("red")
+    wait_until_caught_up(new.root)
+    assert_filled(new, "red/admin")
