@@ -163,7 +163,7 @@ def test_many_offsets_are_looked_at_in_steps() -> None:
 
 
 def test_an_offset_is_copied_into_an_empty_group_and_expires_only_after_the_promotion() -> None:
-    groups = made()
+    groups = Groups(offsets_retention_minutes=60, offsets_retention_check_interval_ms=CHECK, offsets_topic_partitions=1)
     mirrored = MetadataImage(configs={(ResourceType.TOPIC, "t"): {MIRROR: "old"}})
     groups.coordinator.on_image(mirrored, MetadataImage())
     source = SourceOffsets(GROUP, {"t"}, [OffsetToCommit("t", bytes(16), 0, 7, -1, "")], 0)

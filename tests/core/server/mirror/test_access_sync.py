@@ -23,6 +23,8 @@ from tests.support.wire.batches import build
 from tests.support.wire.share_member import call, configure_group, progress, reset_offset
 from tests.support.wire.simple_requests import new_topic, produce
 
+pytestmark = pytest.mark.external
+
 SHARE_SETTINGS = {"share.delivery.count.limit": "3"}
 OPEN = {"allow.everyone.if.no.acl.found": "true"}
 

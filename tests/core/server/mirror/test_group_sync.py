@@ -127,6 +127,7 @@ def test_offsets_in_an_open_transaction_block_a_promotion_until_it_ends(sites):
     assert committed(sites.here, "program") == [(6, -1, "")]
 
 
+@pytest.mark.external
 def test_a_missing_coordinator_at_the_source_blocks_a_promotion(tmp_path):
     settings = {"offsets.topic.num.partitions": "3", "offsets.topic.replication.factor": "1"}
     with ThreadedCluster(tmp_path / "old", settings) as old, ThreadedBroker(tmp_path / "new") as new:
