@@ -27,6 +27,7 @@ from moldau.eventstore.parts import StoreParts
 from moldau.eventstore.positions import Position
 from moldau.eventstore.privacy.setup import privacy_for
 from moldau.eventstore.records import Appended, Batch, Committed, Deletion, Recorded
+from moldau.eventstore.recovery import require_recovered
 from moldau.eventstore.states.loader import StateLoader
 from moldau.eventstore.writing.arguments import check_append, checked_id, text_of, writable_stream
 from moldau.eventstore.writing.deletion import delete_stream
@@ -185,6 +186,9 @@ class Store:
             warn_of_default_address(f"The store {self.topic}")
         try:
             await parts.log.open()
+            # A single partition without a topic of keys is always consistent.
+            if isinstance(parts.log, TopicLog) and (parts.log.partitions > 1 or parts.privacy is not None):
+                await require_recovered(parts.log, self.topic)
             if parts.privacy is not None:
                 await parts.privacy.keyring.open(parts.log)
         except BaseException:

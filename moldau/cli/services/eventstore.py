@@ -16,7 +16,7 @@ import msgspec
 from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.option_kinds import limit_option
 from moldau.cli.common.options import connection_options, output_option
-from moldau.cli.common.output import emit_object, emit_rows, message
+from moldau.cli.common.output import confirm, emit_object, emit_rows, message
 from moldau.cli.common.signals import run_until_signal
 from moldau.cli.services.eventstore_forget import forget
 from moldau.cli.services.eventstore_project import project, view_commands
@@ -28,6 +28,7 @@ from moldau.eventstore.events.codec import check_depth
 from moldau.eventstore.logs.log import PAGE, EncodedEvent, EventLog, StoredEvent, StreamQuery
 from moldau.eventstore.logs.recent_streams import SCAN_BYTES, SCAN_OFFSETS, recent_streams
 from moldau.eventstore.logs.topic_log import TopicLog
+from moldau.eventstore.recovery import TornTransaction, finish_recovery, torn_transactions
 from moldau.eventstore.writing.arguments import check_append, checked_id, writable_stream
 from moldau.eventstore.writing.deletion import delete_stream
 
@@ -279,6 +280,33 @@ def delete(connection: Connection, topic: str, stream: str, expected: int) -> No
 
     kept = _with_log(log, run)
     message(f"{stream} is deleted; " + (f"it is only hidden: {kept}" if kept else "the cleaner will remove its events"))
+
+
+@eventstore.command()
+@click.argument("topic")
+@click.option("--yes", "-y", is_flag=True, help="Accept torn transactions without asking.")
+@output_option
+@connection_options
+def recover(connection: Connection, topic: str, yes: bool, output: str) -> None:
+    """Check a store after a forced promotion, and let programs open it again.
+
+    The command reads the whole store, and lists the transactions that only some partitions have kept. Complete or undo
+    each of them with new events. It also appends lost `Forgotten` events again. It is safe to repeat.
+
+    \b
+    Example:
+      moldau eventstore recover accounts
+    """
+
+    async def find(log: TopicLog) -> list[dict[str, Any]]:
+        return [part._asdict() async for part in torn_transactions(log)]
+
+    rows = run_until_signal(TopicLog(connection, topic, partitions=0).run(find))
+    emit_rows(output, TornTransaction._fields, rows)
+    if rows:
+        confirm("These transactions are torn, and need correcting events. Let programs open the store?", yes=yes)
+    run_until_signal(TopicLog(connection, topic, partitions=0).run(finish_recovery))
+    message(f"programs can now open {topic}")
 
 
 def _payload(text: str) -> EncodedEvent:

@@ -60,8 +60,9 @@ class BrokerChecks:
             await topic.append(partition, batch.data)
         except KafkaError as error:
             is_supported = EXPECT_HEADER.decode() in (error.message or "")
-            # POLICY_VIOLATION means that the stream limit is reached, which proves that the broker tracks versions.
-            if not (is_supported or batch.conflict(error) or error.code is ErrorCode.POLICY_VIOLATION):
+            # A broker that reports its limit of streams also tracks versions. A read-only mirror uses the same code.
+            is_full = error.code is ErrorCode.POLICY_VIOLATION and "read-only" not in (error.message or "")
+            if not (is_supported or batch.conflict(error) or is_full):
                 raise
             self.checks_versions = True
             self._checks_expect[partition] = leader or topic.leaders[partition], is_supported

@@ -6,7 +6,7 @@ that arrive while a request is in flight share the next request.
 A shared request never waits. If a stream is blocked by a transaction, replication or a download, its caller asks again
 on a dedicated connection, called a lane.
 
-While a broker older than 0.3 leads a partition, reads use a local index instead.
+While a broker older than 0.3 leads a partition, or the topic is a read-only mirror, reads use a local index instead.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from types import MappingProxyType
 from typing import NamedTuple, Protocol
 
@@ -54,6 +54,7 @@ class EventPage(NamedTuple):
     end_offset: int
     start_offset: int = 0
     traces: Mapping[int, str] = MappingProxyType({})  # `traceparent` of the appends, by offset
+    transactional: Collection[int] = ()  # the offsets of the events that were written in Kafka transactions
 
 
 class StreamQuery(NamedTuple):

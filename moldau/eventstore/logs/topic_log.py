@@ -23,6 +23,7 @@ from moldau.client.events.producer_pool import PRODUCERS_MAX
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.event_records import partition_of_stream
 from moldau.core.protocol.messages.describe_configs import DescribeConfigsResponse
+from moldau.core.protocol.mirrors import FORCED_EPOCH
 from moldau.eventstore.errors import EventsLost, StoreError
 from moldau.eventstore.logs.broker_streams import BrokerStreams
 from moldau.eventstore.logs.checked_writer import CheckedWriter
@@ -81,6 +82,7 @@ class TopicLog:
     ) -> None:
         self.partitions = partitions
         self.identity = ""
+        self.forced_epoch = 0  # the first leader epoch after the latest forced promotion, or 0
         self.connection = connection
         self._replication_factor = replication_factor
         self._configs = {**CONDITIONS, "retention.ms": str(retention_ms)}
@@ -111,6 +113,11 @@ class TopicLog:
 
     @property
     def removes_deleted(self) -> bool:
+        return self._is_checked
+
+    @property
+    def is_checked(self) -> bool:
+        """Whether the brokers check the versions of streams."""
         return self._is_checked
 
     async def run(self, use: Callable[[TopicLog], Awaitable[T]]) -> T:
@@ -165,6 +172,11 @@ class TopicLog:
             return f"{self._topic.name} is tiered, and uploaded events stay in remote storage until they expire"
         return ""
 
+    async def starts_after_promotion(self, start_offset: int) -> bool:
+        """Return whether partition 0, which starts at `start_offset`, has no event from before the forced promotion."""
+        fetched = await self._with_retries(lambda: self._topic.fetch(0, start_offset))
+        return all(batch.epoch >= self.forced_epoch for batch in fetched.batches)
+
     async def require_own_times(self) -> None:
         """Raise StoreError if the brokers overwrite the timestamps of records."""
         if settings_in(await self._describe()).get("message.timestamp.type") == "LogAppendTime":
@@ -177,6 +189,7 @@ class TopicLog:
         response = await self._describe()
         name, values = self._topic.name, settings_in(response)
         self._is_checked = values.get(CONDITION) == KEY_VERSION
+        self.forced_epoch = int(values.get(FORCED_EPOCH, 0))
         if not self._is_checked:
             await self._require_event_topic(values)
         self._watch = None if self._is_checked else VersionWatch(name)
@@ -319,14 +332,18 @@ class TopicLog:
                     raise
                 first = await self._start_after_deletion(partition, offset)
                 fetched = await self._topic.fetch(partition, first)
-            events, traces = [], dict[int, str]()
+            events, traces, transactional = [], dict[int, str](), set[int]()
             for batch in fetched.batches:
+                if batch.is_transactional:
+                    transactional.update(range(batch.base_offset, batch.next_offset))
                 for at, time_ms, stream, version, type, id, data, trace, metadata in read_events(batch):
                     if at >= first:
                         events.append(StoredEvent(stream, version, partition, at, time_ms, type, id, data, metadata))
                         if trace:
                             traces[at] = trace
-            page = EventPage(events, fetched.next_offset, fetched.end_offset, fetched.start_offset, traces)
+            page = EventPage(
+                events, fetched.next_offset, fetched.end_offset, fetched.start_offset, traces, transactional
+            )
             if self._watch is not None:
                 self._watch.observe(partition, offset, page)
             return page

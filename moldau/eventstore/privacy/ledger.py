@@ -36,9 +36,9 @@ class _Id(msgspec.Struct, tag=_ID_TYPE):
 class Ledger:
     """Reads and writes the topic of key ids and forgotten subjects. `events` is the store's open log."""
 
-    def __init__(self, events: EventLog) -> None:
+    def __init__(self, events: EventLog, *, create: bool = True) -> None:
         self._events = events
-        self.log = events.sibling(SUFFIX)
+        self.log = events.sibling(SUFFIX, create=create)
 
     async def database_id(self) -> str | None:
         return (await self._last_id(_DATABASE))[0]

@@ -1,8 +1,7 @@
 """Checks that a partition still has the records that a reader has seen.
 
-After a restore from a backup, the topic id is the same, and new records can reuse old offsets and leader epochs. A
-reader therefore keeps an anchor: the checksum of the last record that it used. After each reconnect, the reader looks
-that record up.
+A reader keeps an anchor: the checksum of the last record that it used. After each reconnect, the reader looks that
+record up, and `compare_position` decides. Positions have no leader epoch, because earlier releases must read them too.
 
 Without an anchor, a loss is detected only if the log ends before the reader's offset. A record that retention has
 deleted cannot be checked. A record of a deleted stream can be checked only if it was among the stream's last 10,000
@@ -15,6 +14,8 @@ import asyncio
 import time
 from typing import Protocol
 
+from moldau.client.consumer.fingerprints import RecordIdentity
+from moldau.client.consumer.position_check import NO_EPOCH, LogFacts, ReaderPosition, compare_position
 from moldau.client.errors import ReadStalled
 from moldau.eventstore.errors import EventsLost
 from moldau.eventstore.logs.deletions import had_record
@@ -50,19 +51,29 @@ async def has_history(log: Pages, partition: int, offset: int, anchor: Anchor | 
         page = await log.fetch(partition, first)
     except EventsLost:
         return False
-    if page.end_offset < stop:
-        return False
-    if anchor is None:
-        return True
+    facts = LogFacts(page.end_offset)
+    if anchor is not None and stop <= page.end_offset:
+        facts = facts._replace(record=await _record_in_place_of(anchor, log, partition, page, stop))
+    return compare_position(ReaderPosition(stop, fingerprint=str(anchor or "")), facts).is_same
+
+
+async def _record_in_place_of(
+    anchor: Anchor, log: Pages, partition: int, page: EventPage, stop: int
+) -> RecordIdentity | None:
+    """Identify the last record between the anchor's offset and `stop`. `page` starts at the anchor's offset.
+
+    Return None if retention or the deletion of a stream has removed the anchor's record, which is not a loss.
+    """
     while not page.events and page.next_offset < stop:
         page = await fetch_past(log, partition, page.next_offset)
-    records = [event for event in page.events[:2] if event.offset < stop]
-    if records:
-        is_same = len(records) == 1 and Anchor.of(records[0]) == anchor
-        return is_same and await _last_between(log, partition, page.next_offset, stop) is None
+    last = await _last_between(log, partition, page.next_offset, stop)
+    last = last or next((event for event in reversed(page.events) if event.offset < stop), None)
+    if last is not None:
+        return RecordIdentity(NO_EPOCH, str(Anchor.of(last)))
     if page.start_offset > anchor.offset:
-        return True  # Retention has deleted the anchor's record, which does not count as a loss.
-    return any(had_record(listed, anchor) for listed in (await log.deleted_since(partition, first)).streams.values())
+        return None
+    deletions = (await log.deleted_since(partition, anchor.offset)).streams.values()
+    return None if any(had_record(listed, anchor) for listed in deletions) else RecordIdentity(NO_EPOCH, "no record")
 
 
 async def anchor_before(log: Pages, partition: int, offset: int) -> Anchor | None:

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 import msgspec
 
 from moldau.eventstore.errors import EventsDeleted
-from moldau.eventstore.logs.log import EncodedEvent, StreamPage, StreamWrite
+from moldau.eventstore.logs.log import EncodedEvent, StoredEvent, StreamPage, StreamWrite
 
 RECEIPT_TYPE = "moldau.receipt"
 
@@ -32,4 +32,9 @@ def versions_in(receipt: StreamPage) -> dict[str, int]:
     """
     if not receipt.events:
         raise EventsDeleted("a write with this id has taken effect before, but its result was deleted from the topic")
-    return _DECODER.decode(receipt.events[0].data).versions
+    return versions_of(receipt.events[0])
+
+
+def versions_of(record: StoredEvent) -> dict[str, int]:
+    """Decode the record of a receipt, and return its stream versions."""
+    return _DECODER.decode(record.data).versions

@@ -20,6 +20,7 @@ from moldau.core.protocol.messages.describe_configs import (
     DescribeConfigsResponse,
 )
 from moldau.core.protocol.messages.produce import ProduceRequest, ProduceResponse
+from moldau.core.protocol.mirrors import FORCED_EPOCH
 from moldau.eventstore.errors import StoreError
 
 CONDITION, KEY_VERSION = "moldau.append.condition", "key-version"
@@ -27,6 +28,7 @@ CONDITION, KEY_VERSION = "moldau.append.condition", "key-version"
 _TOPIC = 2  # ConfigResource type
 _SETTINGS = [
     CONDITION,
+    FORCED_EPOCH,
     "retention.ms",
     "retention.bytes",
     "cleanup.policy",

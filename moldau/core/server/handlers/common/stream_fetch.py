@@ -1,6 +1,6 @@
 """Serves a Fetch with `stream_queries`, which reads individual event streams from one partition.
 
-This extension for conditional topics does not exist in Apache Kafka.
+This extension for conditional topics does not exist in Apache Kafka. A read-only mirror ignores the queries.
 
 All queries of a request are looked up together, in the whole log including uncommitted records. The response then waits
 until the high watermark has passed the records found. As a result, the response has every acknowledged record, even
@@ -66,6 +66,10 @@ def fetch_streams(ctx: RequestContext, request: FetchRequest, version: int) -> F
     partition = _led_partition(ctx, request, version)
     if isinstance(partition, ErrorCode):
         return _response(request, partition_error(request.topics[0].partitions[0].partition, partition))
+    if partition.log.config.mirror:
+        # A mirror's index lags behind its log. A response without results makes the client build its own index.
+        response = _response(request, partition_error(partition.log.partition, ErrorCode.NONE))
+        return FetchResponse(responses=response.responses)
     fetch = StreamFetch(ctx, request, partition)
     fetch.start()
     return fetch if fetch.value is None else fetch.value

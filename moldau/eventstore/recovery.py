@@ -1,0 +1,111 @@
+"""Checks a store whose partitions may end at different moments, as after a forced promotion.
+
+A transaction is *torn* if only some of its partitions have kept it. Only the application can complete or undo it. So a
+store does not open after a forced promotion until `moldau eventstore recover` has listed the torn transactions.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+from moldau.client.errors import NotFound
+from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.protocol.event_records import RECEIPT_PREFIX, id_in_receipt, receipt_name
+from moldau.eventstore.errors import Conflict, StoreError
+from moldau.eventstore.logs.log import EventLog, StoredEvent, StreamPage, StreamQuery
+from moldau.eventstore.logs.topic_log import TopicLog
+from moldau.eventstore.privacy.ledger import Ledger
+from moldau.eventstore.reading.loss_check import fetch_past
+from moldau.eventstore.writing.arguments import new_id
+from moldau.eventstore.writing.receipts import RECEIPT_TYPE, receipt_write, versions_of
+
+
+class TornTransaction(NamedTuple):
+    """One stream of a torn transaction. `outcome` says whether its event at `version` was "kept" or "lost"."""
+
+    id: str
+    stream: str
+    version: int
+    outcome: str
+
+
+async def require_recovered(log: TopicLog, topic: str) -> None:
+    """Raise StoreError if the topic was promoted by force, and has not been recovered since."""
+    if not log.forced_epoch:
+        return
+    try:
+        page = await _event_at(log, _recovery_stream(log), 1)
+    except KafkaError as error:
+        if error.code is ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+            return  # A client that may only write has no state that could be wrong.
+        raise
+    # Retention or trimming can delete the record of the recovery, but only together with all older records.
+    if not page.version and not (page.start_offset and await log.starts_after_promotion(page.start_offset)):
+        raise StoreError(
+            f"The topic {topic} was promoted with --force, so transactions and erasures may be incomplete. "
+            f"Run `moldau eventstore recover {topic}`"
+        )
+
+
+async def finish_recovery(log: TopicLog) -> None:
+    """Append the `Forgotten` events that were lost, and let stores open the topic again."""
+    ledger, after = Ledger(log, create=False), 0
+    try:
+        with suppress(NotFound):  # a store without personal fields has no topic of keys
+            await ledger.log.open()
+            while (page := await ledger.forgotten(after))[0]:
+                subjects, after, _ = page
+                for subject in subjects:
+                    await ledger.announce(subject)
+    finally:
+        await ledger.log.close()
+    with suppress(Conflict):  # the command was run before
+        await log.commit([receipt_write(_recovery_stream(log), {})], {}, new_id())
+
+
+async def torn_transactions(log: TopicLog) -> AsyncIterator[TornTransaction]:
+    """Read the whole store, and yield the known streams of each torn transaction."""
+    for partition in range(log.partitions) if log.partitions > 1 else ():
+        offset, end = 0, await log.end(partition)
+        while offset < end:
+            page = await fetch_past(log, partition, offset)
+            offset = page.next_offset
+            records = [record for record in page.events if record.offset in page.transactional]
+            for parts in await asyncio.gather(*(_torn_parts(log, record) for record in records)):
+                for part in parts:
+                    yield part
+
+
+async def _torn_parts(log: TopicLog, record: StoredEvent) -> Sequence[TornTransaction]:
+    """Return the known streams of a record's transaction if that transaction is torn.
+
+    Each transaction writes a receipt, which lists its streams. A receipt needs all its events, and an event needs its
+    receipt.
+    """
+    if record.type == RECEIPT_TYPE:
+        id, parts = id_in_receipt(record.stream), []
+        is_transaction = record.stream == receipt_name(record.partition, id)
+        for stream, version in versions_of(record).items() if is_transaction else ():
+            page = await _event_at(log, stream, version)
+            is_kept = page.version >= version and all(event.id == id for event in page.events)
+            parts.append(TornTransaction(id, stream, version, "kept" if is_kept else "lost"))
+        return parts if any(part.outcome == "lost" for part in parts) else ()
+    # A store from Apache Kafka also uses transactions for plain appends, which have no receipt.
+    if record.stream.startswith(RECEIPT_PREFIX) or not log.is_checked:
+        return ()
+    for partition in dict.fromkeys([log.partition_of(record.id), record.partition, *range(log.partitions)]):
+        if (await _event_at(log, receipt_name(partition, record.id), 1)).version:
+            return ()
+    return [TornTransaction(record.id, record.stream, record.version, "kept")]
+
+
+async def _event_at(log: EventLog, stream: str, version: int) -> StreamPage:
+    return (await log.read_streams([StreamQuery(stream, version - 1, version)]))[0]
+
+
+def _recovery_stream(log: TopicLog) -> str:
+    """Return the stream that records the recovery from the latest forced promotion. Readers skip its prefix."""
+    return f"{RECEIPT_PREFIX}0:recovered:{log.forced_epoch}"
