@@ -22,9 +22,8 @@ from moldau.client.errors import NotFound, Unreachable, raise_for_error
 from moldau.client.model import EARLIEST, LATEST, PartitionKey
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import KafkaError, some_of
-from moldau.core.log.config import FOLDER_ID
 from moldau.core.offline.remote.catalog import Catalog, StoredTopic
-from moldau.core.offline.remote.restore_plan import ID_CONFIG, expiring_offsets, restore_configs
+from moldau.core.offline.remote.restore_plan import FOLDER_CONFIG, ID_CONFIG, expiring_offsets, restore_configs
 from moldau.core.protocol.messages.create_topics import (
     CreatableTopic,
     CreatableTopicConfig,
@@ -200,7 +199,7 @@ def _is_restored(cluster: Admin, topic: StoredTopic) -> bool:
     configs = {config.name: config.value for config in cluster.topic_configs(topic.name)}
     if configs.get(ID_CONFIG) == topic.id:
         return True
-    if (configs.get(FOLDER_ID) or existing.id) == topic.id:
+    if (configs.get(FOLDER_CONFIG) or existing.id) == topic.id:
         raise _OriginalExists(
             f"the original topic {topic.name} still exists in this cluster",
             hint="restore it into another cluster, because a restored topic keeps its name. Do not delete the "

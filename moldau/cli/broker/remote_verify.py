@@ -15,10 +15,9 @@ from moldau.client.config import Connection
 from moldau.client.model import EARLIEST, EARLIEST_LOCAL
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import MoldauError, some_of
-from moldau.core.log.config import FOLDER_ID
 from moldau.core.offline.remote.catalog import Catalog, StoredTopic
 from moldau.core.offline.remote.continuity import Findings, check_continuity
-from moldau.core.offline.remote.restore_plan import ID_CONFIG
+from moldau.core.offline.remote.restore_plan import FOLDER_CONFIG, ID_CONFIG
 from moldau.core.offline.remote.verification import damaged_objects
 
 
@@ -59,11 +58,11 @@ def leader_logs(connection: Connection, name: str | None) -> LeaderLogs:
             cluster = cluster_state(brokers)
             ids = {topic.name: topic.id for topic in cluster.topics if name in (None, topic.name)}
             # A topic's folder in the bucket is named after its id. A restored topic uses the original topic's id, which
-            # is stored in ID_CONFIG. A mirror's copy has FOLDER_ID instead.
+            # is stored in ID_CONFIG. A mirror's copy has FOLDER_CONFIG instead.
             folder_ids = {
                 result.resource_name: "".join(entry.value or "" for entry in result.configs).strip()
                 or ids[result.resource_name]
-                for result in describe_configs(brokers.any, TOPIC_RESOURCE, ids, [ID_CONFIG, FOLDER_ID])
+                for result in describe_configs(brokers.any, TOPIC_RESOURCE, ids, [ID_CONFIG, FOLDER_CONFIG])
                 if not result.error_code
             }
             keys = [key for key in cluster.leaders if key[0] in folder_ids]

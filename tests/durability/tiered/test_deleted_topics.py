@@ -95,6 +95,9 @@ def test_a_mirror_that_takes_over_the_bucket_leaves_the_objects_of_its_source_al
             advice = wait_for_problem(target.bootstrap, "belongs to cluster").reason
             moldau(advice.partition("`moldau ")[2].partition("`")[0])
             copy.wait_remote(100)
+            folder_id = moldau.json("topic describe logs")["configs"]["moldau.remote.folder.id"]
+            moldau("topic delete logs --yes")
+            moldau(f"remote restore logs --id={folder_id} -X moldau.remote.storage.url=file://{folder}")
             assert copy.read() == list(range(100))
             assert set(objects(folder, "*.log")) > originals
             moldau("topic delete logs --purge --yes")

@@ -23,6 +23,7 @@ def context(node: Node, **given: str) -> RequestContext:
         authorizer=None,
         clock=node.clock,
         quotas=None,
+        remote=None,
         trial=None,
         logins=None,
         to_controller=None,

@@ -5,19 +5,21 @@ from __future__ import annotations
 from collections import Counter
 from typing import NamedTuple
 
-from moldau.core.log.config import RESTORE_EPOCH, RESTORE_ID
+from moldau.core.log.config import FOLDER_ID, RESTORE_EPOCH, RESTORE_ID
 from moldau.core.log.remote.manifest import Manifest
 from moldau.core.metadata.configs.remote_topics import ENABLE
 from moldau.core.offline.remote.catalog import StoredTopic
 from moldau.core.protocol.batch import NO_TIMESTAMP
+from moldau.core.protocol.mirrors import FORCED_EPOCH, MIRROR
 
 # How much a restore raises the leader epoch. The original cluster may have had later leaders that wrote no manifest,
 # and consumers may remember their epochs.
 EPOCH_MARGIN = 1000
 ID_CONFIG = RESTORE_ID
+FOLDER_CONFIG = FOLDER_ID
 FIXED_CONFIGS = (ENABLE, RESTORE_ID, RESTORE_EPOCH)
-# Configs with these prefixes are not restored, because they refer to the brokers of the old cluster.
-_THROTTLES = ("leader.replication.throttled.", "follower.replication.throttled.")
+# Configs with these prefixes are not restored, because they refer to the brokers or mirrors of the old cluster.
+_NOT_RESTORED = (MIRROR, FORCED_EPOCH, "leader.replication.throttled.", "follower.replication.throttled.")
 
 
 class RestoreConfigs(NamedTuple):
@@ -38,7 +40,7 @@ def restore_configs(topic: StoredTopic) -> RestoreConfigs:
     """
     manifests = topic.manifests.values()
     versions = Counter(
-        frozenset(entry for entry in manifest.configs.items() if not entry[0].startswith(_THROTTLES))
+        frozenset(entry for entry in manifest.configs.items() if not entry[0].startswith(_NOT_RESTORED))
         for manifest in manifests
     )
     chosen = versions.most_common(1)[0][0]

@@ -93,10 +93,8 @@ class TopicPurge:
     ) -> None:
         """Handle the result of marking a topic as deleted: keep its objects, start their purge, or give them up."""
         latest = self._controller.latest
-        # The topic may have been restored or purged while the job ran.
-        if not self._end_job(topic.folder, now_ms, config, failure) or topic not in deleted_topics(
-            latest, topic.folder
-        ):
+        is_deleted = topic in deleted_topics(latest, topic.folder)  # false if it was restored or purged during the job
+        if not self._end_job(topic.folder, now_ms, config, failure) or not is_deleted:
             return
         if failure is not None:
             log.warning(_NOT_OWNED, topic.folder)
