@@ -156,6 +156,10 @@ class ConnectClient(WorkerClient):
         """Reset the offsets of a stopped connector."""
         self.ask("DELETE", f"/connectors/{_part(name)}/offsets")
 
+    def repair(self, name: str, mode: str) -> str:
+        """Repair a connector whose topics have lost records, and return what it does next. Only Moldau can do this."""
+        return str(self.ask("POST", f"/connectors/{_part(name)}/repair", {"mode": mode})["message"])
+
     def plugins(self) -> list[Plugin]:
         rows = self.ask("GET", "/connector-plugins")
         return [Plugin(row["class"], row.get("type") or "", row.get("version") or "") for row in rows]

@@ -13,7 +13,7 @@ from contextlib import suppress
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from moldau.connect.records import Offsets, Positions, SinkRecord, SourceBatch, TopicPartition
+from moldau.connect.records import Offsets, Position, Positions, SinkRecord, SourceBatch, TopicPartition
 from moldau.connect.settings import BadSettings, declared, parse_settings
 from moldau.core.base.errors import ConfigError
 from moldau.worker.user_code import require_sync
@@ -178,6 +178,7 @@ class SourceConnector(Connector, ABC):
 
     gives_same_keys = False  # all batches are `SameKeyRecords`; this implies `prefers_bulk`
     prefers_bulk = False
+    can_reread_input = True  # internal: False if the source cannot get a record a second time
     # Describes the counters that report lost input. It maps each counter's name to the cause of the loss.
     loss_events: ClassVar[Mapping[str, str]] = {}
     # Internal: what the source is waiting for. The task reports this text if it stays the same for a while, or if
@@ -241,6 +242,14 @@ class SourceConnector(Connector, ABC):
         For internal use.
         """
         return False
+
+    def rewound_position(self, position: Position) -> Position | None:
+        """Return the position that makes the source read all its input again. None deletes the stored position.
+
+        For internal use.
+        """
+        del position
+        return None
 
     def divide(self, tasks_max: int) -> Sequence[Mapping[str, str]]:
         """Divide the work among tasks. By default, there is one task.
@@ -340,6 +349,7 @@ class SinkConnector(Connector, ABC):
     takes_rows = False  # whether the worker should pass batches as RowRecords when it can
     exact_numbers = False
     reads_log_keys = False  # whether the sink must recognize log records, even after transforms
+    reads_history_epochs = False  # whether the worker should set `history_epochs`
     stores_offsets = False
 
     # The worker sets the following attributes.
@@ -348,6 +358,9 @@ class SinkConnector(Connector, ABC):
     has_dead_letter_topic = False  # whether the records that it skips are kept
     reads_one_topic = False  # whether a partition and an offset identify a record
     topic_ids: Mapping[str, str] = {}
+    # The leader epochs of the current batch's records, by topic, partition and offset. Only records that were produced
+    # after a restore or a promotion are listed, because only these can have the offsets of lost records.
+    history_epochs: Mapping[tuple[str, int, int], int] = {}
     # Whether the task reads several topics. If so, waiting for one topic would delay the other topics.
     has_several_topics = False
     report_retry: Callable[[str], None] = staticmethod(lambda _why: None)  # reports an error that the sink retries

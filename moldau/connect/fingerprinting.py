@@ -1,17 +1,19 @@
-"""Defines sinks that store a fingerprint of the last written record with each offset.
+"""Defines sinks that store the leader epoch and a fingerprint of the last written record with each offset.
 
-The worker compares the fingerprint with the topic, to detect that a partition has lost records.
+The worker compares both with the topic, to detect that a partition has lost records.
 """
 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
+from moldau.client.consumer.position_check import NO_EPOCH
 from moldau.connect.connector import SinkConnector
 from moldau.connect.origins import Origins
 from moldau.connect.records import Offsets, TopicPartition
+from moldau.core.base.errors import ConfigError
 
 LOST = "lost"  # stored instead of a fingerprint if the partition is known to have lost the record
 
@@ -21,6 +23,7 @@ class LastRecord(NamedTuple):
 
     offset: int
     fingerprint: str
+    epoch: int = NO_EPOCH
 
 
 class FingerprintingSink(SinkConnector, ABC):
@@ -35,12 +38,22 @@ class FingerprintingSink(SinkConnector, ABC):
     origins = Origins()  # set by the worker before `open`
 
     @abstractmethod
-    def stored_fingerprints(self) -> Mapping[TopicPartition, str]:
-        """Return the fingerprints that the last `open` loaded with the offsets. Some offsets may have none."""
+    def stored_records(self) -> Mapping[TopicPartition, LastRecord]:
+        """Return what the last `open` loaded about the record before each offset. Some offsets may have no entry."""
 
     @abstractmethod
     def mark_lost(self, offsets: Offsets) -> None:
         """Store LOST as the fingerprint of these offsets. It stays until the user changes the offsets."""
+
+    def needs_rebuild(self, topic: str) -> bool:
+        """Return whether the target stays wrong if it keeps what the sink wrote for a topic's lost records."""
+        del topic
+        return False
+
+    def empty_tables(self, topics: Collection[str]) -> list[str]:
+        """Delete all rows of these topics' tables, and return the tables' names. Raise ConfigError if that fails."""
+        del topics
+        raise ConfigError("only a SQL sink can rebuild its target; omit --rebuild")
 
     def differences(self) -> str:
         """Describe known differences between the target and its source, or return "" if there are none.

@@ -245,6 +245,30 @@ def offsets(client: ConnectClient, name: str, file: str | None, reset: bool, yes
     message(f"{'reset' if reset else 'set'} the offsets; `moldau connector resume {name}` starts the connector")
 
 
+@connector.command()
+@click.argument("name")
+@click.option("--accept-loss", is_flag=True, help="Continue although records may be missing, or stale rows may stay.")
+@click.option("--rebuild", is_flag=True, help="Delete all rows of a SQL sink's tables, and write its topics again.")
+@yes_option
+@connect_options
+def repair(client: ConnectClient, name: str, accept_loss: bool, rebuild: bool, yes: bool) -> None:
+    """Make a connector continue after a restore or a forced promotion. It needs a Moldau worker.
+
+    A sink continues where the loss began, and its target keeps what it got from the lost records. A capture connector
+    takes a new snapshot. Other sources read all their input again.
+    """
+    if accept_loss and rebuild:
+        raise click.UsageError("--accept-loss and --rebuild cannot be combined")
+    is_sink = client.connector(name).kind == "sink"
+    mode, effect = "reread", "Its target keeps the lost records" if is_sink else "It reads all its input again"
+    if rebuild:
+        mode, effect = "rebuild", "All rows of its tables are deleted, including rows that others wrote"
+    elif accept_loss:
+        mode, effect = "accept-loss", "Records may be missing, and stale rows may stay"
+    confirm(f"Repair {name}? {effect}.", yes=yes)
+    message(client.repair(name, mode))
+
+
 def _offsets_in(file: str) -> list[dict[str, Any]]:
     """Read connector offsets from a JSON file, which has either a list or a response of the REST API.
 

@@ -314,6 +314,12 @@ class BulkReader:
         The reader must have no other partitions. `with_open` also waits for the transactions that are open now. Raise
         ReadStalled after `timeout_s`.
         """
+        for part in self.whole_topic_parts(topic, timeout_s, with_open=with_open):
+            for record in part.records():
+                yield part.partition, record
+
+    def whole_topic_parts(self, topic: str, timeout_s: float, *, with_open: bool = False) -> Iterator[FetchedPartition]:
+        """Read a topic as `whole_topic` does, but yield the fetched batches instead of single records."""
         partitions = [(topic, number) for number in range(self.partitions(topic))]
         ends = self.offsets(partitions, LATEST, with_open=with_open)
         self.seek(self.offsets(partitions, EARLIEST))
@@ -322,9 +328,7 @@ class BulkReader:
             if time.monotonic() > deadline:
                 guess = _TRANSACTION_OPEN if with_open else "its leader is slow"
                 raise ReadStalled(f"{topic} cannot be read to its end: {self.problem or guess}")
-            for part in self.read(1.0):
-                for record in part.records():
-                    yield part.partition, record
+            yield from self.read(1.0)
 
     def _retry_later(self) -> None:
         """Mark the known partition leaders as stale, and schedule another attempt to fetch."""

@@ -19,13 +19,15 @@ from moldau.connect.cdc.table_rereads import TableHistory
 from moldau.connect.connector import SourceConnector
 from moldau.connect.converters.types_header import BINARY_HEADER
 from moldau.connect.destinations import Destinations
-from moldau.connect.records import TOPIC_NAME, Partition
+from moldau.connect.records import TOPIC_NAME, Partition, Position
 from moldau.connect.settings import BadSettings, Secret, Setting, checking, collecting, under
 
 T = TypeVar("T")
 
 # Records have the format of this Debezium version. Consumers use `source.version` to choose their parser.
 DEBEZIUM_VERSION = "3.7.0.Final"
+# If the stored offset has this field, the connector starts with a new snapshot. A repair adds the field.
+NEEDS_SNAPSHOT = "moldau_needs_snapshot"
 
 _OVERRIDES = "snapshot.select.statement.overrides"
 _SIGNAL_CONSUMER = "signal.consumer."
@@ -358,6 +360,10 @@ class CaptureSource(SourceConnector):
     def starts_anew_after_stop(self) -> bool:
         """Whether the snapshot mode lets the connector recover from a stored fatal error with a new snapshot."""
         return self.snapshot_mode in ("when_needed", "always")
+
+    def rewound_position(self, position: Position) -> Position:
+        """Ask for a new snapshot. The rest of the position is kept, because sinks need the tables' history."""
+        return {**position, NEEDS_SNAPSHOT: True}
 
     @property
     def masks_checksum(self) -> int:

@@ -25,9 +25,10 @@ from moldau.connect.cluster.member import ClusterMember
 from moldau.connect.cluster.membership import worker_of
 from moldau.connect.cluster.status_state import StatusState, connector_key, task_key, topic_key
 from moldau.connect.connector import Connector
-from moldau.connect.runtime.config import validate_config
+from moldau.connect.runtime.config import ConnectorConfig, validate_config
 from moldau.connect.runtime.offsets import offset_admin
 from moldau.connect.runtime.offsets.offset_admin import ConnectorOffsetChange
+from moldau.connect.runtime.offsets.repair import RepairMode, repair
 from moldau.connect.runtime.tasks import TaskState, WorkerTask
 from moldau.connect.runtime.views import (
     ConnectorExists,
@@ -131,6 +132,14 @@ class ClusterHerder:
 
         First wait until its tasks have ended or are fenced. Raise ConfigError if the change is not possible.
         """
+        offset_admin.alter_offsets(self._stopped_config(name), self._settings, self._context.connection, changes)
+
+    def repair(self, name: str, mode: RepairMode) -> str:
+        """Repair a stopped connector whose topics have lost records, and return what it does next."""
+        return repair(self._stopped_config(name), self._settings, self._context.connection, mode)
+
+    def _stopped_config(self, name: str) -> ConnectorConfig:
+        """Return a stopped connector's configuration, once its tasks have ended or are fenced."""
         deadline = time.monotonic() + self._settings.stop_ms / 1000 + _SETTLE_MARGIN_S
         while True:
             stored = _existing(self._read()[0], name)
@@ -141,8 +150,7 @@ class ClusterHerder:
             if time.monotonic() > deadline:
                 raise StorageUnavailable(f"the tasks of {name} have not stopped yet; try again in a moment")
             time.sleep(_SETTLE_CHECK_S)
-        config = validate_config(stored.given, self._settings)
-        offset_admin.alter_offsets(config, self._settings, self._context.connection, changes)
+        return validate_config(stored.given, self._settings)
 
     def forget_topics(self, name: str) -> None:
         """Reset the connector's list of active topics."""

@@ -14,6 +14,7 @@ from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.errors import Unreachable
 from moldau.client.model import EARLIEST, LATEST, PartitionKey
+from moldau.connect.runtime.mirrored_topics import require_not_mirrored
 from moldau.connect.runtime.offsets.offset_store import COMPACTED
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 
@@ -39,6 +40,7 @@ def ensure_topic(cluster: Admin, setting: str, name: str, partitions: int, repli
     if not cluster.has_topic(name):
         cluster.create_unless_exists(name, partitions, replicas, COMPACTED)
     else:
+        require_not_mirrored(cluster, [name], f"To run other connectors here, change group.id and {setting}")
         cluster.require_compacted(name, f"the records of {setting} would expire")
     return len(cluster.new_topics([name])[0].partitions)
 

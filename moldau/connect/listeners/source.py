@@ -51,6 +51,7 @@ class ListenerSource(ParserSettings, SourceConnector):
     By default, the queued items are record values in JSON. A subclass may queue another format.
     """
 
+    can_reread_input = False
     schemes: ClassVar[Sequence[str]]  # the URL schemes that the setting `listeners` accepts
     credential: ClassVar[str | None] = None  # the setting that authenticates senders
     has_json_items: ClassVar[bool] = True

@@ -161,6 +161,13 @@ class SinkSettings(_CommonSettings):
         False,
         doc="Whether dead letters get headers with their origin and the error.",
     )
+    reads_mirrors = Setting(
+        "moldau.read.mirrored.topics",
+        bool,
+        False,
+        doc="Whether the sink may read a mirror's topics before the promotion. Set it only if no sink at the mirror's "
+        "source writes to the same target.",
+    )
     writes_repeated_rows = Setting(
         "moldau.write.repeated.rows",
         bool,

@@ -11,6 +11,7 @@ from moldau.client.pipeline.model import PipelineError
 from moldau.client.pipeline.reports import TaskProgress
 from moldau.connect.connector import Connector, SinkConnector, SourceConnector
 from moldau.connect.runtime.offsets.offset_admin import ConnectorOffsetChange
+from moldau.connect.runtime.offsets.repair import RepairMode
 from moldau.connect.runtime.plugins import find
 from moldau.connect.runtime.tasks import TaskState, WorkerTask
 from moldau.connect.runtime.worker_settings import WorkerSettings
@@ -166,6 +167,8 @@ class Herder(Protocol):
     def restart_task(self, name: str, index: int) -> None: ...
 
     def change_offsets(self, name: str, changes: list[ConnectorOffsetChange] | None) -> None: ...
+
+    def repair(self, name: str, mode: RepairMode) -> str: ...
 
     def forget_topics(self, name: str) -> None: ...
 

@@ -22,6 +22,7 @@ from moldau.connect.runtime.config import ConnectorConfig, validate_config
 from moldau.connect.runtime.connector_file import ConnectorFile, KeptConnector
 from moldau.connect.runtime.offsets import offset_admin
 from moldau.connect.runtime.offsets.offset_admin import ConnectorOffsetChange
+from moldau.connect.runtime.offsets.repair import RepairMode, repair
 from moldau.connect.runtime.source.division import Division, divide, divides, fence_tasks
 from moldau.connect.runtime.task_control import TaskControl
 from moldau.connect.runtime.tasks import TaskState, WorkerTask, summary
@@ -260,11 +261,19 @@ class ConnectWorker:
     def change_offsets(self, name: str, changes: list[ConnectorOffsetChange] | None) -> None:
         """Alter a stopped connector's offsets; None resets them. May raise UnknownConnector or ConfigError."""
         with self._changing:
-            view = self._invalid.get(name) or self.get(name).view()
-            if view.state is not TaskState.STOPPED or view.tasks:
-                raise not_stopped(name)
-            config = validate_config(view.given, self.settings)
-            offset_admin.alter_offsets(config, self.settings, self.connection, changes)
+            offset_admin.alter_offsets(self._stopped_config(name), self.settings, self.connection, changes)
+
+    def repair(self, name: str, mode: RepairMode) -> str:
+        """Repair a stopped connector whose topics have lost records, and return what it does next."""
+        with self._changing:
+            return repair(self._stopped_config(name), self.settings, self.connection, mode)
+
+    def _stopped_config(self, name: str) -> ConnectorConfig:
+        """Return a connector's configuration. Raise ConfigError if the connector is not stopped."""
+        view = self._invalid.get(name) or self.get(name).view()
+        if view.state is not TaskState.STOPPED or view.tasks:
+            raise not_stopped(name)
+        return validate_config(view.given, self.settings)
 
     def restart(self, name: str, *, tasks: bool, only_failed: bool) -> None:
         """Restart a connector, or raise UnknownConnector. As in Kafka Connect, tasks restart only with `tasks`."""

@@ -30,6 +30,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from moldau.client.consumer.position_check import NO_EPOCH
 from moldau.connect.fingerprinting import LOST, LastRecord
 from moldau.connect.s3.errors import Conflict, StoreRejected, StoreUnavailable
 from moldau.connect.s3.workers import Workers
@@ -76,8 +77,9 @@ class CommitRecord(msgspec.Struct, frozen=True):
     offset: int | None = None  # the next offset to read; if None, the consumer group's offset is used
     altered: bool = False  # Whether a user set the offset. Such an offset is kept even if the topic was recreated.
     objects: tuple[StagedObject, ...] = ()
-    # Identifies the last Kafka record that was read. It is valid only if its offset is `offset - 1`.
-    last_record: LastRecord | None = None
+    # The offset and fingerprint of the last Kafka record that was read. It may come after the last committed record.
+    last_record: tuple[int, str] | None = None
+    last_epoch: int = NO_EPOCH  # the leader epoch of that record
 
 
 @dataclass
@@ -144,20 +146,28 @@ class PartitionCommits:
         self._write(replace(record, token=uuid.uuid4().hex))
 
     @property
-    def fingerprint(self) -> str | None:
-        """The fingerprint of the last committed record. It is None if the commit ended inside a batch."""
-        last = self.record.last_record
-        return last.fingerprint if last is not None and last.offset + 1 == self.record.offset else None
+    def last_record(self) -> LastRecord | None:
+        """The last committed record, or None if nothing is known about it.
+
+        If the commit ended inside a batch, the fingerprint is empty, and the epoch is that of the batch's last record.
+        """
+        last, offset = self.record.last_record, (self.record.offset or 0) - 1
+        if last is None or last[0] < offset:
+            return None
+        return LastRecord(offset, last[1] if last[0] == offset else "", self.record.last_epoch)
 
     def mark_lost(self, offset: int) -> None:
         """Note in the commit record that the Kafka record at `offset - 1` is no longer in the topic."""
-        self._write(replace(self.record, token=uuid.uuid4().hex, last_record=LastRecord(offset - 1, LOST)))
+        epoch = self.record.last_epoch if self.last_record else NO_EPOCH
+        self._write(replace(self.record, token=uuid.uuid4().hex, last_record=(offset - 1, LOST), last_epoch=epoch))
 
     def store(self, commit: Commit) -> None:
         """Upload, record and publish the commit's files. Raise Fenced if another task owns the partition."""
         if commit.record is None:
             objects = self._stage(commit.files)
-            record = replace(self.record, offset=commit.offset, objects=objects, last_record=commit.last_record)
+            record = replace(self.record, offset=commit.offset, objects=objects, last_record=None)
+            if last := commit.last_record:
+                record = replace(record, last_record=(last.offset, last.fingerprint), last_epoch=last.epoch)
             commit.record = replace(record, token=uuid.uuid4().hex)
         if not commit.is_recorded:
             try:

@@ -17,7 +17,7 @@ import msgspec
 
 from moldau.connect.batching import BatchingSink
 from moldau.connect.connector import BadRecords
-from moldau.connect.fingerprinting import FingerprintingSink
+from moldau.connect.fingerprinting import FingerprintingSink, LastRecord
 from moldau.connect.records import Offsets, SinkRecord, TopicPartition
 from moldau.connect.s3.commits import RECORD, Commit, PartitionCommits
 from moldau.connect.s3.formats import Bytes, FileFormat, JsonLines
@@ -89,11 +89,8 @@ class S3Sink(S3Settings, BatchingSink, FingerprintingSink):
             self._writers[place] = PartitionWriter(place, commits, self, self._paths, self._formats)
         return {place: offset for place in partitions if (offset := self._writers[place].stored) is not None}
 
-    def stored_fingerprints(self) -> Mapping[TopicPartition, str]:
-        """Return the fingerprint of each partition's last committed record, where the bucket has one."""
-        return {
-            place: fingerprint for place, writer in self._writers.items() if (fingerprint := writer.commits.fingerprint)
-        }
+    def stored_records(self) -> Mapping[TopicPartition, LastRecord]:
+        return {place: last for place, writer in self._writers.items() if (last := writer.commits.last_record)}
 
     def mark_lost(self, offsets: Offsets) -> None:
         for place, offset in offsets.items():

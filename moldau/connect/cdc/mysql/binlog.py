@@ -42,7 +42,7 @@ _HEARTBEAT_S = 0.2
 _ROWS = frozenset({23, 24, 25, 30, 31, 32})
 _COMPRESSION, _UNCOMPRESSED_SIZE, _ZSTD = 2, 3, 0  # field ids and a compression type in a compressed transaction
 
-NEW_SNAPSHOT = "take a new snapshot: reset the connector's offsets, or set snapshot.mode=when_needed"
+NEW_SNAPSHOT = "take a new snapshot: run `moldau connector repair NAME`, or set snapshot.mode=when_needed"
 
 
 class BinlogGone(ConfigError):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import time
 
+from moldau.connect.cdc.connector import NEEDS_SNAPSHOT
 from moldau.connect.cdc.heartbeats import Heartbeats
 from moldau.connect.cdc.incremental import IncrementalSnapshot
 from moldau.connect.cdc.mysql.binlog import BinlogGone
@@ -76,6 +77,7 @@ class Capture:
                 server.take_over()
             tables = self._catalog.captured()
             is_repeated = settings.snapshot_mode == "always" and _PROGRESS not in (position or {})
+            is_repeated |= NEEDS_SNAPSHOT in (position or {})
             resumed = None if position is None or is_repeated or _is_unfinished_by_debezium(position) else position
             self._require_capturable(tables, resumed)
             settings.history.load(position, self._catalog.captured)

@@ -32,11 +32,11 @@ def replication_right(quoted_user: str) -> str:
 
 def changes_lost(settings: PostgresSettings, why: str, *, is_slot_invalid: bool = False) -> str:
     """Return the error message for an offset that cannot be resumed, including the ways to recover."""
-    drop = f"run SELECT pg_drop_replication_slot('{settings.slot}'); then " if is_slot_invalid else ""
+    drop = f"SELECT pg_drop_replication_slot('{settings.slot}'); and then " if is_slot_invalid else ""
     return (
-        f"{why}. The changes since the stored offset cannot be read. Set snapshot.mode=when_needed: the connector then "
-        f"reads all tables again, and Moldau's SQL sink removes deleted rows. Alternatively, {drop}stop the connector, "
-        f"empty its tables in all sinks, and reset its offsets (`moldau connector offsets {settings.name} --reset`)"
+        f"{why}. The changes since the stored offset cannot be read. Run {drop}`moldau connector repair "
+        f"{settings.name}`: the connector then reads all tables again, and Moldau's SQL sink removes deleted rows. "
+        "With snapshot.mode=when_needed, this happens automatically"
     )
 
 

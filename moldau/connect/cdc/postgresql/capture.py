@@ -9,6 +9,7 @@ from contextlib import suppress
 
 import psycopg
 
+from moldau.connect.cdc.connector import NEEDS_SNAPSHOT
 from moldau.connect.cdc.heartbeats import Heartbeats
 from moldau.connect.cdc.names import TableId
 from moldau.connect.cdc.postgresql.catalog import may_be_renamed, read_table
@@ -76,7 +77,7 @@ class Capture:
         self._history = History(self.connections, self._connection, settings)
         self._publication = Publication(self._connection, settings)
         self._signal_topic = SignalTopic(settings, position)
-        place, self._pending = from_position(position)
+        place, self._pending = from_position(None if NEEDS_SNAPSHOT in (position or {}) else position)
         if self._streams and place is not None:
             has_publication = self._publication.exists()
             if not self._history.can_resume(place, position or {}, has_publication=has_publication):

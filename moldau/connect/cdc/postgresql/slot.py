@@ -87,8 +87,7 @@ def why_lost(slot: Slot | None, lsn: int, *, is_ours: bool) -> str | None:
     if (slot.confirmed if is_ours else slot.restart) > lsn:
         return (
             f"is at {format_lsn(slot.confirmed)}, after the stored offset {format_lsn(lsn)}: the slot was created "
-            "again, another client has read from it, or the broker was restored from a backup. After a restore, also "
-            "empty the SQL tables that hold results of stream programs, and reset the sinks that write them"
+            "again, another client has read from it, or the broker was restored from a backup"
         )
     return None
 

@@ -1,7 +1,7 @@
 """Serves Kafka Connect's REST API, so that tools written for Kafka Connect work unchanged.
 
-Moldau adds `/metrics`, `/activity` and `/connectors/NAME/config/compare`. The module `rest_views` decides what a caller
-may see.
+Moldau adds `/metrics`, `/activity`, `/connectors/NAME/config/compare` and `/connectors/NAME/repair`. The module
+`rest_views` decides what a caller may see.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from hmac import compare_digest
-from typing import Any
+from typing import Any, get_args
 from urllib.parse import quote
 
 from moldau import __version__
@@ -29,6 +29,7 @@ from moldau.connect.runtime.offsets.offset_admin import (
     list_offsets,
     parse_offset_changes,
 )
+from moldau.connect.runtime.offsets.repair import RepairMode
 from moldau.connect.runtime.plugins import is_same_plugin
 from moldau.connect.runtime.tasks import TaskState
 from moldau.connect.runtime.views import (
@@ -100,6 +101,7 @@ class RestApi:
             ("PUT", f"{connector}/stop", lambda request: self._set_state(request, TaskState.STOPPED, 204)),
             ("PATCH", f"{connector}/offsets", self._patch_offsets),
             ("DELETE", f"{connector}/offsets", lambda request: self._change_offsets(request, None)),
+            ("POST", f"{connector}/repair", self._repair),
             ("PUT", f"{connector}/topics/reset", self._forget_topics),
             ("GET", "/admin/loggers", self._levels),
             ("GET", "/admin/loggers/{logger}", self._levels),
@@ -331,6 +333,21 @@ class RestApi:
         self._herder(name).change_offsets(name, changes)
         done = "reset" if changes is None else "altered"
         return {"message": f"The offsets for this connector have been {done} successfully"}
+
+    def _repair(self, request: RestRequest) -> Any:
+        """Stop a connector, repair its offsets, and give it its former state again."""
+        mode = request.json_object().get("mode", "reread")
+        if mode not in get_args(RepairMode):
+            raise RestError(400, f"mode must be one of {', '.join(get_args(RepairMode))}")
+        view = self._get(request)
+        herder = self._herder(view.name)
+        state = view.state if view.state in (TaskState.PAUSED, TaskState.STOPPED) else TaskState.RUNNING
+        herder.set_state(view.name, TaskState.STOPPED)
+        try:
+            outcome = herder.repair(view.name, mode)
+        finally:
+            herder.set_state(view.name, state)
+        return {"message": outcome if state is TaskState.RUNNING else f"{outcome}. It waits until you resume it"}
 
     def _topics(self, request: RestRequest) -> Any:
         view = self._find(request)

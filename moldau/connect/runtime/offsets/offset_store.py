@@ -18,7 +18,9 @@ from confluent_kafka import KafkaError, KafkaException
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
+from moldau.client.consumer.position_check import forced_epochs
 from moldau.connect.records import Partition, Position, Positions, Scalar
+from moldau.connect.runtime.mirrored_topics import require_not_mirrored
 
 # Use small segments to keep startup fast: these topics are read in full, and active segments are not compacted.
 COMPACTED = {"cleanup.policy": "compact", "segment.bytes": str(16 << 20)}
@@ -39,6 +41,7 @@ def ensure_offsets_topic(cluster: Admin, name: str, partitions: int, replicas: i
             )
             raise KafkaException(KafkaError(cause.code(), f"{text}: {cause.str().removesuffix('.')}")) from None
     else:
+        require_not_mirrored(cluster, [name], "To run other sources here, change offset.storage.topic")
         cluster.require_compacted(name, "source offsets would be lost unless offset.storage.topic names another topic")
 
 
@@ -49,6 +52,7 @@ class SourceOffsetStore:
         self._connector = connector
         self._keys: dict[frozenset[tuple[str, Scalar]], bytes] = {}
         self.positions = Positions()
+        self._epochs: dict[frozenset[tuple[str, Scalar]], int] = {}  # the leader epoch of each loaded offset's record
 
     def load(self, connection: Connection, topic: str) -> None:
         """Load the connector's committed offsets from the topic. May raise Unreachable or KafkaError."""
@@ -58,13 +62,23 @@ class SourceOffsetStore:
             last: dict[bytes | None, tuple[int, int]] = {}
             # Wait for open transactions to end. A read_committed reader stops at another connector's open transaction,
             # and would miss this connector's later records.
-            for partition, record in reader.whole_topic(topic, _LONGEST_WAIT_S, with_open=True):
-                last_partition, time_ms = last.get(record.key, (partition, 0))
-                if last_partition == partition or record.timestamp >= time_ms:
-                    last[record.key] = partition, record.timestamp
-                    self.take(record.key, record.value)
+            for part in reader.whole_topic_parts(topic, _LONGEST_WAIT_S, with_open=True):
+                for batch in part.batches:
+                    for record in part._replace(batches=[batch]).records():
+                        last_partition, time_ms = last.get(record.key, (part.partition, 0))
+                        if last_partition == part.partition or record.timestamp >= time_ms:
+                            last[record.key] = part.partition, record.timestamp
+                            self.take(record.key, record.value, batch.leader_epoch)
 
-    def take(self, key: bytes | None, value: bytes | None) -> None:
+    def predates_forced_promotion(self, connection: Connection, topic: str) -> bool:
+        """Return whether a loaded offset was stored before the topic's latest forced promotion.
+
+        Such an offset may be ahead of the source's records, because a mirror copies each partition independently.
+        """
+        forced_epoch = forced_epochs(connection, [topic]).get(topic) if self._epochs else None
+        return forced_epoch is not None and min(self._epochs.values()) < forced_epoch
+
+    def take(self, key: bytes | None, value: bytes | None, epoch: int = 0) -> None:
         """Apply a record of the topic. Other connectors' records and unknown formats are skipped."""
         try:
             connector, partition = msgspec.json.decode(key or b"", type=tuple[str, dict[str, Scalar]])
@@ -73,6 +87,7 @@ class SourceOffsetStore:
             return
         if connector == self._connector:
             self._keys[frozenset(partition.items())] = key or b""
+            self._epochs[frozenset(partition.items())] = epoch
             self.set(partition, position)
 
     def set(self, partition: Partition, position: Position | None) -> None:
@@ -80,6 +95,7 @@ class SourceOffsetStore:
         self.positions.set(partition, position)
         if position is None:
             self._keys.pop(frozenset(partition.items()), None)
+            self._epochs.pop(frozenset(partition.items()), None)
 
     def record(self, partition: Partition, position: Position | None) -> tuple[bytes, bytes | None]:
         """Return the key and value of the record that stores a position. Raise TypeError for nested values."""

@@ -1,12 +1,12 @@
 """Stops a SQL or S3 sink whose stored offsets refer to records that the topic has lost, as after a restore.
 
-The sink stores a fingerprint of its last record. The fingerprint is compared with the log when a partition is assigned,
-and after a lost connection. If they differ, the sink fails at every start until the user sets its offsets.
+The sink stores the leader epoch and a fingerprint of its last record. `position_check` compares them with the log when
+a partition is assigned, and after a lost connection. If they differ, the sink fails at every start until it is
+repaired.
 
-No comparison is possible if compaction or retention has removed the record, or if no fingerprint was stored, as in
-version 0.3 and earlier. The sink then continues if the log reaches its stored offset. It warns if its consumer group's
-offset is lower than the stored offset. That is not an error, because it happens after a crash as well as after a
-restore.
+Version 0.4 and earlier stored no epoch. If no fingerprint can be compared either, the sink continues if the log reaches
+its stored offset. It warns if its consumer group's offset is lower than the stored offset. That is not an error,
+because it happens after a crash as well as after a restore.
 """
 
 from __future__ import annotations
@@ -21,16 +21,17 @@ from confluent_kafka import KafkaException, Message
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
-from moldau.client.consumer.bulk_reader import BulkReader
-from moldau.client.consumer.fingerprints import fetch_fingerprints, fingerprint
+from moldau.client.consumer.fingerprints import fingerprint
+from moldau.client.consumer.position_check import NO_EPOCH, PositionCheck, ReaderPosition, check_positions
 from moldau.client.errors import TlsFailed, UnsupportedApi
-from moldau.client.model import LATEST, PartitionKey
+from moldau.client.model import PartitionKey
 from moldau.client.net.authentication import can_log_in
 from moldau.client.pipeline.model import PipelineError
 from moldau.connect.fingerprinting import LOST, FingerprintingSink, LastRecord
 from moldau.connect.records import Offsets, TopicPartition
 from moldau.connect.runtime.tasks import ConnectorTaskFailed
 from moldau.core.base.errors import CorruptData, MoldauError
+from moldau.core.protocol.mirrors import HISTORY_GAP
 from moldau.worker.failures import reported_error
 
 logger = logging.getLogger("moldau.connect")
@@ -52,11 +53,18 @@ class SinkLogWentBack(MoldauError):
 
 
 def last_records(last: Mapping[TopicPartition, Any]) -> dict[TopicPartition, LastRecord]:
-    """Return the offset and the fingerprint of each partition's last message."""
-    return {
-        place: LastRecord(message.offset(), fingerprint(message.timestamp()[1], message.key(), message.value()))
-        for place, message in last.items()
-    }
+    """Return the offset, the fingerprint and the leader epoch of each partition's last message."""
+    records = {}
+    for place, message in last.items():
+        digest, epoch = fingerprint(message.timestamp()[1], message.key(), message.value()), message.leader_epoch()
+        records[place] = LastRecord(message.offset(), digest, NO_EPOCH if epoch is None else epoch)
+    return records
+
+
+def history_epochs(messages: Sequence[Any]) -> dict[tuple[str, int, int], int]:
+    """Return the leader epochs of the messages that were produced after a restore or a promotion."""
+    later = (message for message in messages if (message.leader_epoch() or 0) >= HISTORY_GAP)
+    return {(message.topic(), message.partition(), message.offset()): message.leader_epoch() for message in later}
 
 
 class SinkHistoryCheck:
@@ -78,16 +86,12 @@ class SinkHistoryCheck:
 
         Raise Unreachable or KafkaError if the log cannot be read.
         """
-        self._next_offsets = {place: offset for place, offset in offsets.items() if offset > 0}
-        stored = sink.stored_fingerprints()
-        self._last_read = {place: LastRecord(offsets[place] - 1, stored[place]) for place in offsets.keys() & stored}
-        sink.last_read = self._last_read
         with self._if_supported(sink.name):
-            if lost := self._lost(sink):
+            if lost := self.lost_offsets(sink, offsets):
                 # Store which records are lost. New records, retention or compaction could hide the loss from a later
                 # check.
                 sink.mark_lost(lost)
-                raise SinkHistoryLost(self._explanation(sink.name, lost))
+                raise SinkHistoryLost(_explanation(sink, lost))
 
     def check_new_target(self, name: str, places: Sequence[TopicPartition]) -> Iterator[PipelineError]:
         """Yield an error if the sink's group has committed offsets for these partitions, but its target has none.
@@ -107,17 +111,14 @@ class SinkHistoryCheck:
         """
         last = last_records(last_messages)
         if self._is_supported and (places := self.unchecked & last.keys() & self._last_read.keys()):
-            before = {place: self._last_read[place] for place in places}
-            # Compare the previously read record with the log only if this poll has returned a later offset. Otherwise
-            # the log may now end before that record. `advance` raises an error for that case.
-            wanted: dict[PartitionKey, int] = {
-                place: record.offset for place, record in before.items() if record.offset < last[place].offset
-            }
+            # Compare the previously read record with the log only if this poll has returned a later offset. `advance`
+            # raises an error for the other case.
+            before = {place: self._last_read[place].offset + 1 for place in places}
             with self._if_supported(name):
-                current = fetch_fingerprints(self._connection, wanted, read_committed=self._read_committed)
-                for place, record in before.items():
-                    if current.get(place, record.fingerprint) != record.fingerprint:
-                        raise SinkLogWentBack(f"{place.topic}-{place.partition} has lost offset {record.offset}")
+                checks = self._check({place: at for place, at in before.items() if at <= last[place].offset})
+                for place, check in checks.items():
+                    if not check.is_same:
+                        raise SinkLogWentBack(f"{place.topic}-{place.partition} has lost offset {before[place] - 1}")
         self.unchecked.difference_update(last)
         self._last_read |= last
 
@@ -146,16 +147,25 @@ class SinkHistoryCheck:
             self._next_offsets.clear()
             self._is_supported = False
 
-    def _lost(self, sink: FingerprintingSink) -> Offsets:
-        """Return the stored offsets that are past the log's end, are marked lost, or have another fingerprint."""
-        offsets, stored = dict(self._next_offsets), sink.stored_fingerprints()
+    def _check(self, offsets: Offsets) -> dict[TopicPartition, PositionCheck]:
+        """Compare these offsets and the last records before them with the log."""
+        positions: dict[PartitionKey, ReaderPosition] = {}
+        for place, offset in offsets.items():
+            last = self._last_read.get(place, LastRecord(offset - 1, ""))
+            positions[place] = ReaderPosition(offset, epoch=last.epoch, fingerprint=last.fingerprint)
+        checks = check_positions(self._connection, positions, read_committed=self._read_committed)
+        return {place: checks[place] for place in offsets}
+
+    def lost_offsets(self, sink: FingerprintingSink, offsets: Offsets) -> Offsets:
+        """Start tracking the offsets that the sink's `open` has returned. Return those whose last record is lost."""
+        self._next_offsets = {place: offset for place, offset in offsets.items() if offset > 0}
+        stored = {place: last for place, last in sink.stored_records().items() if place in self._next_offsets}
+        sink.last_read = self._last_read = stored
         if not can_log_in(self._connection.settings):
             raise UnsupportedApi("the check does not support the sink's login method or key store")
-        if not offsets:
-            return {}
-        with BulkReader(self._connection) as reader:
-            ends = reader.offsets(offsets, LATEST, with_open=True)
-        lost = {place for place, offset in offsets.items() if offset > ends[place] or stored.get(place) == LOST}
+        checks = self._check(self._next_offsets)
+        lost = {place for place, check in checks.items() if not check.is_same}
+        lost |= {place for place, last in stored.items() if last.fingerprint == LOST}
         if unproven := lost - stored.keys():
             # Earlier releases stored neither a fingerprint nor a topic id. If the group has no offset, the topic was
             # probably recreated, because deleting a topic also deletes its group offsets.
@@ -165,13 +175,33 @@ class SinkHistoryCheck:
                     *(sink.name, *place, self._next_offsets.pop(place)),
                 )
                 lost.remove(place)
-        wanted = {(place.topic, place.partition): offsets[place] - 1 for place in offsets.keys() & stored.keys() - lost}
-        current = fetch_fingerprints(self._connection, wanted, read_committed=self._read_committed)
-        lost |= {place for place in offsets if place in current and current[place] != stored[place]}
-        if not lost and (unconfirmed := sorted(place for place in self._next_offsets if place not in current)):
+        if not lost and (
+            unconfirmed := sorted(place for place in self._next_offsets if not checks[place].is_confirmed)
+        ):
             with suppress(KafkaException, MoldauError):  # this check only warns, so it must not fail the task
                 self._compare_with_group(sink.name, unconfirmed)
         return {place: offsets[place] for place in sorted(lost)}
+
+    def restart_offsets(self, lost: Offsets) -> dict[TopicPartition, int]:
+        """Return where to continue so that no new record is skipped, for each result of `lost_offsets`.
+
+        A restore or a promotion makes the leader epoch jump, and the result is then exactly the first lost offset.
+        Otherwise epochs may have repeated, so the result is at most the group's offset. If nothing shows where the loss
+        began, the offset is returned unchanged.
+        """
+        # Ask where an epoch in the middle of a jump ends. The leader knows such an epoch only after a jump.
+        probes: dict[PartitionKey, ReaderPosition] = {
+            place: ReaderPosition(lost[place], epoch=last.epoch + HISTORY_GAP // 2)
+            for place, last in self._last_read.items()
+            if place in lost and last.epoch != NO_EPOCH
+        }
+        jumps, committed = check_positions(self._connection, probes), Admin(self._connection).committed(self._group)
+        offsets = {}
+        for place, check in self._check(lost).items():
+            has_jumped = place in jumps and jumps[place].diverged_at is not None
+            offset = lost[place] if check.diverged_at is None else check.diverged_at
+            offsets[place] = offset if has_jumped else min(offset, committed.get(place, 0))
+        return offsets
 
     def _compare_with_group(self, name: str, places: Sequence[TopicPartition]) -> None:
         """Warn about partitions where the group's offset is lower than the sink's stored offset.
@@ -190,26 +220,20 @@ class SinkHistoryCheck:
                     *(name, *place, self._next_offsets[place], committed.get(place, 0)),
                 )
 
-    def _explanation(self, name: str, lost: Offsets) -> str:
-        """Return the error message that lists the lost records and tells the user how to reset the offsets."""
-        listed = [f"{topic}-{partition} at offset {offset - 1}" for (topic, partition), offset in lost.items()]
-        more = f" and {len(listed) - _LISTED_MAX} more" if len(listed) > _LISTED_MAX else ""
-        committed: Mapping[PartitionKey, int] = {}
-        with suppress(KafkaException, MoldauError):  # without the group's offsets, give the advice for the usual case
-            committed = Admin(self._connection).committed(self._group)
-        if any(committed.get(place, 0) >= offset for place, offset in lost.items()):
-            return (
-                f"{name} has written records that its topics no longer have "
-                f"({', '.join(listed[:_LISTED_MAX])}{more}), probably after a lost disk or an unclean election. "
-                "Continuing would skip records. Its group's offsets are also too high. Run `moldau connector stop "
-                f"{name}` and `moldau connector offsets {name} --output json > FILE`. In FILE, lower each offset to "
-                f"the first lost offset (see the broker's log). Then run `moldau connector offsets {name} --set FILE` "
-                f"and `moldau connector resume {name}`. To write everything again, use --reset"
-            )
-        return (
-            f"{name} has written records that its topics no longer have ({', '.join(listed[:_LISTED_MAX])}{more}), "
-            "probably after a restore from a backup. It would skip or repeat records. To continue at the offsets of "
-            f"the group {self._group}, run `moldau connector stop {name}`, `moldau connector offsets {name} --output "
-            f"json > FILE`, `moldau connector offsets {name} --set FILE` and `moldau connector resume {name}`. If "
-            "FILE lacks a partition, add it with offset 0. To write everything again, use --reset"
-        )
+
+def listed_offsets(offsets: Offsets) -> str:
+    """Return the first few partitions and their offsets as text."""
+    listed = [f"{topic}-{partition} at offset {offset}" for (topic, partition), offset in offsets.items()]
+    return ", ".join(listed[:_LISTED_MAX]) + (f" and {len(listed) - _LISTED_MAX} more" if listed[_LISTED_MAX:] else "")
+
+
+def _explanation(sink: FingerprintingSink, lost: Offsets) -> str:
+    """Return the error message that lists the lost records and names the command that repairs the sink."""
+    step = f"Run `moldau connector repair {sink.name}` to continue where the loss began"
+    if any(map(sink.needs_rebuild, {place.topic for place in lost})):
+        step = f"Run `moldau connector repair {sink.name} --rebuild` to empty its tables and write them again"
+    listed = listed_offsets({place: offset - 1 for place, offset in lost.items()})
+    return (
+        f"{sink.name} has written records that its topics no longer have ({listed}), probably after a restore or a "
+        f"forced promotion. Continuing would skip new records. {step}"
+    )

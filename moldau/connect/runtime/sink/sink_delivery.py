@@ -17,7 +17,7 @@ from moldau.connect.runtime.outage import Outage
 from moldau.connect.runtime.sink.call_watch import CallWatch
 from moldau.connect.runtime.sink.dead_letter_queue import DeadLetterQueue, Failure, FailureStage
 from moldau.connect.runtime.sink.last_messages import last_messages
-from moldau.connect.runtime.sink.offset_check import last_records
+from moldau.connect.runtime.sink.offset_check import history_epochs, last_records
 from moldau.connect.runtime.sink.sink_conversion import SinkBatch
 from moldau.connect.runtime.tasks import ConnectorTaskFailed, WorkerTask
 from moldau.worker.tracing import HEADER, Tracer
@@ -128,6 +128,8 @@ class SinkDelivery:
         self._count = _Count(len(batch.records))
         if isinstance(self._sink, BatchingSink):
             self._sink.reject = self._rejecter(batch.sources, self._count)
+        if self._sink.reads_history_epochs:
+            self._sink.history_epochs = history_epochs(batch.sources)
         if isinstance(self._sink, FingerprintingSink):
             self._sink.last_records = last_records(last_messages(batch.sources, batch.after))
         try:

@@ -24,6 +24,7 @@ from confluent_kafka import TopicPartition as KafkaPartition
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.diagnostics.authorization_errors import GROUP, authorization_error
+from moldau.client.diagnostics.permission_check import TOPIC, RequiredAcl, missing_permissions
 from moldau.client.diagnostics.read_errors import consumer_error
 from moldau.client.errors import NotFound, Unreachable
 from moldau.client.net.tls_renewal import TlsErrorLog, TlsWatch
@@ -34,6 +35,7 @@ from moldau.connect.origins import Origins
 from moldau.connect.records import RowRecords, TopicPartition
 from moldau.connect.runtime.acls import require_sink_rights
 from moldau.connect.runtime.config import MAX_POLL_RECORDS, ConnectorConfig, SinkSettings
+from moldau.connect.runtime.mirrored_topics import require_not_mirrored
 from moldau.connect.runtime.outage import Outage, RegistryOutage
 from moldau.connect.runtime.routing import TopicRoutes
 from moldau.connect.runtime.sink.dead_letter_queue import DeadLetterQueue
@@ -56,6 +58,7 @@ from moldau.worker.tracing import Tracer
 
 logger = logging.getLogger("moldau.connect")
 
+_OWN_TARGET = "If only this sink writes to its target, set moldau.read.mirrored.topics=true"
 _POLL_S = 0.25  # the poll timeout, which limits how long an idle task takes to notice a stop
 # With --once, the task fails after this long without progress. The time must outlast a rebalance, which may wait for a
 # killed member.
@@ -102,6 +105,12 @@ def commit(consumer: Consumer, offsets: list[KafkaPartition], sleep: Callable[[f
             sleep(0.2)
 
 
+def with_sink_login(connection: Connection, config: ConnectorConfig) -> Connection:
+    """Add the login settings of a sink's consumer to a connection. An admin client would warn about the others."""
+    login = {name: value for name, value in config.client.items() if name.startswith(_LOGIN)}
+    return replace(connection, settings={**connection.settings, **login})
+
+
 class SinkTask:
     """One run of a sink, from joining the group to a stop or a failure."""
 
@@ -146,9 +155,7 @@ class SinkTask:
         self._ever_assigned: set[TopicPartition] = set()
         # With --once, the task stops at these offsets. They were the end offsets when the partitions were assigned.
         self._ends: dict[TopicPartition, int] = {}
-        # Pass only the consumer's login settings, because an admin client warns about the rest.
-        login = {name: value for name, value in client.items() if name.startswith(_LOGIN)}
-        logged_in = replace(connection, settings={**connection.settings, **login})
+        logged_in = with_sink_login(connection, config)
         self._cluster = Admin(logged_in)
         read_committed = self._connection.settings.get("isolation.level") != "read_uncommitted"
         self._history = SinkHistoryCheck(logged_in, group_of(config.name), task.counts, read_committed=read_committed)
@@ -653,6 +660,12 @@ class SinkTask:
         # lower, and would show lag until the next record arrives.
         self._delivery.written |= {place: stored[place] for place in places if place in stored}
 
+    def _require_not_mirrored(self, topics: set[str]) -> None:
+        """Raise ConfigError if a mirror writes one of the topics. Skip topics whose settings the sink may not read."""
+        rights = [RequiredAcl("describe-configs", TOPIC, topic) for topic in topics]
+        hidden = {right.name for right in missing_permissions(self._connection, rights)}
+        require_not_mirrored(self._cluster, sorted(topics - hidden), _OWN_TARGET)
+
     # Rebalance callbacks, which run inside poll and consume.
 
     def _assign(self, _consumer: Consumer, partitions: list[KafkaPartition]) -> None:
@@ -661,6 +674,8 @@ class SinkTask:
             self._delivery.await_in_flight()
             places = [TopicPartition(partition.topic, partition.partition) for partition in partitions]
             self._topic_ids.assign({place.topic for place in places})
+            if not self._settings.reads_mirrors:
+                self._require_not_mirrored({place.topic for place in places} - self._found_topics)
             self._found_topics.update(place.topic for place in places)
             self._sink.topic_ids = self._topic_ids.ids
             self._sink.has_several_topics = len({place.topic for place in places}) > 1

@@ -141,6 +141,7 @@ class SourceTask:
         self._task.connector = source
         try:
             self._open()
+            self._check_for_forced_promotion(source)
             positions = self._positions_for(source)
             try:
                 source.start(positions)
@@ -157,6 +158,26 @@ class SourceTask:
         finally:
             self._close()
             source.stop()
+
+    def _check_for_forced_promotion(self, source: SourceConnector) -> None:
+        """Raise ConnectorTaskFailed if a forced promotion may have left the stored offsets ahead of the records.
+
+        If the source sets `starts_anew_after_stop`, rewind its offsets instead.
+        """
+        name, stored = self._config.name, self._stored
+        if not (source.can_reread_input and stored.predates_forced_promotion(self._connection, self._offsets_topic)):
+            return
+        why = f"the topics of {name} may lack records from before its stored offsets, because of a forced promotion"
+        if not source.starts_anew_after_stop:
+            raise ConnectorTaskFailed(
+                f"{why}. Run `moldau connector repair {name}` to read the input again. Add --accept-loss to continue "
+                "at the stored offsets instead"
+            )
+        logger.warning("%s; the connector reads its input again", why)
+        self._begin()
+        for partition, position in stored_stop.rewound_positions(source, stored.positions):
+            self._note_offset(partition, position)
+        self._commit_offsets()
 
     def _positions_for(self, source: SourceConnector) -> Positions:
         """Return the source offsets to start from.

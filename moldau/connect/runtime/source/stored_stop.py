@@ -32,6 +32,11 @@ def standing_stop(source: SourceConnector, positions: Positions) -> StoredStop |
     return StoredStop(str(stored.get("reason")))
 
 
+def rewound_positions(source: SourceConnector, positions: Positions) -> list[tuple[Partition, Position | None]]:
+    """Return the changes of offsets that clear a stored stop, and make the source read all its input again."""
+    return [(partition, None if partition == PARTITION else source.rewound_position(at)) for partition, at in positions]
+
+
 def _checksum(source: SourceConnector, positions: Positions) -> str:
     offsets = sorted(msgspec.json.encode(pair, order="sorted") for pair in positions if pair[0] != PARTITION)
     return hashlib.sha256(b"\n".join([source.stop_scope.encode(), *offsets])).hexdigest()[:16]

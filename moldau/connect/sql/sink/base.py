@@ -11,7 +11,7 @@ import logging
 import threading
 from abc import abstractmethod
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
@@ -22,7 +22,7 @@ import sqlalchemy as sa
 
 from moldau.connect.batching import TargetUnavailable, TopicUnavailable
 from moldau.connect.connector import BadRecords
-from moldau.connect.fingerprinting import FingerprintingSink
+from moldau.connect.fingerprinting import FingerprintingSink, LastRecord
 from moldau.connect.log_records import OmissionWarnings
 from moldau.connect.records import Offsets, RowRecords, SinkRecord, TopicPartition
 from moldau.connect.retries import RetryPolicy
@@ -34,8 +34,10 @@ from moldau.connect.sql.sink.envelopes import may_be_events, with_carrier_source
 from moldau.connect.sql.sink.offsets_table import SinkOffsetsTable
 from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.row_changes import KAFKA_COLUMNS
+from moldau.connect.sql.sink.snapshots.table_writers import is_copy
 from moldau.connect.sql.sink.tables import NeedsDdl, NeedsMigration, UnusableTable, format_problem
 from moldau.connect.sql.sink.unfit_values import UNFIT
+from moldau.core.base.errors import ConfigError
 from moldau.core.base.log_limiter import LogLimiter
 from moldau.serialization.changes.placeholder import PLACEHOLDER, Placeholder
 
@@ -292,8 +294,32 @@ class BaseSqlSink(FingerprintingSink):
                 "To replace them, stop the connector and delete its offsets"
             )
 
-    def stored_fingerprints(self) -> Mapping[TopicPartition, str]:
-        return self._offsets.fingerprints
+    def stored_records(self) -> Mapping[TopicPartition, LastRecord]:
+        return self._offsets.last_records
+
+    def needs_rebuild(self, topic: str) -> bool:
+        """Return whether the rows of a topic's lost records would make its table wrong.
+
+        If offsets are the keys, new records collide with these rows. If the sink applies deletes, no delete will come
+        for these rows. The copy of a captured table needs no rebuild, because the capture connector corrects it.
+        """
+        options, tables = self._options, self._writer.tables
+        if tables.by_source:
+            return False
+        with self._db.transaction():
+            is_captured = is_copy(self._db, tables.name_for(self.origins.route(topic)))
+        return options.pk_mode == "kafka" or (options.deletes and not is_captured)
+
+    def empty_tables(self, topics: Collection[str]) -> list[str]:
+        tables = self._writer.tables
+        if tables.by_source or self._options.insert_mode == "update":
+            raise ConfigError("--rebuild needs a sink that inserts rows, and whose table names follow from its topics")
+        names = sorted({tables.name_for(self.origins.route(topic)) for topic in topics}, key=str)
+        with self._db.transaction():
+            existing = [table.name for table in map(tables.get, names) if table is not None]
+            for name in existing:
+                self._db.connection.execute(self._db.clause(name).delete())
+        return list(map(str, existing))
 
     def differences(self) -> str:
         """Describe the known differences between the target tables and their sources."""

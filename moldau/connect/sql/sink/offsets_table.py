@@ -1,6 +1,6 @@
 """Stores the offsets of SQL sinks in the target database, in the same transaction as the rows.
 
-    moldau_connect_offsets   connector | topic | partition | next_offset | topic_id | last_record
+    moldau_connect_offsets   connector | topic | partition | next_offset | topic_id | last_record | last_epoch
 
 An update succeeds only if the row has the offset that this task last saw. A worker that has lost a partition without
 noticing therefore cannot write duplicates.
@@ -10,6 +10,7 @@ no such column.
 
 `last_record` identifies the record before `next_offset`, as `OFFSET:FINGERPRINT` or `OFFSET:lost`. It is ignored unless
 OFFSET is `next_offset - 1`, because earlier releases advance `next_offset` without updating it.
+`last_epoch` has that record's leader epoch, as `OFFSET:EPOCH`, and follows the same rule.
 
 Rows whose topic begins with `moldau:` hold other state. No real topic can have such a name.
 
@@ -29,6 +30,7 @@ from contextlib import suppress
 import sqlalchemy as sa
 from sqlalchemy.dialects import mysql
 
+from moldau.client.consumer.position_check import NO_EPOCH
 from moldau.connect.fingerprinting import LOST, LastRecord
 from moldau.connect.records import Offsets, SinkRecord, TopicPartition
 from moldau.connect.sql.database import OFFSETS_TABLE, Database, TableName
@@ -55,6 +57,7 @@ OFFSETS = sa.Table(
     sa.Column("next_offset", sa.BigInteger, nullable=False),
     sa.Column("topic_id", sa.String(36)),
     sa.Column("last_record", sa.String(40)),
+    sa.Column("last_epoch", sa.String(40)),
     mysql_engine="InnoDB",
     mariadb_engine="InnoDB",
 )
@@ -70,7 +73,11 @@ _MOVE = (  # This statement is built only once, because building it takes longer
     .values(next_offset=sa.bindparam("after"))
 )
 _MOVE_IN_TOPIC = _MOVE.where(OFFSETS.c.topic_id == sa.bindparam("of_id"))
-_NOTICED_BY = {"topic_id": "a recreated topic", "last_record": "a topic that was restored from a backup"}
+_NOTICED_BY = {
+    "topic_id": "a recreated topic",
+    "last_record": "a topic that was restored from a backup",
+    "last_epoch": "where a restored topic's lost records begin",
+}
 
 
 class OffsetsMoved(RuntimeError):
@@ -83,7 +90,7 @@ class SinkOffsetsTable:
     def __init__(self, database: Database, connector: str) -> None:
         """Create or upgrade the database table in which a SQL sink stores its Kafka offsets."""
         self.known: dict[TopicPartition, int] = {}
-        self.fingerprints: dict[TopicPartition, str] = {}  # the stored fingerprints that the last call of `open` read
+        self.last_records: dict[TopicPartition, LastRecord] = {}  # as the last call of `open` read them
         self._db = database
         self._connector = connector
         self._is_own = OFFSETS.c.connector == connector
@@ -96,6 +103,7 @@ class SinkOffsetsTable:
         self._create_table()
         self._has_ids = self._has_column("topic_id") or self._add_column("topic_id")
         self._has_fingerprints = self._has_column("last_record") or self._add_column("last_record")
+        self._has_epochs = self._has_column("last_epoch") or self._add_column("last_epoch")
 
     def _create_table(self) -> None:
         try:
@@ -176,21 +184,22 @@ class SinkOffsetsTable:
         stored_id = OFFSETS.c.topic_id if self._has_ids else sa.null()
         stored_record = OFFSETS.c.last_record if self._has_fingerprints else sa.null()
         query = sa.select(OFFSETS.c.topic, OFFSETS.c.partition, OFFSETS.c.next_offset, stored_id, stored_record)
-        self.fingerprints = {}
+        stored_epoch = OFFSETS.c.last_epoch if self._has_epochs else sa.null()
+        self.last_records = {}
         wanted = set(partitions)
         offsets: dict[TopicPartition, int] = {}
         self._db.take_over(self._lock_names(partitions))
         with self._db.transaction():
-            rows = self._db.connection.execute(query.where(self._is_own)).all()
-            for topic, number, offset, topic_id, last_record in rows:
+            rows = self._db.connection.execute(query.add_columns(stored_epoch).where(self._is_own)).all()
+            for topic, number, offset, topic_id, last_record, last_epoch in rows:
                 place = TopicPartition(topic, number)
                 if place not in wanted:
                     continue
                 offsets[place] = offset
                 current = self._ids.get(topic, topic_id)
-                last_offset, _, fingerprint = (last_record or "").partition(":")
-                if last_offset == str(offset - 1) and topic_id in (None, current):
-                    self.fingerprints[place] = fingerprint
+                if (fingerprint := _value_at(last_record, offset - 1)) and topic_id in (None, current):
+                    epoch = int(_value_at(last_epoch, offset - 1) or NO_EPOCH)
+                    self.last_records[place] = LastRecord(offset - 1, fingerprint, epoch)
                 if current == topic_id:
                     continue
                 if topic_id is not None:
@@ -213,13 +222,18 @@ class SinkOffsetsTable:
         """Mark the record just before each offset as lost. Do nothing if the column `last_record` is missing."""
         with self._db.transaction():
             for place, offset in sorted(offsets.items()):
-                if lost := self._last_record_column(LastRecord(offset - 1, LOST)):
+                if self._has_fingerprints:
                     row = OFFSETS.update().where(self._of(place), OFFSETS.c.next_offset == offset)
-                    self._db.connection.execute(row.values(lost))
+                    self._db.connection.execute(row.values(last_record=f"{offset - 1}:{LOST}"))
 
-    def _last_record_column(self, record: LastRecord | None) -> dict[str, str | None]:
-        text = None if record is None else f"{record.offset}:{record.fingerprint}"
-        return {"last_record": text} if self._has_fingerprints else {}
+    def _last_record_columns(self, record: LastRecord | None) -> dict[str, str | None]:
+        """Return the values that identify a record, for the columns that the table has."""
+        columns: dict[str, str | None] = {}
+        if self._has_fingerprints:
+            columns["last_record"] = None if record is None else f"{record.offset}:{record.fingerprint}"
+        if self._has_epochs:
+            columns["last_epoch"] = None if record is None else f"{record.offset}:{record.epoch}"
+        return columns
 
     def close(self, partitions: Sequence[TopicPartition]) -> None:
         """Forget the cached offsets of partitions that this task no longer owns."""
@@ -258,7 +272,7 @@ class SinkOffsetsTable:
         # Update the rows in a fixed order, so that two tasks cannot deadlock.
         for place, offset in sorted(after.items()):
             known, topic_id = self.known.get(place), self._ids.get(place.topic)
-            columns = self._last_record_column(last_records.get(place))
+            columns = self._last_record_columns(last_records.get(place))
             if known is None:
                 try:
                     self._insert(place, offset, topic_id, **columns)
@@ -310,3 +324,9 @@ class SinkOffsetsTable:
     def _of(self, place: TopicPartition) -> sa.ColumnElement[bool]:
         """Return the SQL condition for this connector's row of a partition."""
         return sa.and_(self._is_own, OFFSETS.c.topic == place.topic, OFFSETS.c.partition == place.partition)
+
+
+def _value_at(text: str | None, offset: int) -> str:
+    """Return the VALUE of the text `OFFSET:VALUE`, or "" if the text is about another offset."""
+    stored_offset, _, value = (text or "").partition(":")
+    return value if stored_offset == str(offset) else ""

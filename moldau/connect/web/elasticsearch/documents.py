@@ -4,6 +4,9 @@ By default the id is the record's key. The id is made from the offset instead if
 or goes to a data stream. If the id is the key, the offset serves as the document's version. Each key must therefore
 stay in its partition.
 
+After a restore or a promotion, new records can have the offsets of lost records. Their ids and versions therefore
+include the leader epoch.
+
 A document's time comes from its field `@timestamp` or `timestamp`, or else from the Kafka record. It never comes from
 the clock, so a retry reaches the same index.
 """
@@ -28,6 +31,7 @@ from moldau.connect.web.elasticsearch.settings import ElasticsearchSettings
 
 _ID_BYTES, _NAME_BYTES = 512, 255  # Elasticsearch's limits. A longer id fails the whole request.
 _TOPIC_ID_CHARACTERS = 8
+_VERSIONS_PER_EPOCH = 1 << 31  # larger offsets keep their order too, because the epoch never falls within a log
 # The years 1973 to 2286 in milliseconds. Times in seconds or microseconds fall outside this range.
 _MILLIS = range(10**11, 10**13)
 _LOG_FIELDS = frozenset({"timestamp", "severity", "message"})
@@ -80,9 +84,10 @@ class Documents:
         if self._settings.has_topic_id:
             self.id_ends = {topic: f"+{topic_id[:_TOPIC_ID_CHARACTERS]}" for topic, topic_id in topic_ids.items()}
 
-    def encode(self, record: SinkRecord, part: int) -> tuple[bytes, Action] | None:
+    def encode(self, record: SinkRecord, part: int, epoch: int = 0) -> tuple[bytes, Action] | None:
         """Return a record's lines for a bulk request and its action, or None for a tombstone to ignore.
 
+        `epoch` is the record's leader epoch if it was produced after a restore or a promotion, and otherwise 0.
         Raise Invalid or ConversionFailed for a bad record.
         """
         value, settings = record.value, self._settings
@@ -95,7 +100,7 @@ class Documents:
             if settings.nulls == "ignore" or record.key is None or not is_keyed:
                 return None
             action = Action("delete", self._index(record, {}), _key_id(record.key), is_keyed=True)
-            return self._action_line(action, record), action
+            return self._action_line(action, record, epoch), action
         if not isinstance(value, dict):
             raise Invalid("its value is not an object; use a converter that reads objects, or the transform HoistField")
         value, schema = self._with_readable_times(record, value), record.value_schema
@@ -110,13 +115,13 @@ class Documents:
         if self._generates_ids:
             name, is_keyed = None, False
         else:
-            name = _key_id(record.key) if is_keyed else self._offset_id(record, part)
+            name = _key_id(record.key) if is_keyed else self._offset_id(record, part, epoch)
         has_millis = _is_millis(value.get("timestamp"))
         action = Action(self._kind, self._index(record, value), name, mapped, has_millis, is_keyed)
         source = json_line(document, schema)
         if self._kind == "update":
             source = b'{"doc":%b,"doc_as_upsert":true}' % source
-        return b"%b\n%b" % (self._action_line(action, record), source), action
+        return b"%b\n%b" % (self._action_line(action, record, epoch), source), action
 
     def _with_readable_times(self, record: SinkRecord, value: dict[str, Any]) -> dict[str, Any]:
         """Rewrite a log record's time fields as ISO 8601 in UTC, keeping all their digits.
@@ -146,13 +151,14 @@ class Documents:
             return False
         return not is_log_line(key, value, record.headers)
 
-    def _offset_id(self, record: SinkRecord, part: int) -> str:
+    def _offset_id(self, record: SinkRecord, part: int, epoch: int) -> str:
         """Return a document id made from the record's topic, partition and offset."""
         topic = record.original_topic or record.topic
         name = f"{topic}+{record.partition}+{record.offset}{self.id_ends.get(topic, '')}"
+        name = f"{name}+e{epoch}" if epoch else name
         return f"{name}+{part}" if part else name
 
-    def _action_line(self, action: Action, record: SinkRecord) -> bytes:
+    def _action_line(self, action: Action, record: SinkRecord, epoch: int) -> bytes:
         """Return the bulk request's action line, with the index, the id and any version."""
         fields: dict[str, Any] = {"_index": action.index}
         if action.id is not None:
@@ -164,7 +170,7 @@ class Documents:
                 fields |= {"version": _version(record, header), "version_type": "external"}
             # Allow an equal version. It occurs in a retry, and if a transform splits one message into several records.
             else:
-                fields |= {"version": record.offset, "version_type": "external_gte"}
+                fields |= {"version": epoch * _VERSIONS_PER_EPOCH + record.offset, "version_type": "external_gte"}
         return msgspec.json.encode({action.kind: fields})
 
     def _index(self, record: SinkRecord, value: Mapping[str, Any]) -> str:

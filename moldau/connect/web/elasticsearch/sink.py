@@ -41,6 +41,7 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
     """Indexes records in Elasticsearch or OpenSearch, without duplicates."""
 
     reads_log_keys = True
+    reads_history_epochs = True
 
     def connect(self) -> tuple[Endpoint, Limits]:
         endpoint = Endpoint(
@@ -71,7 +72,8 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
 
     def encode(self, record: SinkRecord, part: int) -> tuple[bytes, Action] | None:
         """Encode a record as an Elasticsearch bulk action. Return None for an ignored tombstone."""
-        encoded = self._documents.encode(record, part)
+        epoch = self.history_epochs.get((*record.origin, record.offset), 0) if self.history_epochs else 0
+        encoded = self._documents.encode(record, part, epoch)
         if encoded is None:
             self.counts["ignored_tombstones"] += 1
         elif self._strict.unmapped and self._may_omit_fields(record):

@@ -1,0 +1,125 @@
+"""Moves the offsets of a stopped connector, so that it can continue after its topics have lost records."""
+
+from __future__ import annotations
+
+from collections import Counter
+from functools import partial
+from typing import Literal
+
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.connect.connector import SourceConnector, stop_unstarted
+from moldau.connect.fingerprinting import FingerprintingSink
+from moldau.connect.origins import Origins
+from moldau.connect.records import Offsets, TopicPartition
+from moldau.connect.runtime.config import ConnectorConfig, SinkSettings
+from moldau.connect.runtime.offsets.offset_admin import alter_offsets
+from moldau.connect.runtime.offsets.offset_store import SourceOffsetStore
+from moldau.connect.runtime.offsets.offsets_topic import offsets_topic
+from moldau.connect.runtime.routing import TopicRoutes
+from moldau.connect.runtime.sink.offset_check import SinkHistoryCheck, listed_offsets
+from moldau.connect.runtime.sink.sink_task import group_of, with_sink_login
+from moldau.connect.runtime.sink.topic_ids import require_new_topic
+from moldau.connect.runtime.source.stored_stop import rewound_positions
+from moldau.connect.runtime.worker_settings import WorkerSettings
+from moldau.core.base.errors import ConfigError
+
+RepairMode = Literal["reread", "accept-loss", "rebuild"]
+
+_NOT_NEEDED = "needs no repair"
+# With these values, a built-in source skips its existing input when it starts anew.
+_SKIPPING = {"read.from": ["end"], "timestamp.initial": ["-1"], "snapshot.mode": ["no_data", "never", "recovery"]}
+
+
+def repair(config: ConnectorConfig, settings: WorkerSettings, connection: Connection, mode: RepairMode) -> str:
+    """Repair a stopped connector, and return a sentence that says what it does next.
+
+    Raise ConfigError if the mode does not fit the connector. Nothing is changed then.
+    """
+    connector = config.make()
+    try:
+        outcome = _NOT_NEEDED
+        if isinstance(connector, FingerprintingSink):
+            outcome = _repair_sink(connector, config, with_sink_login(connection, config), mode)
+        elif mode == "rebuild":
+            raise ConfigError("only a SQL sink can rebuild its target; omit --rebuild")
+        elif isinstance(connector, SourceConnector) and connector.can_reread_input:
+            outcome = _repair_source(connector, config, settings, connection, mode)
+        return f"{config.name} {outcome}"
+    finally:
+        stop_unstarted(connector)
+
+
+def _repair_source(
+    source: SourceConnector, config: ConnectorConfig, settings: WorkerSettings, connection: Connection, mode: RepairMode
+) -> str:
+    """Store a source's offsets again, rewound or unchanged. Their new leader epoch shows that they were repaired."""
+    topic, stored = offsets_topic(connection, settings, config.instance), SourceOffsetStore(config.instance)
+    if Admin(connection).has_topic(topic):
+        stored.load(connection, topic)
+    changes = rewound_positions(source, stored.positions)
+    # A capture connector always gets its snapshot, because only its database can show whether changes were lost.
+    takes_snapshot = mode == "reread" and any(position for _, position in changes)
+    if not (takes_snapshot or stored.predates_forced_promotion(connection, topic)):
+        return _NOT_NEEDED
+    outcome = "takes a new snapshot" if takes_snapshot else "reads all its input again, so its topics get duplicates"
+    if mode == "accept-loss":
+        changes, outcome = list(stored.positions), "continues at its stored offsets, so its topics may lack records"
+    elif name := next((name for name, values in _SKIPPING.items() if str(source.settings.get(name)) in values), None):
+        raise ConfigError(
+            f"with {name}={source.settings[name]}, {config.name} would not read its existing input. Remove that "
+            "setting and repeat the repair. To go on without the lost records, add --accept-loss or reset the offsets"
+        )
+    alter_offsets(config, settings, connection, [(dict(key), None if at is None else dict(at)) for key, at in changes])
+    return outcome
+
+
+def _repair_sink(sink: FingerprintingSink, config: ConnectorConfig, connection: Connection, mode: RepairMode) -> str:
+    """Move the offsets in a sink's target back to where its topics have lost records.
+
+    The consumer group is not changed, because it may still have members from before a restore. The next task commits
+    the target's offsets to it.
+    """
+    assert isinstance(config.common, SinkSettings)
+    cluster, is_read = Admin(connection), config.common.topic_filter()
+    topics = [topic for topic in cluster.topics() if is_read(topic.name)]
+    places = [TopicPartition(topic.name, number) for topic in topics for number in range(len(topic.partitions))]
+    earliest = cluster.offsets(places, latest=False) if places else {}
+    sink.origins = Origins(TopicRoutes(config.make_chain(Counter())).route)
+    sink.topic_ids = {topic.name: topic.id for topic in topics}
+    sink.require_new_topic = partial(require_new_topic, cluster, config.name)
+    sink.start()
+    if mode == "rebuild":
+        return _rebuild(sink, cluster, {place: earliest[place] for place in places})
+    read_committed = {**connection.settings, **config.client}.get("isolation.level") != "read_uncommitted"
+    history = SinkHistoryCheck(connection, group_of(config.name), Counter(), read_committed=read_committed)
+    if not (lost := history.lost_offsets(sink, sink.open(places))):
+        return _NOT_NEEDED
+    offsets = history.restart_offsets(lost)
+    if mode != "accept-loss" and any(sink.needs_rebuild(place.topic) for place in lost):
+        raise ConfigError(
+            f"the rows of lost records would make the tables of {config.name} wrong. Add --rebuild to empty the tables "
+            "and write them again, or --accept-loss to keep these rows"
+        )
+    if mode != "accept-loss" and (unknown := {place: at for place, at in offsets.items() if at == lost[place]}):
+        raise ConfigError(
+            f"nothing shows where the loss before {listed_offsets(unknown)} began. Set the offsets with `moldau "
+            "connector offsets`, or add --accept-loss to skip any new records before them"
+        )
+    ends = cluster.offsets(list(lost), latest=True)
+    offsets = {place: min(offset, ends[place]) for place, offset in offsets.items()}
+    sink.change_offsets(offsets)
+    return f"continues {listed_offsets(offsets)}. Its target keeps what it got from the lost records"
+
+
+def _rebuild(sink: FingerprintingSink, cluster: Admin, earliest: Offsets) -> str:
+    """Empty a sink's tables and move it to the earliest offsets. Raise ConfigError if records have expired."""
+    for topic in sorted({place.topic for place, offset in earliest.items() if offset}):
+        if ("cleanup.policy", "compact") not in ((entry.name, entry.value) for entry in cluster.topic_configs(topic)):
+            raise ConfigError(
+                f"the oldest records of {topic} are deleted, so a rebuild would lose their rows. Use --accept-loss "
+                "instead, after you have moved the rows of lost records out of the table"
+            )
+    tables = sink.empty_tables({place.topic for place in earliest})
+    sink.change_offsets(earliest)
+    return f"has emptied {', '.join(tables) or 'no table'}, and writes its topics again"
