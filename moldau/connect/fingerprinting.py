@@ -6,7 +6,7 @@ The worker compares both with the topic, to detect that a partition has lost rec
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from moldau.client.consumer.position_check import NO_EPOCH
@@ -50,9 +50,12 @@ class FingerprintingSink(SinkConnector, ABC):
         del topic
         return False
 
-    def empty_tables(self, topics: Collection[str]) -> list[str]:
-        """Delete all rows of these topics' tables, and return the tables' names. Raise ConfigError if that fails."""
-        del topics
+    def rebuild(self, earliest: Offsets) -> list[str]:
+        """Empty the tables of these partitions and store these offsets, in one transaction. Return the tables' names.
+
+        Raise ConfigError if the sink cannot do that.
+        """
+        del earliest
         raise ConfigError("only a SQL sink can rebuild its target; omit --rebuild")
 
     def differences(self) -> str:

@@ -21,6 +21,11 @@ class TopicRoutes:
         self._routers = [step for step in chain.steps if isinstance(step.transform, RegexRouter | ByLogicalTableRouter)]
         self._routes: dict[str, str] = {}
 
+    @property
+    def is_exact(self) -> bool:
+        """Whether `route` is known to be right for every record, because the other transforms only change fields."""
+        return all(step in self._routers or step.transform.reshape is not None for step in self._steps)
+
     def route(self, topic: str) -> str:
         """Return a topic's name after the transforms that route by the name alone. Other transforms are ignored."""
         if topic not in self._routes:

@@ -16,6 +16,8 @@ REPORT = "report"
 ALL_TOPICS = ".*"
 SOURCE_TENANTS = "status.tenants"
 LOGIN = "login"
+# A restore or a mirror's promotion raises the leader epoch by at least this much. Stored logs depend on this value.
+HISTORY_GAP = 10_000
 
 # These two topic configs are set only by the controller.
 MIRROR = "moldau.mirror"  # the name of the mirror that writes the topic

@@ -68,7 +68,7 @@ class SourceOffsetStore:
                         last_partition, time_ms = last.get(record.key, (part.partition, 0))
                         if last_partition == part.partition or record.timestamp >= time_ms:
                             last[record.key] = part.partition, record.timestamp
-                            self.take(record.key, record.value, batch.leader_epoch)
+                            self.take(record.key, record.value, batch.epoch)
 
     def predates_forced_promotion(self, connection: Connection, topic: str) -> bool:
         """Return whether a loaded offset was stored before the topic's latest forced promotion.

@@ -19,7 +19,7 @@ from moldau.connect.runtime.offsets.offsets_topic import offsets_topic
 from moldau.connect.runtime.routing import TopicRoutes
 from moldau.connect.runtime.sink.offset_check import SinkHistoryCheck, listed_offsets
 from moldau.connect.runtime.sink.sink_task import group_of, with_sink_login
-from moldau.connect.runtime.sink.topic_ids import require_new_topic
+from moldau.connect.runtime.sink.topic_ids import SinkTopicIds, require_new_topic
 from moldau.connect.runtime.source.stored_stop import rewound_positions
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.core.base.errors import ConfigError
@@ -84,12 +84,17 @@ def _repair_sink(sink: FingerprintingSink, config: ConnectorConfig, connection: 
     cluster, is_read = Admin(connection), config.common.topic_filter()
     topics = [topic for topic in cluster.topics() if is_read(topic.name)]
     places = [TopicPartition(topic.name, number) for topic in topics for number in range(len(topic.partitions))]
-    earliest = cluster.offsets(places, latest=False) if places else {}
-    sink.origins = Origins(TopicRoutes(config.make_chain(Counter())).route)
-    sink.topic_ids = {topic.name: topic.id for topic in topics}
+    routes = TopicRoutes(config.make_chain())
+    sink.origins = Origins(routes.route)
+    watch = SinkTopicIds(cluster)
+    watch.assign({topic.name for topic in topics})
+    sink.topic_ids = watch.ids
     sink.require_new_topic = partial(require_new_topic, cluster, config.name)
     sink.start()
     if mode == "rebuild":
+        if not routes.is_exact:
+            raise ConfigError("the transforms may choose other tables; empty them yourself, and reset the offsets")
+        earliest = cluster.required_offsets(places, latest=False)
         return _rebuild(sink, cluster, {place: earliest[place] for place in places})
     read_committed = {**connection.settings, **config.client}.get("isolation.level") != "read_uncommitted"
     history = SinkHistoryCheck(connection, group_of(config.name), Counter(), read_committed=read_committed)
@@ -106,7 +111,7 @@ def _repair_sink(sink: FingerprintingSink, config: ConnectorConfig, connection: 
             f"nothing shows where the loss before {listed_offsets(unknown)} began. Set the offsets with `moldau "
             "connector offsets`, or add --accept-loss to skip any new records before them"
         )
-    ends = cluster.offsets(list(lost), latest=True)
+    ends = cluster.required_offsets(list(lost), latest=True)
     offsets = {place: min(offset, ends[place]) for place, offset in offsets.items()}
     sink.change_offsets(offsets)
     return f"continues {listed_offsets(offsets)}. Its target keeps what it got from the lost records"
@@ -120,6 +125,4 @@ def _rebuild(sink: FingerprintingSink, cluster: Admin, earliest: Offsets) -> str
                 f"the oldest records of {topic} are deleted, so a rebuild would lose their rows. Use --accept-loss "
                 "instead, after you have moved the rows of lost records out of the table"
             )
-    tables = sink.empty_tables({place.topic for place in earliest})
-    sink.change_offsets(earliest)
-    return f"has emptied {', '.join(tables) or 'no table'}, and writes its topics again"
+    return f"has emptied {', '.join(sink.rebuild(earliest)) or 'no table'}, and writes its topics again"

@@ -11,7 +11,7 @@ import logging
 import threading
 from abc import abstractmethod
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
@@ -310,15 +310,17 @@ class BaseSqlSink(FingerprintingSink):
             is_captured = is_copy(self._db, tables.name_for(self.origins.route(topic)))
         return options.pk_mode == "kafka" or (options.deletes and not is_captured)
 
-    def empty_tables(self, topics: Collection[str]) -> list[str]:
+    def rebuild(self, earliest: Offsets) -> list[str]:
         tables = self._writer.tables
         if tables.by_source or self._options.insert_mode == "update":
             raise ConfigError("--rebuild needs a sink that inserts rows, and whose table names follow from its topics")
-        names = sorted({tables.name_for(self.origins.route(topic)) for topic in topics}, key=str)
+        names = sorted({tables.name_for(self.origins.route(topic)) for topic, _ in earliest}, key=str)
         with self._db.transaction():
             existing = [table.name for table in map(tables.get, names) if table is not None]
-            for name in existing:
-                self._db.connection.execute(self._db.clause(name).delete())
+        try:
+            self._offsets.change(earliest, emptied=existing)
+        except self._db.statement_errors as error:
+            raise ConfigError(f"the tables cannot be emptied, so nothing was changed: {error}") from error
         return list(map(str, existing))
 
     def differences(self) -> str:

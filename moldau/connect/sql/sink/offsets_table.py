@@ -299,9 +299,14 @@ class SinkOffsetsTable:
         connection.execute(move, values)
         return True
 
-    def change(self, offsets: Mapping[TopicPartition, int | None] | None) -> None:
-        """Set the given offsets, and delete each one that is None. If `offsets` is None, delete them all."""
+    def change(self, offsets: Mapping[TopicPartition, int | None] | None, emptied: Sequence[TableName] = ()) -> None:
+        """Set the given offsets, and delete each one that is None. If `offsets` is None, delete them all.
+
+        All rows of the tables in `emptied` are deleted in the same transaction.
+        """
         with self._db.transaction():
+            for table in emptied:
+                self._db.connection.execute(self._db.clause(table).delete())
             # Keep the rows that say which source writes to each table, but reset their snapshot state.
             writers = OFFSETS.update().where(self._is_own, _IS_WRITER)
             self._db.connection.execute(writers.values(next_offset=0))

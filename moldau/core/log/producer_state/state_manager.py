@@ -25,11 +25,10 @@ import google_crc32c
 
 from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
 from moldau.core.base.options import LONG_MAX
+from moldau.core.protocol.mirrors import HISTORY_GAP
 
 SEQUENCE_MASK = 0x7FFF_FFFF
 BATCHES_KEPT = 5
-# A restore or a mirror's promotion raises the leader epoch by at least this much. Stored logs depend on this value.
-HISTORY_GAP = 10_000
 SNAPSHOT_VERSION = 1
 
 _PRELUDE = struct.Struct(">hI")

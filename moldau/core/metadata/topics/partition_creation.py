@@ -7,7 +7,6 @@ from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.log.producer_state.state_manager import HISTORY_GAP
 from moldau.core.metadata.configs.config_records import is_conditional
 from moldau.core.metadata.decision import Decision, MetadataRecord, MutationQuotaCheck, unlimited
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType, TopicImage
@@ -17,6 +16,7 @@ from moldau.core.metadata.topics import placement_constraints, replica_placer
 from moldau.core.metadata.topics.tenant_policy import TenantTopicPolicy
 from moldau.core.metadata.topics.topic_creation import DUPLICATE_TOPIC, TOO_MANY_PARTITIONS, RandomBytes, new_partition
 from moldau.core.metadata.topics.topic_records import OPERATIONS_MAX
+from moldau.core.protocol.mirrors import HISTORY_GAP
 
 CONDITIONAL = (
     "The topic has moldau.append.condition=key-version: with more partitions its keys would map differently. "

@@ -105,22 +105,26 @@ def test_a_task_that_froze_in_its_transaction_is_fenced(postgresql: Target, monk
 def _fingerprints(target: Target) -> dict[TopicPartition, str]:
     sink = _opened(target)
     sink.stop()
-    return dict(sink.stored_fingerprints())
+    return {place: last.fingerprint for place, last in sink.stored_records().items()}
 
 
 def test_a_fingerprint_counts_only_for_the_offset_that_it_was_stored_with(target: Target) -> None:
     target.sql(WITH_TOPIC_IDS)
     sink = _opened(target)
     for offset in (0, 1):  # the row is inserted, and then updated
-        sink.last_records = {PLACE: LastRecord(offset, "00112233aabbccdd")}
+        sink.last_records = {PLACE: LastRecord(offset, "00112233aabbccdd", 7)}
         sink.put(_numbers(range(offset, offset + 1)))
         assert _fingerprints(target) == {PLACE: "00112233aabbccdd"}
-    assert target.sql("SELECT * FROM moldau_connect_offsets") == [("c", "t", 0, 2, None, "1:00112233aabbccdd")]
+    assert target.sql("SELECT * FROM moldau_connect_offsets") == [("c", "t", 0, 2, None, "1:00112233aabbccdd", "1:7")]
     sink.mark_lost({PLACE: 2})
     sink.stop()
     assert _fingerprints(target) == {PLACE: "lost"}
     target.sql("UPDATE moldau_connect_offsets SET next_offset = 3")  # as an earlier release does
     assert _fingerprints(target) == {}
+    target.sql("UPDATE moldau_connect_offsets SET last_record = '2:ff'")  # as version 0.4 does, which has no epochs
+    sink = _opened(target)
+    sink.stop()
+    assert sink.stored_records() == {PLACE: LastRecord(2, "ff")}
 
 
 def test_a_sink_that_may_not_alter_its_offsets_table_works_without_fingerprints(
@@ -129,7 +133,7 @@ def test_a_sink_that_may_not_alter_its_offsets_table_works_without_fingerprints(
     postgresql.sql(WITH_TOPIC_IDS)
     postgresql.sql("GRANT ALL ON moldau_connect_offsets TO pg_write_all_data")
     sink = _opened(postgresql)
-    postgresql.sql("ALTER TABLE moldau_connect_offsets DROP COLUMN last_record")
+    postgresql.sql("ALTER TABLE moldau_connect_offsets DROP COLUMN last_record, DROP COLUMN last_epoch")
     with sink._db.transaction():
         sink._db.execute("SET ROLE pg_write_all_data")
     table = SinkOffsetsTable(sink._db, "c")

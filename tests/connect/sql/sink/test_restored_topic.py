@@ -16,9 +16,11 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.connect.runtime.config import validate_config
 from moldau.connect.runtime.offsets import offset_admin
+from moldau.connect.runtime.offsets.repair import RepairMode, repair
 from moldau.connect.runtime.sink.offset_check import SinkHistoryLost
 from moldau.connect.runtime.sink.sink_task import SinkTask
 from moldau.connect.runtime.worker_settings import WorkerSettings
+from moldau.core.base.errors import ConfigError
 from tests.connect.sql.conftest import Target
 from tests.support.apps import s3_memory
 from tests.support.apps.connect_rig import QUICK, ConnectRig
@@ -65,6 +67,10 @@ class Node:
     def run_sink(self) -> BaseException | None:
         return self.rig.once(self.config).failure
 
+    def repair(self, mode: RepairMode = "reread") -> str:
+        settings = WorkerSettings(QUICK)
+        return repair(validate_config(self.config, settings), settings, self.connection, mode)
+
     def back_up(self) -> None:
         shutil.copytree(self.directory / "data", self.directory / "backup")
 
@@ -106,21 +112,17 @@ def node(tmp_path: Path, sqlite: Target) -> Iterator[Node]:
     started.broker.stop()
 
 
-def test_other_records_at_its_offsets_stop_a_sink_until_the_offsets_are_set(node: Node) -> None:
+def test_other_records_at_its_offsets_stop_a_sink_until_it_is_repaired(node: Node) -> None:
     node.lose_written_records()
     node.produce(101, 102, 103)
     node.produce(104, partition=1)
     failure = node.run_sink()
     assert isinstance(failure, SinkHistoryLost)
     assert "(lines-0 at offset 3, lines-1 at offset 0)" in str(failure)
-    assert "moldau connector offsets c --set FILE" in str(failure)
+    assert "`moldau connector repair c`" in str(failure)
     assert node.rows() == [1, 2, 3, 4, 5]
 
-    settings = WorkerSettings(QUICK)
-    listed = offset_admin.list_offsets("c", settings, node.connection, is_source=False)
-    listed.append({"partition": {"kafka_topic": "lines", "kafka_partition": 1}, "offset": {"kafka_offset": 0}})
-    changes = offset_admin.parse_offset_changes({"offsets": listed})
-    offset_admin.alter_offsets(validate_config(node.config, settings), settings, node.connection, changes)
+    assert "continues lines-0 at offset 2, lines-1 at offset 0" in node.repair()
     assert node.run_sink() is None
     assert node.rows() == [1, 2, 3, 4, 5, 101, 102, 103, 104]
 
@@ -160,10 +162,11 @@ def test_a_shorter_log_stops_a_sink_also_after_the_evidence_is_gone(node: Node) 
     assert node.rows() == [1, 2, 3, 4, 5]
 
 
-def test_a_sink_warns_if_its_last_record_is_removed_and_its_group_went_back(
-    node: Node, caplog: pytest.LogCaptureFixture
+def test_a_sink_without_epochs_warns_if_its_last_record_is_removed_and_its_group_went_back(
+    node: Node, sqlite: Target, caplog: pytest.LogCaptureFixture
 ) -> None:
     node.lose_written_records()
+    sqlite.sql("ALTER TABLE moldau_connect_offsets DROP COLUMN last_epoch")
     node.produce(101, 102, 103)
     node.produce(104, partition=1)
     node.admin.delete_records({PLACE: 4, ("lines", 1): 1})
@@ -316,14 +319,20 @@ def test_an_s3_sink_stops_if_the_lost_records_were_filtered_out(node: Node, monk
     assert isinstance(node.run_sink(), SinkHistoryLost)
 
 
-def test_the_offsets_of_a_group_that_is_as_far_are_not_advised(node: Node) -> None:
+def test_the_offsets_of_a_group_that_is_as_far_are_not_trusted(node: Node, sqlite: Target) -> None:
     node.produce(1, 2)
     assert node.run_sink() is None
+    sqlite.sql("UPDATE moldau_connect_offsets SET last_epoch = NULL")
     node.broker.stop()
     shutil.rmtree(node.directory / "data" / "lines-0")
     node.restore("data")
     node.produce(101, 102, 103)
-    assert "Its group's offsets are also too high" in str(node.run_sink())
+    assert isinstance(node.run_sink(), SinkHistoryLost)
+    with pytest.raises(ConfigError, match="nothing shows where the loss"):
+        node.repair()
+    node.repair("accept-loss")
+    assert node.run_sink() is None
+    assert node.rows() == [1, 2, 103]
 
 
 def test_a_target_that_has_lost_its_offsets_is_reported(node: Node, sqlite: Target) -> None:
