@@ -96,7 +96,7 @@ def test_sinks_continue_exactly_where_the_loss_began(sites: Sites, tmp_path: Pat
 
 
 def test_a_copy_of_a_table_is_rebuilt_without_the_lost_rows(sites: Sites, tmp_path: Path) -> None:
-    sink = sql_sink(tmp_path) | KEYED | {"key.converter": "JsonConverter"}
+    sink = sql_sink(tmp_path) | KEYED | {"key.converter": "JsonConverter", "key.converter.schemas.enable": "false"}
     lose_written_records(sites, sink)
     produce(sites.new, 101)
     assert "`moldau connector repair db --rebuild`" in str(sites.new.once(sink).failure)

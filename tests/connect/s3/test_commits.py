@@ -12,6 +12,7 @@ from obstore.exceptions import GenericError
 from obstore.store import MemoryStore
 
 from moldau.connect.batching import TargetUnavailable
+from moldau.connect.fingerprinting import LastRecord
 from moldau.connect.records import SinkRecord
 from moldau.connect.s3.commits import Fenced
 from moldau.connect.s3.errors import StoreRejected
@@ -247,3 +248,17 @@ def test_a_stored_commit_record_is_completed() -> None:
     store.put("_moldau/topics/lake/logs/0/commit", b'{"version":2}')
     with pytest.raises(StoreRejected, match="newer version"):
         opened(store, None)
+
+
+@pytest.mark.parametrize(
+    ("fields", "expected"),
+    [
+        (b'"last_record":[4,"ab"]', LastRecord(4, "ab")),  # as version 0.4 wrote it
+        (b'"last_record":[4,"ab"],"last_epoch":7', LastRecord(4, "ab", 7)),
+        (b'"last_record":[9,"ab"],"last_epoch":7', LastRecord(4, "", 7)),  # the file ended inside a batch
+    ],
+)
+def test_a_stored_commit_record_identifies_its_last_record(fields: bytes, expected: LastRecord) -> None:
+    store = MemoryStore()
+    store.put("_moldau/topics/lake/logs/0/commit", b'{"version":1,"offset":5,%b}' % fields)
+    assert list(opened(store, 5).stored_records().values()) == [expected]

@@ -10,7 +10,7 @@ from moldau.cli.main import run
 from moldau.client.config import Connection
 from moldau.client.consumer.position_check import ReaderPosition, check_positions
 from moldau.core.log.file_names import NEW_HISTORY_FILE
-from moldau.core.log.producer_state.state_manager import HISTORY_GAP
+from moldau.core.protocol.mirrors import HISTORY_GAP
 from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.waiting import wait_until

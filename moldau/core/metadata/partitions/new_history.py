@@ -9,10 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from moldau.core.log.producer_state.state_manager import HISTORY_GAP
 from moldau.core.metadata.image.metadata_image import PartitionImage, TopicImage
 from moldau.core.metadata.quorum_recovery import EPOCH_STEP, awaits_first_leader
 from moldau.core.metadata.topics.topic_records import partition_record
+from moldau.core.protocol.mirrors import HISTORY_GAP
 from moldau.core.protocol.stored.metadata import PartitionRecord
 
 ORIGIN_S = 1_735_689_600  # the start of 2025

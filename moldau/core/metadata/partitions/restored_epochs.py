@@ -15,9 +15,9 @@ import msgspec
 from moldau.core.base.documents import load_struct
 from moldau.core.base.errors import StorageError
 from moldau.core.base.files import Files
-from moldau.core.log.producer_state.state_manager import HISTORY_GAP
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.metadata.partitions.new_history import CLOCK_EPOCH_MAX, epoch_records, first_epoch, highest_epoch
+from moldau.core.protocol.mirrors import HISTORY_GAP
 from moldau.core.protocol.stored.metadata import PartitionRecord
 
 

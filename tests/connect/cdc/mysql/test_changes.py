@@ -219,7 +219,7 @@ def test_a_purged_binlog_stops_it_or_starts_a_snapshot(rig: Rig, by_file: bool) 
     rig.sql(insert(range(1)), "FLUSH BINARY LOGS")
     while len(logs := rig.sql("SHOW BINARY LOGS")) > 1:  # a file is kept until its readers have left
         rig.sql("FLUSH ENGINE LOGS", f"PURGE BINARY LOGS TO '{logs[-1][0]}'")
-    with pytest.raises(ConfigError, match="reset the connector's offsets"):
+    with pytest.raises(ConfigError, match="moldau connector repair"):
         rig.run()
     rig.settings["snapshot.mode"] = "when_needed"
     assert ids(rig.run()) == ["r0"]

@@ -20,7 +20,7 @@ from tests.support.apps.mysql import MySQL
 from tests.support.waiting import wait_until
 
 ITEMS = "CREATE TABLE items (id INT PRIMARY KEY)"
-WAY_ON = r"reset the connector's offsets, or set snapshot\.mode=when_needed"
+WAY_ON = r"moldau connector repair NAME`, or set snapshot\.mode=when_needed"
 A, B = "3e11fa47-71ca-11e1-9e33-c80aa9429562", "4e11fa47-71ca-11e1-9e33-c80aa9429562"
 SERVERS: dict[str, Callable[[str], MariaDB]] = {
     "mariadb": lambda settings: MariaDB(settings=settings),

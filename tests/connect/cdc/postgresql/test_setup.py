@@ -120,7 +120,7 @@ def test_lost_changes_stop_the_connector(database: Database, fate: str) -> None:
         database.drop_slots()
     if fate == "created again":
         database.run("SELECT pg_create_logical_replication_slot('debezium', 'pgoutput')")
-    with pytest.raises(ConfigError, match=f"{fate}.*reset its offsets"), run:
+    with pytest.raises(ConfigError, match=f"{fate}.*moldau connector repair"), run:
         pass
     run.settings["snapshot.mode"] = "when_needed"
     with run:

@@ -301,7 +301,7 @@ def test_a_table_with_other_writers_keeps_its_rows(
         topics.apply(from_u if other == "topic" else of_table("other", change("c", 7)))
     else:
         topics.apply(change("c", 7))
-        sqlite.sql("INSERT INTO moldau_connect_offsets VALUES ('c', 'u', 0, 1, NULL, NULL)")
+        sqlite.sql("INSERT INTO moldau_connect_offsets VALUES ('c', 'u', 0, 1, NULL, NULL, NULL)")
     assert topics.apply(*rows(1), *snapshot(2)) == [1, 2, 7]
     assert topics.counts["unfinished_removals"] == 1
     assert "more than one" in caplog.text or "may also have rows of the topic u" in caplog.text

@@ -38,7 +38,9 @@ def test_an_offset_without_id_is_kept_and_one_of_another_topic_is_not(target: Ta
     target.sql(WITHOUT_TOPIC_IDS)
     target.sql("INSERT INTO moldau_connect_offsets VALUES ('c', 't', 0, 10)")
     assert [_offset(target, "first"), _offset(target, "first")] == [10, 10]
-    assert target.sql("SELECT * FROM moldau_connect_offsets WHERE topic = 't'") == [("c", "t", 0, 10, "first", None)]
+    assert target.sql("SELECT * FROM moldau_connect_offsets WHERE topic = 't'") == [
+        ("c", "t", 0, 10, "first", None, None)
+    ]
     assert _offset(target, "second") == 0
 
 

@@ -68,7 +68,7 @@ def test_an_upgraded_sink_keeps_rows_if_another_may_have_written_them(
     topics.apply(*rows(1))
     sqlite.sql("DELETE FROM moldau_connect_offsets WHERE topic LIKE 'moldau:%'")
     if has_other:
-        sqlite.sql("INSERT INTO moldau_connect_offsets VALUES ('quiet', 'u', 0, 1, NULL, NULL)")
+        sqlite.sql("INSERT INTO moldau_connect_offsets VALUES ('quiet', 'u', 0, 1, NULL, NULL, NULL)")
     assert topics.apply(*snapshot(2)) == left
 
 
