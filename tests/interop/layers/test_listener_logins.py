@@ -172,7 +172,7 @@ def test_a_connect_worker_checks_logins_and_acls(cluster: Cluster, capsys: pytes
 
         one = "/connectors/team.source"
         for method, path in (
-            *(("POST", each) for each in ("/connectors", f"{one}/restart", f"{one}/tasks/0/restart")),
+            *(("POST", each) for each in ("/connectors", f"{one}/restart", f"{one}/repair", f"{one}/tasks/0/restart")),
             *(("PUT", f"{one}/{each}") for each in ("config", "pause", "resume", "stop", "topics/reset")),
             *(("PATCH", f"{one}/config"), ("PATCH", f"{one}/offsets"), ("POST", f"{one}/config/compare")),
             *(("DELETE", one), ("DELETE", f"{one}/offsets"), ("GET", f"{one}/offsets")),

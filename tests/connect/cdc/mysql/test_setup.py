@@ -49,7 +49,7 @@ def test_stored_offsets_are_parsed_and_validated() -> None:
     assert stored_place(ours) == Place("binlog.000002", 339, "0-1-7", 9, 0, 1)
     assert stored_place(ours).position == ours
     assert stored_place({"file": "b.1", "pos": 4, "gtids": "0-2-9,0-1-5,1-1-2"}).gtids == "1-1-2,0-2-9"
-    with pytest.raises(ConfigError, match="moldau connector repair"):
+    with pytest.raises(ConfigError, match="reset the connector's offsets"):
         stored_place({"file": "binlog", "pos": 4})
 
 

@@ -112,7 +112,7 @@ def test_a_database_that_the_binlog_leaves_out_stops_it(monkeypatch: pytest.Monk
         with rig.running():
             rig.poll()
             rig.sql("CREATE DATABASE later", "USE later", "CREATE TABLE a (id INT PRIMARY KEY)")
-            with pytest.raises(StoredStop, match=r"add the lines binlog_do_db=later .* moldau connector repair"):
+            with pytest.raises(StoredStop, match=r"add the lines binlog_do_db=later .*moldau connector repair"):
                 rig.poll_until(lambda: False)
         rig.position = None
         with pytest.raises(ConfigError, match="binlog_do_db=later") as raised:
