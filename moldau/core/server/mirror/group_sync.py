@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from moldau.core.server.node.coordinators import Coordinators
     from moldau.core.server.node.environment import NodeEnvironment
 
+CREATION_TIMEOUT_MS = 2000
 # Group names with these endings have consecutive hashes, so they cover an offsets topic of up to 200 partitions.
 _PROBES = [f"-mirror-probe-{number // 31}{chr(ord('A') + number % 31)}" for number in range(200)]
 _REASONS = {
@@ -90,7 +91,10 @@ class GroupSync:
                 self._probed_check = check
         if listed and not self._leaders:
             yield self._controller.ensure_topics([OFFSETS_TOPIC])
-            raise SyncFailed(f"group offsets wait until {OFFSETS_TOPIC} is created here")
+            timeout: Pending[bool] = Pending()
+            self._env.later(CREATION_TIMEOUT_MS, partial(timeout.complete, True))
+            yield timeout  # when the topic appears, `update` abandons this run and a new run starts
+            raise SyncFailed(f"cannot create {OFFSETS_TOPIC} for the group offsets; see this broker's log")
         if NO_LEADER in self._leaders:
             reader.report("some groups have no coordinator here, because a partition has no leader", OFFSETS_TOPIC)
         groups = yield from self._own_groups(reader, listed)
