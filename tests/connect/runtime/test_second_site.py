@@ -89,7 +89,8 @@ def test_sinks_continue_exactly_where_the_loss_began(sites: Sites, tmp_path: Pat
     for sink in sinks:
         assert f"`moldau connector repair {sink['name']}`" in str(sites.new.once(sink).failure)
         assert "continues lines-0 at offset 2" in sites.repair(sink)
-        run(sites.new, sink)
+        task = sites.new.once(sink)
+        assert (task.failure, task.counts["unconfirmed_offsets"]) == (None, 0)
         assert "needs no repair" in sites.repair(sink)
     in_bucket = sorted(row["n"] for row in s3_memory.rows(s3_memory.objects(store)))
     assert numbers(tmp_path) == in_bucket == [1, 2, 3, 4, 101, 102, 103]

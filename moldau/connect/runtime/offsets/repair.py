@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter
+from contextlib import suppress
 from functools import partial
 from typing import Literal
+
+from confluent_kafka import KafkaException
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
@@ -22,7 +25,7 @@ from moldau.connect.runtime.sink.sink_task import group_of, with_sink_login
 from moldau.connect.runtime.sink.topic_ids import SinkTopicIds, require_new_topic
 from moldau.connect.runtime.source.stored_stop import rewound_positions
 from moldau.connect.runtime.worker_settings import WorkerSettings
-from moldau.core.base.errors import ConfigError
+from moldau.core.base.errors import ConfigError, MoldauError
 
 RepairMode = Literal["reread", "accept-loss", "rebuild"]
 
@@ -75,11 +78,7 @@ def _repair_source(
 
 
 def _repair_sink(sink: FingerprintingSink, config: ConnectorConfig, connection: Connection, mode: RepairMode) -> str:
-    """Move the offsets in a sink's target back to where its topics have lost records.
-
-    The consumer group is not changed, because it may still have members from before a restore. The next task commits
-    the target's offsets to it.
-    """
+    """Move the offsets in a sink's target back to where its topics have lost records."""
     assert isinstance(config.common, SinkSettings)
     cluster, is_read = Admin(connection), config.common.topic_filter()
     topics = [topic for topic in cluster.topics() if is_read(topic.name)]
@@ -114,7 +113,10 @@ def _repair_sink(sink: FingerprintingSink, config: ConnectorConfig, connection: 
     ends = cluster.required_offsets(list(lost), latest=True)
     offsets = {place: min(offset, ends[place]) for place, offset in offsets.items()}
     sink.change_offsets(offsets)
-    return f"continues {listed_offsets(offsets)}. Its target keeps what it got from the lost records"
+    # The task would warn about a group that is behind. Errors are ignored, because the target's offsets take priority.
+    with suppress(KafkaException, MoldauError):
+        cluster.commit(group_of(config.name), {(topic, number): at for (topic, number), at in offsets.items()})
+    return f"continues {listed_offsets(offsets)}. Its target keeps the lost records, even if a source sends them again"
 
 
 def _rebuild(sink: FingerprintingSink, cluster: Admin, earliest: Offsets) -> str:
