@@ -210,7 +210,6 @@ def restore(source: str, **options: Any) -> None:
     )
     message("in a cluster, restore all nodes before you start any of them, so that all go back to the same state")
     message(
-        "warning: new records will reuse the offsets of the lost ones, so programs that store offsets outside the "
-        "cluster would skip or repeat records. Before you start such programs, delete the state.dir of stream "
-        "programs, rebuild projections, and set the offsets of SQL and S3 sinks back (`moldau connector offsets`)"
+        "warning: new records will reuse the offsets of the lost ones. A connector or projection that cannot continue "
+        "stops, and its error names the command that repairs it"
     )

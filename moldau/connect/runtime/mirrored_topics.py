@@ -20,8 +20,8 @@ def require_not_mirrored(cluster: Admin, topics: Collection[str], alternative: s
             if error.args[0].code() not in (ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION):
                 raise
             continue
-        if mirror := next((config.value for config in configs if config.name == MIRROR), None):
+        if any(config.name == MIRROR and config.value for config in configs):
             raise ConfigError(
                 f"topic {topic} is a read-only copy, and the same connectors may still run at its source. To move "
-                f"them here, run `moldau mirror promote {mirror}`. {alternative}"
+                f"them here, an operator must run `moldau mirror promote`. {alternative}"
             )

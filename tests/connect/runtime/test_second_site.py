@@ -132,7 +132,7 @@ def test_connectors_wait_for_a_clean_promotion_and_then_continue(sites: Sites) -
     run(sites.old, source)
     sites.mirror()
     for config in source, sink:
-        assert "`moldau mirror promote old`" in str(sites.new.once(config).failure)
+        assert "`moldau mirror promote`" in str(sites.new.once(config).failure)
     assert sites.new.once(sink | {"moldau.read.mirrored.topics": "true"}).records == 2
     sites.promote(force=False)
     sites.old.grow(1)
@@ -171,7 +171,7 @@ def test_the_command_repairs_a_running_connector(sites: Sites, tmp_path: Path, s
         wait_until(lambda: len(sites.old.values()) == 2)
     sites.mirror()
     with WorkerProcess(tmp_path, sites.new_address, settings, in_file) as worker:
-        wait_until(lambda: "`moldau mirror promote old`" in worker.log.read_text())
+        wait_until(lambda: "`moldau mirror promote`" in worker.log.read_text())
     sites.promote(force=True)
     with WorkerProcess(tmp_path, sites.new_address, settings, in_file) as worker:
         worker.await_states("lines", "RUNNING", "FAILED")

@@ -15,13 +15,13 @@ from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.ids import uuid_text
 from moldau.core.base.options import parse
 from moldau.core.log.config import FOLDER_ID, RESTORE_EPOCH, RESTORE_ID, LogConfig
-from moldau.core.log.producer_state.state_manager import HISTORY_GAP
 from moldau.core.log.remote.config import ENABLE as SYSTEM_ENABLE
 from moldau.core.metadata.features import REMOTE_STORAGE_VERSION
 from moldau.core.metadata.image.metadata_delta import MetadataDelta
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
 from moldau.core.metadata.topics.placement_constraints import is_moldau_broker
 from moldau.core.metadata.topics.topic_names import INTERNAL_TOPICS
+from moldau.core.protocol.mirrors import HISTORY_GAP
 from moldau.core.protocol.stored.metadata import ConfigRecord
 
 ENABLE = "remote.storage.enable"
