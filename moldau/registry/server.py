@@ -24,6 +24,7 @@ from moldau.registry.rest.routes import RegistryRestApi
 from moldau.registry.store.topic import SchemasTopic, ensure_topic
 from moldau.registry.tenants.decisions import TenantSchemaLimits
 from moldau.registry.tenants.directory import TenantDirectory
+from moldau.registry.tenants.mirrored_schemas import MirroredSchemas
 from moldau.worker.authentication import BrokerAuthenticator, uses_sasl
 from moldau.worker.certificate import ReloadingCertificate
 from moldau.worker.rest import JSON_DEPTH_MAX
@@ -78,7 +79,8 @@ class RegistryServer:
         with BrokerPool(connection) as brokers:
             cluster_id = brokers.metadata().cluster_id or ""
         self._topic = SchemasTopic(connection, settings.topic)
-        self.leadership = LeaderElection(connection, self._topic, settings.group, settings.address)
+        self.leadership = LeaderElection(connection, self._topic, settings.group, settings.address, cluster_id)
+        self._mirrored = MirroredSchemas(connection, self._topic, self.leadership, settings.tenant_limits)
         log_in = BrokerAuthenticator(connection, client_id=CLIENT_ID, cluster_id=cluster_id).log_in_any_tenant
         self._api = RegistryRestApi(
             self._topic,
@@ -114,8 +116,11 @@ class RegistryServer:
         self._topic.read_to_end(START_S)
         self._listener.start()
         self.leadership.start()
+        if self.asks_for_login:
+            self._mirrored.start()
 
     def close(self) -> None:
+        self._mirrored.close()
         self.leadership.close()
         self._listener.close()
         self._api.close()

@@ -23,7 +23,7 @@ from moldau.client.config import Connection
 from moldau.client.diagnostics.tenant_limits import unapplied_limit
 from moldau.client.errors import NotFound
 from moldau.core.base.errors import ErrorCode, KafkaError
-from moldau.security.tenants.settings import ADMINS, EXTERNAL_LOGINS, ID, TOPIC_MAX, TOPIC_MIN
+from moldau.security.tenants.settings import ADMINS, EXTERNAL_LOGINS, ID, SCHEMAS_ID, TOPIC_MAX, TOPIC_MIN
 
 DEFAULT_ADMIN = "admin"
 _IN_LIST = ("partitions", "storage", "connections", "groups")
@@ -327,7 +327,7 @@ def _is_unfinished(
 
     Such a tenant has the requested settings, but its administrator's user does not exist yet.
     """
-    of_controller = {key: value for key, value in existing.settings.items() if key in (ID, EXTERNAL_LOGINS)}
+    of_controller = {key: value for key, value in existing.settings.items() if key in (ID, SCHEMAS_ID, EXTERNAL_LOGINS)}
     if login is None or existing.settings != {**of_controller, **settings}:
         return False
     return not has_user(connection, existing.tenant.stored_user(login.user))

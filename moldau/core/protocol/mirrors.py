@@ -16,6 +16,8 @@ REPORT = "report"
 ALL_TOPICS = ".*"
 SOURCE_TENANTS = "status.tenants"
 LOGIN = "login"
+SCHEMAS_TOPIC = "_schemas"
+SCHEMAS_IDS = "status.schemas.ids"
 # A restore or a mirror's promotion raises the leader epoch by at least this much. Stored logs depend on this value.
 HISTORY_GAP = 10_000
 
@@ -100,6 +102,7 @@ class MirrorConfig:
     created_ms: int = option("status.created.ms", 0, internal=True, doc="When the mirror was created.")
     cluster_id: str = option("status.cluster.id", "", internal=True, doc="The source's id at the first contact.")
     source_tenants: tuple[str, ...] = option(SOURCE_TENANTS, (), internal=True, doc="The source's tenants.")
+    schemas_ids: tuple[str, ...] = option(SCHEMAS_IDS, (), internal=True, doc="NAME:ID of each tenant in `_schemas`.")
     stop_epoch: int = option("status.stop.epoch", 0, internal=True, doc="The first epoch that is not the source's.")
     metadata_report: str = option("status.metadata", "{}", internal=True, doc="The controller's SyncReport, as JSON.")
 

@@ -355,10 +355,11 @@ def _put(state: RegistryState, key: SchemasKey, fields: Mapping[str, Any]) -> li
     return [*(SchemasRecord(encoded, None) for encoded in old), SchemasRecord(current, encode(fields))]
 
 
-def leader_record(state: RegistryState, leader: str) -> SchemasRecord:
+def leader_record(state: RegistryState, leader: str, cluster_id: str = "") -> SchemasRecord:
     """Build the NOOP record that stores the leader's address and the largest schema ids.
 
     A leader writes it when it takes over, and with every tombstone.
     """
-    value = encode({"leader": leader, "largestIds": state.largest_ids()})
+    cluster = {"cluster": cluster_id} if cluster_id else {}
+    value = encode({"leader": leader, **cluster, "largestIds": state.largest_ids()})
     return SchemasRecord(SchemasKey(KeyType.NOOP).encode(), value)

@@ -3,7 +3,7 @@
 A new leader fences the previous one through their shared transactional id, reads the topic to the end, and writes its
 address to the topic. Only then does it handle write requests. The other registries forward writes to that address.
 
-While Confluent's registry is active on the topic, no Moldau registry becomes leader or writes.
+While Confluent's registry is active on the topic, or a mirror writes it, no Moldau registry becomes leader.
 """
 
 from __future__ import annotations
@@ -18,6 +18,8 @@ from confluent_kafka import Consumer, KafkaException
 
 from moldau.client.config import Connection
 from moldau.client.diagnostics.tenant_limits import with_limit_note
+from moldau.client.mirrors.mirror_admin import mirror_of_topic
+from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.net.tls_renewal import TlsWatch
 from moldau.core.base.backoff import Backoff
 from moldau.core.base.errors import ErrorCode, MoldauError
@@ -32,7 +34,7 @@ logger = logging.getLogger("moldau.registry")
 
 SESSION_MS = 10_000  # after a crash, another registry takes over within this time
 POLL_S = 0.2
-CONFLUENT_CHECK_S = 1.0  # how long the check for Confluent's registry is cached
+WRITABLE_CHECK_S = 1.0  # how long the check for other writers is cached
 RETRY_S, RETRY_LONGEST_S = 0.2, 5.0
 READ_S = 120.0  # how long a new leader may take to read the topic
 
@@ -51,14 +53,17 @@ class LeaderElection:
     `address` is the URL by which other registries reach this one. Any thread may call `write`.
     """
 
-    def __init__(self, connection: Connection, topic: SchemasTopic, group: str, address: str) -> None:
+    def __init__(
+        self, connection: Connection, topic: SchemasTopic, group: str, address: str, cluster_id: str = ""
+    ) -> None:
+        self._cluster_id = cluster_id
         self.read_only = ""  # the reason why the registry is read-only, or "" if it is writable
         self.address = address
         self._connection = connection
         self._topic = topic
         self.group = group
         self._confluent = ConfluentGroup(connection)
-        self._confluent_checked_until_s = 0.0
+        self._checked_until_s = 0.0
         self._writing = threading.Lock()
         self._writer: SchemasWriter | None = None
         self._is_assigned = False
@@ -87,9 +92,12 @@ class LeaderElection:
         Raise NotRegistryLeader on a follower. Raise RegistryError if the request fails or its outcome is unknown.
         """
         with self._writing:
-            leader = self._topic.view.state.leader
-            if self._writer is not None or self._is_assigned or not leader:
-                self._check_confluent()  # If Confluent's registry is active, report that instead of a missing leader.
+            state = self._topic.view.state
+            # A mirrored topic names the source's registry as the leader. Writes must not be forwarded to it.
+            is_local = state.leader_cluster == self._cluster_id or not (state.leader_cluster or self._is_assigned)
+            leader = state.leader if is_local else ""
+            if self._writer is not None or self._is_assigned or not (leader and state.leader_cluster):
+                self._check_writable()  # If the topic has another writer, report that instead of a missing leader.
             writer = self._writer
             if writer is None:
                 raise NotRegistryLeader("" if leader == self.address else leader)
@@ -125,7 +133,7 @@ class LeaderElection:
         if any(record.value is None for record in records):
             # Also store the largest schema ids. A tombstone may delete the schema with the largest id, and that id must
             # never be reused.
-            records = [*records, leader_record(self._topic.view.state, self.address)]
+            records = [*records, leader_record(self._topic.view.state, self.address, self._cluster_id)]
         try:
             last = writer.write(records)
         except WriteOutcomeUnknown as error:
@@ -142,22 +150,32 @@ class LeaderElection:
         logger.log(logging.INFO if self._stops.is_set() else logging.WARNING, "no longer leading: %s", why)
         self._writer = None
 
-    def _check_confluent(self) -> None:
-        """Raise RegistryError if Confluent's registry is active on the topic, or if the check fails.
+    def _check_writable(self) -> None:
+        """Raise RegistryError if a mirror or Confluent's registry writes the topic, or if the check fails.
 
         The result is cached briefly, and sets `read_only`.
         """
         now_s = time.monotonic()
-        if now_s >= self._confluent_checked_until_s:
+        if now_s >= self._checked_until_s:
             try:
-                is_active = self._confluent.is_active()
+                why = self._other_writer()
             except MoldauError as error:
                 raise errors.store_error(f"Nothing can be written now: {error}") from None
-            self._confluent_checked_until_s = now_s + CONFLUENT_CHECK_S
-            why = f"Confluent's registry is active on topic {self._topic.name} (group {self._confluent.name})"
-            self._set_read_only(why if is_active else "")
+            self._checked_until_s = now_s + WRITABLE_CHECK_S
+            self._set_read_only(why)
         if self.read_only:
             raise errors.not_permitted(f"This registry is read-only: {self.read_only}")
+
+    def _other_writer(self) -> str:
+        """Describe the mirror or Confluent registry that writes the topic. Return an empty string if there is none."""
+        name = self._topic.name
+        with BrokerPool(self._connection) as brokers:
+            mirror = mirror_of_topic(brokers, name)
+        if mirror:
+            return f"topic {name} is a copy. Change schemas at the source until `moldau mirror promote {mirror}`"
+        if self._confluent.is_active():
+            return f"Confluent's registry is active on topic {name} (group {self._confluent.name})"
+        return ""
 
     def _set_read_only(self, why: str) -> None:
         """Make the registry read-only for the reason `why`, or writable again if `why` is empty."""
@@ -234,18 +252,21 @@ class LeaderElection:
     def _lead_if_assigned(self) -> None:
         """Try to become the leader if the group has assigned the partition to this registry."""
         now_s = time.monotonic()
+        if self._writer is not None and self._topic.view.state.leader_cluster != self._cluster_id:
+            with self._writing:
+                self._resign("the topic was replaced")
         if self._writer is not None or not self._is_assigned or now_s < self._retry_at_s:
             return
         with self._writing:
             if self._writer is not None:  # a write request has already made this registry the leader
                 return
             try:
-                self._check_confluent()
+                self._check_writable()
                 self._become_leader()
                 self._backoff.succeeded()
             except RegistryError:
-                # Do not log here: `_check_confluent` logs when the registry becomes read-only.
-                self._retry_at_s = now_s + CONFLUENT_CHECK_S
+                # Do not log here: `_check_writable` logs when the registry becomes read-only.
+                self._retry_at_s = now_s + WRITABLE_CHECK_S
             except (KafkaException, MoldauError) as error:
                 logger.warning("cannot lead yet: %s", self._explained(error))
                 self._retry_at_s = time.monotonic() + self._backoff.failed()
@@ -254,7 +275,7 @@ class LeaderElection:
         """Fence the previous leader, read the topic to its end, and publish this registry's address."""
         writer = SchemasWriter(self._connection, self._topic.name, f"{self.group}-{self._topic.name}")
         self._topic.read_to_end(READ_S)
-        last = writer.write([leader_record(self._topic.view.state, self.address)])
+        last = writer.write([leader_record(self._topic.view.state, self.address, self._cluster_id)])
         if not self._topic.wait_until(last + 1, self._connection.timeout_s):
             raise NotWritten("the topic cannot be read")
         self._writer = writer

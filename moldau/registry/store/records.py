@@ -12,8 +12,9 @@
 Global settings have no subject; some versions write it as null. The topic is compacted by key bytes, so a change must
 reuse the exact key that is in the topic. Unknown records are ignored.
 
-Confluent's registry ignores the value of a NOOP record. Moldau stores two things there: the leader's address, and the
-largest schema id ever assigned in each context. That id needs its own record, because its schema may have been deleted.
+Confluent's registry ignores the value of a NOOP record. Moldau stores two things there: the leader's address with
+its cluster id, and the largest schema id ever assigned in each context. That id needs its own record, because its
+schema may have been deleted.
 """
 
 from __future__ import annotations

@@ -97,6 +97,8 @@ class RegistryState:
         self.stored_bytes = 0  # the sum of `sizes`
         self._id_base = id_base
         self.leader = ""  # the address in the latest leader record
+        self.leader_cluster = ""  # the id of that leader's cluster; earlier releases did not store it
+        self.is_mirrored: bool | None = None  # whether a mirror still writes a tenant's schemas; None if none has begun
         self._subjects: dict[str, dict[int, SchemaVersion]] = {}
         # The versions that use each schema id, keyed by (context, id). The inner dicts are changed in place, so readers
         # must copy them. Replacing them would be slow, because thousands of subjects may share one schema.
@@ -192,7 +194,9 @@ class RegistryState:
         """Apply a record that names the registry's leader and the largest schema id of each context."""
         leader, largest = fields.get("leader"), fields.get("largestIds")
         if isinstance(leader, str):
+            self.leader_cluster = str(fields.get("cluster", ""))
             self.leader = leader
+        self.is_mirrored = fields.get("mirrored", self.is_mirrored)
         for context, number in largest.items() if isinstance(largest, dict) else ():
             if isinstance(number, int):
                 self._largest[context] = max(number, self._largest.get(context, 0))
@@ -239,6 +243,11 @@ class RegistryState:
                         self._remove(*version.place)
 
     # Queries
+
+    def contents(self) -> dict[SchemasKey, Mapping[str, Any]]:
+        """Return the fields of all settings and versions by record key, including soft-deleted versions."""
+        versions = [version for numbered in list(self._subjects.values()) for version in numbered.values()]
+        return {**self._settings, **{SchemasKey(KeyType.SCHEMA, *entry.place): entry.fields for entry in versions}}
 
     def subjects(self, prefix: str = ANY_CONTEXT, *, deleted: bool = False) -> list[str]:
         """Return the sorted subjects that match `prefix`. `deleted` includes fully soft-deleted subjects."""

@@ -42,6 +42,7 @@ class SchemasWriter:
             "message.timeout.ms": TRANSACTION_MS,
             "linger.ms": LINGER_MS,
             "compression.type": "none",
+            "allow.auto.create.topics": False,  # a mirror may be about to replace a deleted topic
         }
         self._producer = connection.producer(settings)
         self._producer.init_transactions(self._timeout_s)

@@ -45,11 +45,15 @@ def outside_tenants(decide: Decide, view: RegistryView) -> RegistryDecision:
 
 
 def inside_tenant(
-    tenant: TenantKey, limits: TenantSchemaLimits, decide: Decide, view: RegistryView
+    tenant: TenantKey, limits: TenantSchemaLimits, decide: Decide, view: RegistryView, *, by_mirror: bool = False
 ) -> RegistryDecision:
     """Run `decide` on a tenant's schemas, check the tenant's limits, and convert the records to their stored form."""
     scoped = tenant_view(view, tenant)
     records, answer = decide(scoped)
+    if records and scoped.state.is_mirrored and not by_mirror:
+        raise errors.not_permitted(
+            "A mirror copies this tenant's schemas. Change them at the source until its promotion"
+        )
     if records and view.state.mode(None) == "READONLY_OVERRIDE":
         raise errors.not_permitted("The registry is in read-only mode for all tenants")
     _check_limits(tenant, limits, scoped.state, records)

@@ -49,7 +49,7 @@ _NO_SCHEMAS = RegistryState.of([])
 
 
 def key_of(tenant: Tenant) -> TenantKey:
-    return TenantKey(tenant.name, tenant.id)
+    return TenantKey(tenant.name, tenant.schemas_id or tenant.id)
 
 
 def require_operator(asked: RegistryRequest) -> None:

@@ -1,6 +1,7 @@
 """Defines the settings of a tenant, which is stored and managed as a Kafka config resource.
 
 id                    set by the controller
+schemas.id            the id under which the registry stores its schemas, if a mirror has copied them
 suspended             true or false
 deleting              true once its deletion has begun; it is then suspended
 admins                principals as the tenant sees them, one per line (a certificate's name contains commas)
@@ -29,6 +30,7 @@ TENANT_VERSION = "moldau.tenant.version"
 DELETED_TENANTS = "moldau.deleted.tenants"
 
 ID = "id"
+SCHEMAS_ID = "schemas.id"
 SUSPENDED = "suspended"
 DELETING = "deleting"
 ADMINS = "admins"
@@ -61,6 +63,7 @@ def tenant_from(name: str, settings: Mapping[str, str]) -> Tenant:
     return Tenant(
         name=name,
         id=settings.get(ID, ""),
+        schemas_id=settings.get(SCHEMAS_ID, ""),
         suspended=settings.get(SUSPENDED) == "true",
         deleting=settings.get(DELETING) == "true",
         external_logins=settings.get(EXTERNAL_LOGINS) != "false",

@@ -53,6 +53,7 @@ class Tenant:
 
     name: str
     id: str = ""
+    schemas_id: str = ""  # the id that this tenant has in a mirrored schemas topic
     suspended: bool = False
     deleting: bool = False
     external_logins: bool = True

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
@@ -151,3 +152,37 @@ def test_a_login_shows_no_password() -> None:
 def test_requests_without_time_left_fail() -> None:
     outcomes = ask(NodeAddress("127.0.0.1", free_port(), "PLAINTEXT"), requests=2, timeout_ms=0)
     assert [type(outcome) for outcome in outcomes] == [RequestFailure] * 2
+
+
+def test_a_busy_connection_logs_in_again_and_keeps_the_order(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("moldau.core.net.network_client.RENEW_AT", 0)
+    threads: list[int] = []
+
+    def password() -> str:
+        threads.append(threading.get_ident())
+        return "secret"
+
+    async def run(address: NodeAddress) -> list[tuple[int, int]]:
+        login = NodeLogin(None, "PLAIN", "alice", token=password)
+        links = NetworkClient(asyncio.get_running_loop(), "test", lambda _listener: login)
+        outcomes: asyncio.Queue[tuple[int, RequestOutcome]] = asyncio.Queue()
+
+        def send(number: int) -> None:
+            def then(outcome: RequestOutcome) -> None:
+                outcomes.put_nowait((number, outcome))
+                if number == 0:
+                    send(2)  # request 1 is still in flight
+
+            links.send(address, MetadataRequest(topics=[]), then, LONG_MS)
+
+        send(0)
+        send(1)
+        heard = [await outcomes.get() for _ in range(3)]
+        links.close()
+        await asyncio.sleep(0)
+        return [(number, outcome.controller_id) for number, outcome in heard]
+
+    with InProcessBroker(tmp_path, {**SASL, "connections.max.reauth.ms": "600000"}) as broker:
+        assert uvloop.run(run(NodeAddress("127.0.0.1", broker.port, "SASL_PLAINTEXT"))) == [(0, 1), (1, 1), (2, 1)]
+    assert len(threads) == 2
+    assert threading.get_ident() not in threads

@@ -11,6 +11,7 @@ from moldau.core.metadata.mirrors.mirrored_topics import active_mirrors, mirror_
 from moldau.core.metadata.partitions.new_history import highest_epoch
 from moldau.core.metadata.tenants import tenant_resources
 from moldau.core.protocol.mirrors import MIRROR_RESOURCE
+from moldau.security.tenants.settings import SCHEMAS_ID
 
 
 def without_copies(image: MetadataImage, tenant: str) -> MetadataImage:
@@ -31,6 +32,14 @@ def without_copies(image: MetadataImage, tenant: str) -> MetadataImage:
             configs = {key: settings for key, settings in image.configs.items() if key[0] != ResourceType.GROUP}
             image = replace(image, topics_by_name=topics, acls=acls, configs=configs)
     return image
+
+
+def inherited_settings(image: MetadataImage, tenant: str) -> dict[str, str]:
+    """Return the setting with which a new tenant finds its schemas, if a mirror has copied them."""
+    mirrors = [mirror_config(stored) for (kind, _), stored in image.configs.items() if kind == MIRROR_RESOURCE]
+    mirrors.sort(key=lambda config: -config.created_ms)  # the newest mirror decides
+    pairs = (pair.partition(":") for config in mirrors for pair in config.schemas_ids)
+    return next(({SCHEMAS_ID: id} for name, _, id in pairs if name == tenant), {})
 
 
 def deletion_problem(image: MetadataImage, tenant: str) -> Refusal | None:

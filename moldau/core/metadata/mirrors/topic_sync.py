@@ -21,7 +21,7 @@ from moldau.core.metadata.topics.partition_creation import NewPartitions, decide
 from moldau.core.metadata.topics.replica_placer import usable_brokers
 from moldau.core.metadata.topics.tenant_policy import TenantTopicPolicy
 from moldau.core.metadata.topics.topic_creation import NewTopic, TopicDefaults, decide_creation
-from moldau.core.protocol.mirrors import MIRROR, MirrorConfig, MirrorProblem, is_copied
+from moldau.core.protocol.mirrors import MIRROR, SCHEMAS_TOPIC, MirrorConfig, MirrorProblem, is_copied
 
 # These topic configs decide which records are kept and accepted. They are copied even if the source's topic only
 # inherits them from its brokers, because a shorter default here would delete records.
@@ -70,6 +70,11 @@ class TopicSync:
             return self._problem(f"mirror {owner} already writes this topic; add it to topics.exclude")
         if local.id != self.source.id:
             why = "the topic was recreated at the source" if owner else "a different topic with this name exists here"
+            if not owner and self.source.name == SCHEMAS_TOPIC:
+                why = (
+                    "a registry has already created it here. If `moldau schema list` shows nothing that you need, "
+                    f"replace it with `moldau mirror repair {self.mirror}`; otherwise add it to topics.exclude"
+                )
             return self._problem(why, is_conflict=True)
         if not owner and (problem := self._adoption_problem(local)):
             return problem

@@ -102,6 +102,8 @@ def _alter(image: MetadataImage, alteration: ConfigAlteration, around: Surroundi
         # have been evicted from the list.
         if name in earlier or len(earlier) >= DELETED_NAMES_MAX:
             after.setdefault(EXTERNAL_LOGINS, "false")
+        else:
+            after |= mirrored_tenants.inherited_settings(image, name)
     elif not before:
         return unknown_tenant(name)
     elif ID not in after:

@@ -15,6 +15,7 @@ from moldau.security.tenants.settings import (
     EXTERNAL_LOGINS,
     ID,
     LIMITS,
+    SCHEMAS_ID,
     SHARE,
     SUSPENDED,
     TOPIC_MAX,
@@ -51,6 +52,8 @@ def _problem(key: str, value: str) -> str | None:
         return None
     if key in (SUSPENDED, DELETING, EXTERNAL_LOGINS):
         return None if value in ("true", "false") else _invalid(key, value, "true or false")
+    if key == SCHEMAS_ID:
+        return None if re.fullmatch(r"[\w-]{22}", value, re.ASCII) else _invalid(key, value, "a tenant's id")
     if key == ADMINS:
         bad = [line for line in value.split("\n") if value and not _PRINCIPAL.fullmatch(line)]
         return _invalid(key, bad[0], "a principal such as User:alice or Group:ops on each line") if bad else None

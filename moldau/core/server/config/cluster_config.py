@@ -77,7 +77,9 @@ class ClusterConfig:
         "delegation.token.secret.key. Without either, a cluster on one machine creates a key file.",
     )
     mirror_key_dir: str = option(
-        MIRROR_KEY_DIR, "", doc="The directory of the generated file mirror.key. The default is the metadata directory."
+        MIRROR_KEY_DIR,
+        "",
+        doc="The directory of the generated file moldau-mirror-key. The default is the metadata directory.",
     )
     inter_broker_mechanism: str = option(
         "sasl.mechanism.inter.broker.protocol",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import NamedTuple
 
@@ -23,7 +23,7 @@ from moldau.core.server.config.broker_config import BrokerConfig
 from moldau.core.server.mirror.source import MirrorSource, error_name
 from moldau.core.server.mirror.sync_job import Steps, SyncFailed
 from moldau.security.acl import AclBinding, AclFilter
-from moldau.security.tenants.settings import ID, TENANT_RESOURCE, TENANT_VERSION, shares_in
+from moldau.security.tenants.settings import ID, SCHEMAS_ID, TENANT_RESOURCE, TENANT_VERSION, shares_in
 from moldau.security.tenants.tenant import NAME_SEPARATOR
 
 ACLS_PER_BATCH = 1000
@@ -34,6 +34,7 @@ class SourceTenants(NamedTuple):
 
     shares: dict[str, dict[str, str]]
     are_hidden: bool = False  # the source has tenants, but the login may not list them
+    schemas_ids: Mapping[str, str] = {}  # the id under which the source's registry stores each tenant's schemas
 
     def is_missing(self, image: MetadataImage, name: str) -> bool:
         """Return whether the source may have a tenant with this name, although this cluster has none."""
@@ -63,12 +64,13 @@ def read_tenants(source: MirrorSource, cluster_id: str) -> Steps[SourceTenants]:
     listing = yield from source.ask_any(ListConfigResourcesRequest([TENANT_RESOURCE]))
     resources = [DescribeConfigsResource(TENANT_RESOURCE, row.resource_name, None) for row in listing.config_resources]
     response = yield from source.ask_any(DescribeConfigsRequest(resources))
-    shares = {}
+    shares, ids = {}, {}
     for result in response.results:
         settings = {row.name: row.value or "" for row in result.configs}
         if not result.error_code and settings.get(ID) != cluster_id:  # a tenant's users see its id as the cluster id
             shares[result.resource_name] = dict(shares_in(settings))
-    return SourceTenants(shares, are_hidden=bool(listing.error_code))
+            ids[result.resource_name] = settings.get(SCHEMAS_ID) or settings.get(ID, "")
+    return SourceTenants(shares, are_hidden=bool(listing.error_code), schemas_ids=ids)
 
 
 def copy_acls(
@@ -81,7 +83,8 @@ def copy_acls(
     """Update the copies of the source's ACLs through `append`, and return the problems and notes."""
     response = yield source.ask(min(source.brokers, default=-1), DescribeAclsRequest(*AclFilter()))
     if isinstance(response, RequestFailure) and response is not RequestFailure.UNSUPPORTED:
-        return [MirrorProblem(f"cannot read the source's ACLs: {response.value}")]
+        cause = source.explain(source.brokers.get(min(source.brokers, default=-1)), response)
+        return [MirrorProblem(f"cannot read the source's ACLs: {cause}")]
     if isinstance(response, RequestFailure) or response.error_code == ErrorCode.SECURITY_DISABLED:
         return []
     if response.error_code:

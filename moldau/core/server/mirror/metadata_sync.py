@@ -23,18 +23,27 @@ from moldau.core.protocol.messages.describe_configs import (
     DescribeConfigsResult,
 )
 from moldau.core.protocol.messages.metadata import MetadataResponse, MetadataResponseTopic
-from moldau.core.protocol.mirrors import MIRROR_RESOURCE, MIRRORING, SOURCE_TENANTS, MirrorProblem, SyncReport
+from moldau.core.protocol.mirrors import (
+    MIRROR_RESOURCE,
+    MIRRORING,
+    SCHEMAS_IDS,
+    SCHEMAS_TOPIC,
+    SOURCE_TENANTS,
+    MirrorProblem,
+    SyncReport,
+)
 from moldau.core.server.mirror.access_sync import SourceTenants, copy_acls, read_tenants
 from moldau.core.server.mirror.group_config_sync import GroupConfigSync
 from moldau.core.server.mirror.source import MirrorSource, error_name
 from moldau.core.server.mirror.source_groups import SourceGroups
 from moldau.core.server.mirror.sync_job import Steps, SyncFailed, SyncJob
+from moldau.security.tenants.settings import SCHEMAS_ID, TENANT_RESOURCE
+from moldau.security.tenants.tenant import NAME_SEPARATOR
 
 if TYPE_CHECKING:
     from moldau.core.server.node.environment import NodeEnvironment
 
 TOPICS_PER_REQUEST = 20  # so that one response keeps the event loop busy for only a few milliseconds
-SCHEMAS_TOPIC = "_schemas"
 # These topics describe their own cluster.
 _OF_ONE_CLUSTER = re.compile(r"__remote_log_metadata|(.*\.)?_moldau-applied(-.*)?")
 
@@ -76,6 +85,8 @@ class MetadataSync:
         if not tenants.are_hidden and not too_long(names := ",".join(tenants.shares)):
             self._set_status(SOURCE_TENANTS, names)
         problems = yield from self._sync_topics(metadata, tenants)
+        if mirror_of(controller.latest, SCHEMAS_TOPIC) == source.name:
+            problems += self._store_schemas_ids(tenants)
         if source.config.copies_acls:
             problems += yield from copy_acls(source, tenants, controller, self._env.configs.broker, self._append)
         problems += yield from self._group_configs.run(SourceGroups(source, metadata, controller.latest))
@@ -97,6 +108,19 @@ class MetadataSync:
             problems += filter(None, outcomes)
         return problems
 
+    def _store_schemas_ids(self, tenants: SourceTenants) -> list[MirrorProblem]:
+        """Store the ids that the tenants have at the source, because their copied schemas are found by these ids."""
+        if tenants.are_hidden:
+            return [
+                MirrorProblem("to copy the tenants' schemas, the login needs describe-configs on the source cluster")
+            ]
+        if not too_long(pairs := ",".join(map(":".join, tenants.schemas_ids.items()))):
+            self._set_status(SCHEMAS_IDS, pairs)  # for tenants that are created after the source is lost
+        for name, id in tenants.schemas_ids.items():
+            if before := self._controller.latest.config(TENANT_RESOURCE, name):
+                self._append(change_records(TENANT_RESOURCE, name, before, {**before, SCHEMAS_ID: id}))
+        return []
+
     def _is_selected(self, topic: MetadataResponseTopic) -> bool:
         """Return whether a topic of the source belongs to the mirror. An existing copy stays until it is deleted."""
         config, name = self._source.config, topic.name or ""
@@ -107,6 +131,9 @@ class MetadataSync:
             return False
         if _OF_ONE_CLUSTER.fullmatch(name) or re.fullmatch(config.excluded_topics, name):
             return False
+        tenant, _, own_name = name.partition(NAME_SEPARATOR)
+        if own_name == SCHEMAS_TOPIC and tenant in config.source_tenants:  # the topic of a tenant's own registry
+            return True
         return name == SCHEMAS_TOPIC or re.fullmatch(config.topics, name) is not None
 
     def _sync_topic(self, topic: MetadataResponseTopic, configs: DescribeConfigsResult) -> MirrorProblem | None:

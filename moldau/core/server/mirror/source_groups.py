@@ -134,7 +134,8 @@ class SourceGroups:
         """Return whether a request got a response. If not, report the broker and skip it for the rest of the run."""
         if isinstance(outcome, RequestFailure):
             self._silent_brokers.add(broker)
-            self.report(f"cannot read groups at the source ({outcome.value})", f"broker {broker}")
+            cause = self._source.explain(self._source.brokers.get(broker), outcome)
+            self.report(f"cannot read groups at the source ({cause})", f"broker {broker}")
         return not isinstance(outcome, RequestFailure)
 
     def _is_readable(self, subject: str, code: int) -> bool:
