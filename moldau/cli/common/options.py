@@ -6,7 +6,7 @@ import functools
 import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 from click.core import ParameterSource
@@ -19,6 +19,9 @@ from moldau.cli.common.profile_files import VARIABLE, Profile, active_profile
 from moldau.cli.common.tenant_errors import describe_tenant_error
 from moldau.client.errors import LoginFailed, NotListening, TlsFailed, Unreachable
 from moldau.core.base.properties import parse_properties
+
+if TYPE_CHECKING:
+    from moldau.client.config import Connection
 
 DEFAULT_BOOTSTRAP = "localhost:9092"
 
@@ -178,6 +181,22 @@ def connection_options_without_x(command: Callable[..., Any], *, finds_platform:
             raise
 
     return with_connection
+
+
+def without_foreign_profile(connection: Connection, servers: str) -> Connection:
+    """Return the command's connection for `servers`, an address from the user's program or worker file.
+
+    If the current profile is for another address, its settings are left out, so that its login is not sent there.
+    """
+    from moldau.client.config import Connection, properties_text, with_hosts
+
+    params = click.get_current_context().params
+    is_same = {*with_hosts(servers).split(",")} <= {*connection.bootstrap.split(",")}
+    if is_same or params.get("profile") or active_profile(Path.cwd(), None) == Profile():
+        return connection
+    message(f"note: the current profile is not used for {servers}; --profile NAME selects a profile")
+    file, pairs = properties_text(params.get("command_config")), dict(params.get("client_settings", ()))
+    return Connection.build(servers, DEFAULT_BOOTSTRAP, file, pairs, connection.timeout_s)
 
 
 def warn_of_overridden_profile(option: str, variable: str, in_profile: str) -> None:

@@ -12,7 +12,7 @@ import click
 
 from moldau.cli.common.errors import CliError, Exit, describe_error, usage_errors
 from moldau.cli.common.option_kinds import limit_option
-from moldau.cli.common.options import deferred_connection_options
+from moldau.cli.common.options import deferred_connection_options, without_foreign_profile
 from moldau.cli.common.output import emit_rows, message
 from moldau.cli.common.platform_defaults import names_cluster, platform_connection
 from moldau.cli.services.connect_files import connector_option, files_argument, read_connectors
@@ -96,12 +96,13 @@ def worker_connection(settings: WorkerSettings, connection: Connection) -> Conne
     """
     from moldau.client.config import from_java, with_hosts
 
+    servers, params = connection.bootstrap, click.get_current_context().params
+    if "bootstrap.servers" in settings.client and not (params["bootstrap"] or params["profile"]):
+        servers = with_hosts(settings.client["bootstrap.servers"])
+        connection = without_foreign_profile(connection, servers)
     with usage_errors("the worker's settings"):
-        merged = {**from_java(settings.client), **connection.settings}
-    context = click.get_current_context()
-    if "bootstrap.servers" in settings.client and not (context.params["bootstrap"] or context.params["profile"]):
-        merged["bootstrap.servers"] = with_hosts(settings.client["bootstrap.servers"])
-    connection = replace(connection, bootstrap=merged["bootstrap.servers"], settings=merged)
+        merged = {**from_java(settings.client), **connection.settings, "bootstrap.servers": servers}
+    connection = replace(connection, bootstrap=servers, settings=merged)
     # Withhold the platform's login, because a connector could send it to any cluster or registry that it names.
     return connection if names_cluster(settings.client) else platform_connection(connection, lends_login=False)
 

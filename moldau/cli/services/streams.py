@@ -12,7 +12,7 @@ import click
 
 from moldau.cli.common.errors import CliError, Exit, describe_error
 from moldau.cli.common.option_kinds import choice_option
-from moldau.cli.common.options import DEFAULT_BOOTSTRAP, deferred_connection_options
+from moldau.cli.common.options import DEFAULT_BOOTSTRAP, deferred_connection_options, without_foreign_profile
 from moldau.cli.common.output import confirm, emit_rows, message
 from moldau.cli.services.faust_apps import is_faust_app, run_faust
 from moldau.cli.services.listener_options import listener_options
@@ -239,6 +239,7 @@ def app_connection(app: App, chosen: Connection) -> Connection:
     servers = chosen.bootstrap
     if servers == DEFAULT_BOOTSTRAP and click.get_current_context().params.get("bootstrap") is None:
         servers = app.bootstrap_servers or servers
+        chosen = without_foreign_profile(chosen, servers)
     settings = {**in_code, **chosen.settings, "bootstrap.servers": servers}
     return replace(chosen, bootstrap=servers, settings=settings)
 

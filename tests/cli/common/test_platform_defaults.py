@@ -251,3 +251,17 @@ def test_a_stores_own_address_is_not_replaced_silently(start, monkeypatch, capsy
     monkeypatch.setattr(eventstore_subscriptions, "find_object", lambda *_: store)
     resolved(then=partial(eventstore_subscriptions.find_store, "accounts:store"))
     assert f"-b {OTHER}" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("address", "arguments", "password"),
+    [(OTHER, [], None), (OTHER, ["-Xsasl.password=own"], "own"), (DEFAULT, [], "pw"), (OTHER, ["--profile=p"], "pw")],
+)
+def test_the_current_profile_gives_its_login_only_to_its_own_cluster(start, address, arguments, password):
+    Path("login").write_text("sasl.password=pw")
+    Path(".moldau.toml").write_text(f'current = "p"\n[profile.p]\nbootstrap = "{DEFAULT}"\ncommand_config = "login"')
+    worker = partial(worker_connection, SimpleNamespace(client={"bootstrap.servers": address}))
+    program = partial(app_connection, SimpleNamespace(bootstrap_servers=address, settings={}))
+    for connect in (worker, program):
+        connection = resolved(*arguments, then=connect, options=deferred_connection_options)
+        assert connection.settings.get("sasl.password") == password
