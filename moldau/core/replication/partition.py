@@ -69,6 +69,7 @@ class Partition(LocalReplica):
         "_isr_support",
         "_written_waits",
         "appends",
+        "counts_at_start",
         "failures",
         "follower_waiters",
         "gate",
@@ -97,6 +98,8 @@ class Partition(LocalReplica):
         self._deleted_waits: list[Wait] = []
         self.follower_waiters: dict[FetchWaiter, None] = {}
         self.failures = NO_FAILURES  # rejected or lost batches, by error code
+        # The metrics subtract these counts, so that they show only what this leader has appended.
+        self.counts_at_start = partition_log.end_offset, partition_log.writes.size, partition_log.writes.batches
         self.refused = refused  # the broker's recently rejected batches, kept across role changes
         self._gates = gates
         self.gate: ValidationQueue | None = None  # set if the topic validates records before storing them

@@ -143,7 +143,7 @@ BYTES_OUT = counter(
 )
 MESSAGES_IN = counter(
     "kafka_server_brokertopicmetrics_messagesin_total",
-    "Records appended, by topic since its creation; without the label, the total since the start.",
+    "Records that this broker appended as a leader; without the label, the total.",
     _T,
 )
 PRODUCES = counter(

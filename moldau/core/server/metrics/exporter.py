@@ -57,12 +57,11 @@ NameFilter = Callable[[AclResourceType, str], bool]  # whether a resource's name
 
 
 @dataclass(slots=True)
-class DeletedTopicCounts:
-    """The counts of partitions that this broker no longer leads, so that totals never decrease."""
+class LostPartitionCounts:
+    """The counts of partitions that this broker no longer leads, so that counters never decrease."""
 
-    messages: int = 0
-    bytes_in: int = 0
-    batches: int = 0
+    totals: Counter[str] = field(default_factory=Counter)  # by metric name
+    topics: dict[bytes, Counter[str]] = field(default_factory=dict)  # by topic id and metric name
     failures: Counter[int] = field(default_factory=Counter)
 
 
@@ -86,7 +85,7 @@ class MetricsExporter:
         self._sources = sources
         self._partitions_max = partitions_max
         self._sees = sees
-        self._gone = DeletedTopicCounts()
+        self._gone = LostPartitionCounts()
         services = sources.services
         self._leaders = LeaderOffsets(services.replicas, services.clock, lambda: services.controller.image)
         self._share_starts, self._share_ends = (
@@ -95,14 +94,15 @@ class MetricsExporter:
         )
         self._ages = LagSecondsMetrics(self._leaders)
         self._late_transactions = LateTransactions()
-        self._messages_before = sum(part.log.end_offset for part in sources.services.replicas.all())
 
     def lost(self, partition: Partition) -> None:
         """Save the counts of a partition that this broker no longer leads, so that totals do not decrease."""
-        gone, log = self._gone, partition.log
-        gone.messages += log.end_offset
-        gone.bytes_in += log.writes.size
-        gone.batches += log.writes.batches
+        gone, existing = self._gone, self._sources.services.controller.image.topics_by_id
+        counts = {metric.name: read(partition) for metric, read in APPENDED}
+        gone.totals.update(counts)
+        gone.topics.setdefault(partition.topic_id, Counter()).update(counts)
+        if len(gone.topics) > 2 * len(existing):  # forget deleted topics
+            gone.topics = {id: kept for id, kept in gone.topics.items() if id in existing}
         if partition.failures:
             gone.failures.update(partition.failures)
         fetches = self._sources.connections.table.counts.get(FETCH)
@@ -280,19 +280,34 @@ class MetricsExporter:
         for partition in partitions:
             topics.setdefault(partition.topic, []).append(partition)
         yield ""
-        gone, replicas = self._gone, self._sources.services.replicas
-        appended: list[tuple[Metric, Callable[[Partition], int], int]] = [
-            (names.BYTES_IN, lambda part: part.log.writes.size, gone.bytes_in),
-            (names.MESSAGES_IN, lambda part: part.log.end_offset, gone.messages - self._messages_before),
-            (names.PRODUCES, _batches, gone.batches + sum(gone.failures.values()) + sum(replicas.failures.values())),
-            (names.FAILED_PRODUCES, _failures, sum(gone.failures.values()) + sum(replicas.failures.values())),
-        ]
-        for metric, read, before in appended:
-            sums = ((topic, sum(map(read, parts))) for topic, parts in topics.items())
-            yield from _topic_lines(metric, sums, hidden, before)
+        for metric, read in APPENDED:
+            yield from self._appended(metric, read, topics, hidden)
         yield from self._fetched(topics, hidden)
         sizes = [(topic, len(parts)) for topic, parts in topics.items() if topic not in hidden]
         yield from family(names.TOPIC_PARTITIONS, sizes)
+
+    def _appended(
+        self,
+        metric: Metric,
+        read: Callable[[Partition], int],
+        topics: dict[str, list[Partition]],
+        hidden: Collection[str],
+    ) -> Iterator[str]:
+        """Yield one counter of appends for each topic, including the partitions that this broker led earlier."""
+        gone, name = self._gone, metric.name
+        total = gone.totals[name]
+        if metric in (names.PRODUCES, names.FAILED_PRODUCES):
+            total += sum(self._sources.services.replicas.failures.values())
+        # Read both before the first yield, so that a partition that is lost during the scrape counts exactly once.
+        closed = {part for parts in topics.values() for part in parts if part.closed}
+        earlier = {
+            topic: counts[name] for topic, parts in topics.items() if (counts := gone.topics.get(parts[0].topic_id))
+        }
+        sums = (
+            (topic, earlier.get(topic, 0) + sum(read(part) for part in parts if part not in closed))
+            for topic, parts in topics.items()
+        )
+        yield from _topic_lines(metric, sums, hidden, total - sum(earlier.values()))
 
     def _fetched(self, topics: dict[str, list[Partition]], hidden: Collection[str]) -> Iterator[str]:
         """Yield the per-topic fetch metrics. `hidden` topics count only in the totals."""
@@ -327,13 +342,16 @@ def _topic_lines(
     yield f"{metric.name} {total}\n"
 
 
-def _batches(partition: Partition) -> int:
-    """Return how many batches were produced to a partition, including rejected batches."""
-    return partition.log.writes.batches + sum(partition.failures.values())
-
-
 def _failures(partition: Partition) -> int:
     return sum(partition.failures.values())
+
+
+APPENDED: tuple[tuple[Metric, Callable[[Partition], int]], ...] = (
+    (names.MESSAGES_IN, lambda part: max(0, part.log.end_offset - part.counts_at_start[0])),
+    (names.BYTES_IN, lambda part: part.log.writes.size - part.counts_at_start[1]),
+    (names.PRODUCES, lambda part: part.log.writes.batches - part.counts_at_start[2] + _failures(part)),
+    (names.FAILED_PRODUCES, _failures),
+)
 
 
 def under_replicated(pair: PartitionWithImage) -> bool:

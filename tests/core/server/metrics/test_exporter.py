@@ -11,6 +11,7 @@ import pytest
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.log.config import LogConfig
+from moldau.core.log.partition_log import PartitionLog
 from moldau.core.metadata.image.metadata_image import OPERATOR, LastMove, MoveState, PartitionImage
 from moldau.core.placement.model import Goal
 from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicsResponse
@@ -199,3 +200,15 @@ def test_only_a_replica_that_the_balancer_adds_may_be_out_of_sync(
     state = PartitionImage(1, 0, 0, (1, 3, 2), isr, adding=(3,), removing=(2,), last_move=move)
     partition: Any = None
     assert exporter.under_replicated((partition, state)) is expected
+
+
+def test_traffic_counters_do_not_jump_when_a_leader_starts_at_a_high_offset(broker: InProcessBroker) -> None:
+    with broker.connect() as wire:
+        topic = new_topic(wire)
+        produce(wire, topic, BATCH)
+        before = topic_numbers(samples(broker), topic.name)
+        replicas = broker.broker.replicas
+        broker.on_loop(lambda: replicas.restart_log(replicas.get(topic.name, 0), 1000, PartitionLog.make_file))
+        assert topic_numbers(samples(broker), topic.name) == before
+        produce(wire, topic, BATCH)
+    assert topic_numbers(samples(broker), topic.name)["messagesin"] == (2, 2)
