@@ -166,7 +166,7 @@ FAILED_FETCHES = counter(
     "Partition errors in Fetch responses, by topic; without the label, the total.",
     _T,
 )
-TOPIC_PARTITIONS = gauge("kafka_topic_partitions", "Partitions of the topic.", _T)
+TOPIC_PARTITIONS = gauge("kafka_topic_partitions", "Partitions of the topic. One broker exports it.", _T)
 
 # -- partitions
 

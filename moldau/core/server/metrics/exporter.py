@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from moldau.core.base.batching import batched
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.prometheus import Metric
-from moldau.core.metadata.image.metadata_image import NO_LEADER, PartitionImage
+from moldau.core.metadata.image.metadata_image import NO_LEADER, PartitionImage, TopicImage
 from moldau.core.quorum.raft import RaftRole
 from moldau.core.replication.append.conditional_log import ConditionalLog
 from moldau.core.replication.partition import Partition
@@ -283,8 +283,10 @@ class MetricsExporter:
         for metric, read in APPENDED:
             yield from self._appended(metric, read, topics, hidden)
         yield from self._fetched(topics, hidden)
-        sizes = [(topic, len(parts)) for topic, parts in topics.items() if topic not in hidden]
-        yield from family(names.TOPIC_PARTITIONS, sizes)
+        services = self._sources.services
+        known = services.controller.image.topics_by_name
+        shown = (known[topic] for topic in topics if topic in known and topic not in hidden)
+        yield from family(names.TOPIC_PARTITIONS, partition_counts(shown, services.config.node_id))
 
     def _appended(
         self,
@@ -340,6 +342,16 @@ def _topic_lines(
         total += sum(value for _, value in batch)
         yield "".join(f'{metric.name}{{topic="{topic}"}} {value}\n' for topic, value in batch if topic not in hidden)
     yield f"{metric.name} {total}\n"
+
+
+def partition_counts(topics: Iterable[TopicImage], node_id: int) -> Iterator[tuple[str, int]]:
+    """Yield the name and partition count of each topic whose first online partition this broker leads.
+
+    Only one broker exports each count, so both the sum and the maximum over all brokers are correct.
+    """
+    for topic in topics:
+        if next((state.leader for state in topic.partitions if state.leader != NO_LEADER), None) == node_id:
+            yield topic.name, len(topic.partitions)
 
 
 def _failures(partition: Partition) -> int:

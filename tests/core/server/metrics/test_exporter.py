@@ -212,3 +212,9 @@ def test_traffic_counters_do_not_jump_when_a_leader_starts_at_a_high_offset(brok
         assert topic_numbers(samples(broker), topic.name) == before
         produce(wire, topic, BATCH)
     assert topic_numbers(samples(broker), topic.name)["messagesin"] == (2, 2)
+
+
+@pytest.mark.parametrize(("leaders", "counts"), [((1, 2, 2), [3]), ((-1, 1, 2), [3]), ((2, 1, 1), [])])
+def test_one_broker_exports_the_whole_partition_count_of_a_topic(leaders: tuple[int, ...], counts: list[int]) -> None:
+    topic: Any = SimpleNamespace(name="t", partitions=[SimpleNamespace(leader=leader) for leader in leaders])
+    assert [count for _, count in exporter.partition_counts([topic], 1)] == counts
