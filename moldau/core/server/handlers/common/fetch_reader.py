@@ -442,7 +442,7 @@ class FetchReader:
         if epoch > partition.leader_epoch:
             return partition_error(partition.index, ErrorCode.UNKNOWN_LEADER_EPOCH)
         answer = partition_error(partition.index, ErrorCode.FENCED_LEADER_EPOCH)
-        self._hint(answer, (self.ctx.config.node_id, partition.leader_epoch))
+        self._hint(answer, self.ctx.leader_of(partition.topic, partition.topic_id, partition.index))
         return answer
 
     def follower_replica(self, topic: str, topic_id: bytes, index: int) -> LocalReplica | None:

@@ -143,6 +143,14 @@ def test_consumers_of_other_racks_and_those_ahead_of_all_followers_stay() -> Non
     assert racks.fetch(1, offset=1000).error_code == ErrorCode.OFFSET_OUT_OF_RANGE
 
 
+def test_a_follower_names_the_leader_to_a_consumer_with_an_old_epoch() -> None:
+    context = Racks().nodes[2].context
+    context.services.replicas.followed[TOPIC_ID, 0].leader_epoch += 1
+    request = FetchRequest(topics=[FetchTopic(TOPIC, TOPIC_ID, [FetchPartition(0, 0)])], rack_id="b")
+    (answer,) = fetch(context, request, 18).responses[0].partitions
+    assert (answer.error_code, answer.current_leader.leader_id) == (ErrorCode.FENCED_LEADER_EPOCH, 1)
+
+
 def test_only_consumers_that_know_of_racks_read_from_a_follower() -> None:
     racks = Racks()
     for version in (11, 12, 13):
