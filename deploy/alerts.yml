@@ -1,5 +1,6 @@
 # Alert rules for the metrics in docs/reference/metrics.md.
-# `critical`: clients fail, or will soon. `warning`: there is time until the next working day.
+# `critical`: clients fail, or will soon, or a mirror has stopped copying.
+# `warning`: there is time until the next working day.
 groups:
   - name: moldau-brokers
     rules:
@@ -199,6 +200,33 @@ groups:
           summary: "{{ $labels.job }} cannot delete the objects of a deleted topic"
           action: "`moldau cluster health` and the active controller's log show the reason."
 
+  - name: moldau-mirrors
+    rules:
+      - alert: MoldauMirrorCannotCopy
+        # This needs no lag, so it also fires for idle topics and before the first contact.
+        expr: max by (job, mirror) (moldau_mirror_problems) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "mirror {{ $labels.mirror }} cannot reach its source, or cannot copy a part of it"
+          action: "`moldau cluster health` shows the reason and the next step."
+      - alert: MoldauMirrorNeedsRepair
+        expr: max by (job, mirror) (moldau_mirror_stopped_partitions + moldau_mirror_conflicts) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "mirror {{ $labels.mirror }} has a stopped partition or a conflicting topic"
+          action: "`moldau cluster health` names the topics. `moldau mirror repair` deletes them here and copies them again."
+      - alert: MoldauMirrorBehind
+        expr: >-
+          max by (job, mirror) (moldau_mirror_lag_seconds) > 300
+          unless on (job, mirror) min_over_time(moldau_mirror_problems[2m]) + moldau_mirror_stopped_partitions > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "mirror {{ $labels.mirror }} is {{ $value | humanizeDuration }} behind its source"
+          action: "That is normal during the first copy. Otherwise check the network and the mirror's max.bytes.per.second."
+
   - name: moldau-certificates
     rules:
       - alert: MoldauCertificateEndsSoon
@@ -227,12 +255,13 @@ groups:
           "consumergroup", "$1", "group", "(.*)"))
       - alert: MoldauConsumerLagGrows
         # Sustained growth: the minimum lag over five minutes exceeds the maximum 15 minutes earlier, twice in a row.
-        # Bursts, periodic jobs and a large but steady lag do not trigger it.
+        # Bursts, periodic jobs and a large but steady lag do not trigger it. A mirror that catches up is ignored too.
         expr: >-
           min_over_time(moldau:consumergroup_lag:sum[5m])
           > max_over_time(moldau:consumergroup_lag:sum[5m] offset 15m)
           and min_over_time(moldau:consumergroup_lag:sum[5m] offset 15m)
           > max_over_time(moldau:consumergroup_lag:sum[5m] offset 30m)
+          unless on (job, topic) max_over_time(moldau_mirror_topic_lag_seconds[20m]) > 300
         for: 5m
         labels: {severity: warning}
         annotations:

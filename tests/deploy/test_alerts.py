@@ -71,7 +71,19 @@ def part(state: str, values: str) -> Series:
     }
 
 
+def mirror(**given: str) -> Series:
+    values = dict.fromkeys(("problems", "stopped_partitions", "conflicts"), "0x20") | given
+    return {f'moldau_mirror_{name}{{mirror="old"}}': series for name, series in values.items()}
+
+
 CASES: dict[str, Case] = {
+    "MoldauMirrorCannotCopy": Case(
+        20, mirror(problems="1x20", lag_seconds="0+60x20"), {"the source restarts": mirror(problems="0x17 1x2")}
+    ),
+    "MoldauMirrorNeedsRepair": Case(
+        20, mirror(stopped_partitions="1x19 0", conflicts="0x19 1"), {"repaired": mirror(conflicts="1x9 0x10")}
+    ),
+    "MoldauMirrorBehind": Case(20, mirror(lag_seconds="0+60x20"), {"a burst": mirror(lag_seconds="0x15 400x4")}),
     "MoldauPartBlocked": Case(3, part("blocked", "0 1x5"), {"it recovered": part("blocked", "1 0x5")}),
     "MoldauPartDegraded": Case(3, part("degraded", "0 1x5"), {"it is idle": part("idle", "1x5")}),
     "MoldauDown": Case(4, {"up": "1 0x5"}, {"it answers": {"up": "1x5"}, "a restart": {"up": "1 0 1x5"}}),
@@ -186,6 +198,10 @@ CASES: dict[str, Case] = {
             "large but steady": lag("5000000x60"),
             "a burst that is worked off": lag("0x20 100000x5 100000-10000x10 0x30"),
             "a job that runs every ten minutes": lag(" ".join(["0+500x9"] * 6)),
+            "a mirror catches up": {
+                **lag("0+1000x60"),
+                'moldau_mirror_topic_lag_seconds{topic="orders"}': "900x55 0x4",
+            },
             "one step, then steady": lag("0x30 700x30"),
             "somebody looked at a topic": {
                 'kafka_consumergroup_lag_sum{consumergroup="console-consumer-7",topic="orders"}': "0+1000x60"

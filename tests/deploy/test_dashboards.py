@@ -19,14 +19,17 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from tests.support import requirements
 from tests.support.brokers.cluster import Cluster
+from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import clean_environment
 from tests.support.deploy import prometheus
 from tests.support.deploy.deploy_files import DEPLOY, ROOT
 from tests.support.deploy.prometheus import Prometheus
+from tests.support.mirrors import start_mirror
 from tests.support.security.certificates import Site
 from tests.support.tenants import tenant_process
 from tests.support.waiting import wait_until
+from tests.support.wire.simple_requests import new_topic
 from tests.support.workloads.tiered_topic import tiered_settings
 
 BOARDS = {path.name: json.loads(path.read_text()) for path in (DEPLOY / "grafana" / "dashboards").glob("*.json")}
@@ -168,6 +171,10 @@ def monitored(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Prometheus]:
         stack.enter_context(cluster)
         at = ("-b", cluster.bootstrap)
         make_topics(cluster.bootstrap)
+        source = stack.enter_context(InProcessBroker(directory / "source"))
+        with source.connect() as wire:
+            new_topic(wire)
+        start_mirror(cluster.bootstrap, f"127.0.0.1:{source.port}", {"sync.interval.ms": "5000"})
         quota = [
             sys.executable,
             "-m",

@@ -407,6 +407,22 @@ BALANCER_ENDED = counter("moldau_balancer_moves_total", "Moves that have ended: 
 BALANCER_PROBLEMS = gauge("moldau_balancer_problems", "Problems that need an operator; 0 while the balancer is off.")
 BALANCER_MAINTENANCE = gauge("moldau_balancer_maintenance_nodes", "Nodes that are marked for maintenance.")
 
+# -- mirrors
+
+_M = ("mirror",)
+MIRROR_PROBLEMS = gauge(
+    "moldau_mirror_problems",
+    "Reasons why a mirror cannot copy, apart from stopped partitions and conflicts. The label is empty unless "
+    "moldau.metrics.principal may describe the cluster.",
+    _M,
+)
+MIRROR_STOPPED = gauge("moldau_mirror_stopped_partitions", "Partitions led here that need a repair.", _M)
+MIRROR_CONFLICTS = gauge("moldau_mirror_conflicts", "Local topics that prevent a copy.", _M)
+MIRROR_LAG = gauge("moldau_mirror_lag", "Records that partitions led here lack, as of the last contact.", _M)
+MIRROR_LAG_SECONDS = gauge("moldau_mirror_lag_seconds", "Time since all partitions led here were complete.", _M)
+MIRROR_TOPIC_LAG = gauge("moldau_mirror_topic_lag", "A mirrored topic's lag in records.", (*_M, *_T))
+MIRROR_TOPIC_LAG_SECONDS = gauge("moldau_mirror_topic_lag_seconds", "A mirrored topic's lag in seconds.", (*_M, *_T))
+
 # -- the process
 
 BUILD = gauge(

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING
 
 from moldau.core.base.batching import batched
@@ -35,6 +36,7 @@ from moldau.core.server.metrics.families import family
 from moldau.core.server.metrics.lag_seconds import LagSecondsMetrics
 from moldau.core.server.metrics.late_transactions import LateTransactions
 from moldau.core.server.metrics.leader_offsets import EARLIEST, LATEST, LeaderOffsets
+from moldau.core.server.metrics.mirror_metrics import MirrorMetrics
 from moldau.core.server.metrics.share_metrics import ShareMetrics
 from moldau.core.server.monitoring.http_server import BodyPiece
 from moldau.security.acl import CLUSTER_NAME, AclResourceType
@@ -145,6 +147,8 @@ class MetricsExporter:
         yield names.SERIES_LEFT_OUT.alone(left_out + groups.left_out + clients.left_out + tenants.left_out)
         yield from self._transactions()
         yield from balancer_metrics.pieces(services.balancer)
+        mirrors = MirrorMetrics(partial(self._sees, AclResourceType.TOPIC))
+        yield from mirrors.pieces(services.mirrors, shows_names=sees_cluster and tenant is None)
         yield from remote_metrics.pieces(services.remote, hidden)
         yield from self._sources.disk.pieces()
         yield from self._sources.process.pieces()

@@ -22,7 +22,8 @@ class LateTransactions:
         watches, count = {}, 0
         for batch in batched(led, PARTITIONS_PER_PIECE):
             for partition in batch:
-                if (first := partition.log.producers.first_open()) is not None:
+                # A mirrored transaction can be ended only at the source, and stays open while the mirror is cut off.
+                if (first := partition.log.producers.first_open()) is not None and not partition.log.config.mirror:
                     key = partition.topic_id, partition.index
                     watches[key] = watch = self._watches.get(key) or TransactionWatch()
                     count += watch.is_late(first, timeout_max_ms, now_ms)

@@ -85,17 +85,22 @@ class MirrorManager:
         if mirror is None:
             return BrokerReport(state=config.state, topics=topics, partitions=[], jobs=[])
         partitions = [mirrored.report(config.stop_epoch) for mirrored in mirror.records.partitions]
-        jobs = [load_struct(config.metadata_report, SyncReport), mirror.records.job.report, mirror.groups.job.report]
-        if mirror.records.job.is_overdue(self._env.clock.monotonic_ms()):
-            jobs.append(SyncReport(None, [MirrorProblem("cannot reach the source: it does not respond")]))
         return BrokerReport(
             state=config.state,
             topics=topics,
             partitions=partitions,
-            jobs=jobs,
+            jobs=self.job_reports(mirror),
             complete_digest=config.complete_digest,
             active_groups=mirror.groups.active_groups,
         )
+
+    def job_reports(self, mirror: RunningMirror) -> list[SyncReport]:
+        """Return the latest results of the controller's job and of this broker's jobs for a mirror."""
+        config = mirror.source.config
+        jobs = [load_struct(config.metadata_report, SyncReport), mirror.records.job.report, mirror.groups.job.report]
+        if mirror.records.job.is_overdue(self._env.clock.monotonic_ms()):
+            jobs.append(SyncReport(None, [MirrorProblem("cannot reach the source: it does not respond")]))
+        return jobs
 
     def close(self) -> None:
         """Stop all mirrors, because the node shuts down."""
