@@ -52,6 +52,7 @@ COMMANDS = {
     "cert": ("moldau.cli.security.cert", "cert", "Create TLS certificates for development and small sites."),
     "cluster": ("moldau.cli.cluster.cluster", "cluster", "Show and manage brokers, controllers, configs and features."),
     "reassign": ("moldau.cli.cluster.reassign", "reassign_group", "Reassign partitions to other brokers."),
+    "mirror": ("moldau.cli.cluster.mirror", "mirror", "Copy another cluster with its offsets, and take over from it."),
     "log": ("moldau.cli.broker.log_tools", "log", "Dump, verify and repair log segments."),
     "storage": ("moldau.cli.broker.storage", "storage", "Show and format data directories."),
     "apply": ("moldau.cli.admin.apply", "apply", "Create and update topics, users, ACLs and more from files."),
@@ -77,7 +78,7 @@ COMMAND_GROUPS = {
     "Control access": ("user", "role", "acl", "tenant", "quota", "cert", "audit"),
     "Operate a cluster": (
         *("cluster", "reassign", "apply", "diff", "export"),
-        *("backup", "restore", "remote", "config", "storage"),
+        *("mirror", "backup", "restore", "remote", "config", "storage"),
     ),
     "Find problems": ("doctor", "check", "txn", "log", "debug", "bench"),
     "Other commands": ("profile", "completion", "quickstart", "version"),

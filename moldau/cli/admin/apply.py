@@ -23,6 +23,7 @@ from moldau.client.declarative.items import (
     ACL,
     CONNECTOR,
     GROUP_SETTING,
+    MIRROR,
     QUOTA,
     SETTING,
     TENANT,
@@ -47,6 +48,7 @@ SECTIONS = {
     "users": (USER,),
     "acls": (ACL,),
     "quotas": (QUOTA,),
+    "mirrors": (MIRROR,),
     "connectors": (CONNECTOR,),
 }
 
@@ -85,7 +87,7 @@ files_options = option_group(
         help="A name for this set of files; see --prune.",
         show_default=True,
     ),
-    click.option("--new-passwords", is_flag=True, help="Also set the passwords of existing users."),
+    click.option("--new-passwords", is_flag=True, help="Also set the passwords of existing users and mirrors."),
     connect_option,
     client_overrides,
 )
@@ -97,7 +99,7 @@ files_options = option_group(
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @connection_options_without_x
 def apply(connection: Connection, *, dry_run: bool, yes: bool, **options: Any) -> int:
-    """Create and update tenants, topics, users, ACLs, quotas and connectors from files.
+    """Create and update tenants, topics, users, ACLs, quotas, mirrors and connectors from files.
 
     Shows the changes and asks for confirmation. Files are YAML, JSON or TOML, and may contain Strimzi's KafkaTopic,
     KafkaUser and KafkaConnector resources. Changing a replication factor needs `moldau reassign`. `apply` skips such a
@@ -153,8 +155,8 @@ def diff(connection: Connection, **options: Any) -> int:
 def export(connection: Connection, sections: tuple[str, ...], form: str, connect: str | None) -> None:
     """Print a cluster's configuration as input for `apply`, without passwords.
 
-    SECTION is tenants, topics, groups, users, acls, quotas or connectors. The default is all of them, but connectors
-    only with --connect.
+    SECTION is tenants, topics, groups, users, acls, quotas, mirrors or connectors. The default is all of them, but
+    connectors only with --connect.
 
     \b
     Example:
@@ -179,6 +181,7 @@ def export(connection: Connection, sections: tuple[str, ...], form: str, connect
         items |= group_settings(connection) if sections else _readable_group_settings(connection)
     shared = own_tenant.shares if own_tenant else {}
     items = {key: value for key, value in items.items() if key.kind not in (TOPIC, SETTING) or key.name not in shared}
+    items = {key: value for key, value in items.items() if key.kind != MIRROR or MIRROR in kinds}
     click.echo(render(items, form), nl=False)
     message("passwords are not exported")
 
@@ -248,6 +251,8 @@ def _compare(
         raise CliError("nothing was changed:\n  " + "\n  ".join(apply_plan.problems))
     for difference in apply_plan.skipped:
         message(f"skipped: {difference}")
+    for note in apply_plan.notes:
+        message(f"note: {note}")
     for change in apply_plan.changes:
         click.echo(f"{change.sign} {change.text}")
     return apply_plan, Applier(connection, cluster, ledger, client)

@@ -32,6 +32,7 @@ from moldau.client.groups.offset_reset import parse_topics, partitions_of
 from moldau.client.model import ConfigDescription, PartitionKey, TopicDescription
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ErrorCode, MoldauError
+from moldau.core.protocol.mirrors import MIRROR
 
 PARTITIONS = click.IntRange(1, 100_000)  # librdkafka's limit
 _TIERED_COLUMNS = ("local_start", "local_bytes", "remote_bytes")
@@ -154,6 +155,12 @@ def delete(connection: Connection, output: str, names: tuple[str, ...], **flags:
     targets = [item.name for item in existing]
     if flags["purge"]:
         targets.append(f"the remote records of deleted topics named {' or '.join(names)}")
+    for item in existing:
+        if mirror := cluster.readable_topic_config(item.name, MIRROR):
+            message(
+                f"note: mirror {mirror} copies {item.name} again if its source has the topic; to prevent that, first "
+                f"run `moldau mirror alter {mirror} --set topics.exclude=REGEX`"
+            )
     if flags["dry_run"]:
         message(f"would delete {', '.join(targets) or 'nothing'}")
     elif flags["purge"]:
@@ -430,6 +437,8 @@ def _add_tiered_sizes(connection: Connection, topics: list[dict[str, Any]]) -> N
 
 def _topic_lines(item: dict[str, Any]) -> Iterator[str]:
     yield f"Topic {item['name']}  id {item['id']}  replication factor {item['replication_factor']}"
+    if mirror := item["configs"].get(MIRROR):
+        yield f"  This topic is a read-only copy: see `moldau mirror status {mirror}`."
     for name, value in item["configs"].items():
         yield f"  {name}={value}"
     tiered = [column for column in _TIERED_COLUMNS if any(column in row for row in item["partitions"])]

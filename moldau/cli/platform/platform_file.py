@@ -28,7 +28,7 @@ from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import option, parse, table
 from moldau.core.base.properties import decode_properties, parse_properties
 
-_RESOURCES = ("tenants", "topics", "groups", "users", "acls", "roles", "quotas")
+_RESOURCES = ("tenants", "topics", "groups", "users", "acls", "roles", "quotas", "mirrors")
 _KEYS = ("bootstrap", "state", "up", "client", *PartKind, "connectors", *_RESOURCES)
 _NAMED = (PartKind.STREAMS, PartKind.PROJECTIONS, PartKind.SUBSCRIPTIONS, PartKind.SERVICES)
 _REQUIRED = {

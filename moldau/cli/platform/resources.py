@@ -58,7 +58,7 @@ def apply_resources(connection: Connection, wanted: DeclaredState, links: Collec
     # otherwise delete them.
     applier = Applier(connection, cluster, None, None)
     applier.check(planned.changes)
-    done = [f"skipped: {difference}" for difference in planned.skipped]
+    done = [f"skipped: {difference}" for difference in planned.skipped] + [f"note: {note}" for note in planned.notes]
     applier.apply(planned.changes, lambda change: done.append(f"{change.sign} {change.text}"))
     for topic in sorted(set(links) - named):
         try:

@@ -23,6 +23,7 @@ from moldau.client.errors import UNKNOWN_TOPIC, NotFound
 from moldau.client.net.tls_renewal import TlsWatch
 from moldau.client.producer.batch_limit import batch_settings
 from moldau.core.base.errors import ErrorCode, MoldauError
+from moldau.core.protocol.mirrors import MIRROR
 from moldau.serialization.copy_origin import OriginMarker
 from moldau.serialization.schemas import exact_json
 from moldau.serialization.wire_format import header_name, without_origin
@@ -411,17 +412,16 @@ class CliProducer:
         """Raise the first delivery error, if there was one."""
         if self._failed is None:
             return
-        if self._has_rejected_keyless and self._is_compacted():
+        if self._has_rejected_keyless and "compact" in self._topic_config("cleanup.policy"):
             hint = _ADD_KEYS if self._restore is None else _RESTORE_KEYLESS.format(partitions=self._restore.partitions)
             raise CliError(f"topic {self._topic} is compacted, and rejects records without a key", hint=hint)
+        if self._failed.code() == ErrorCode.POLICY_VIOLATION and (mirror := self._topic_config(MIRROR)):
+            hint = f"write to the mirror's source, or make the topic writable with `moldau mirror promote {mirror}`"
+            raise CliError(f"topic {self._topic} is read-only, because mirror {mirror} copies it", hint=hint)
         raise authorization_error(self._failed, "write", TOPIC, self._topic) or KafkaException(self._failed)
 
-    def _is_compacted(self) -> bool:
-        try:
-            configs = Admin(self._connection).topic_configs(self._topic)
-        except (KafkaException, MoldauError):
-            return False
-        return any(entry.name == "cleanup.policy" and "compact" in (entry.value or "") for entry in configs)
+    def _topic_config(self, key: str) -> str:
+        return Admin(self._connection).readable_topic_config(self._topic, key)
 
 
 def _header(item: dict[str, Any]) -> tuple[str, bytes | None]:

@@ -261,6 +261,13 @@ class Admin:
         with explain_authorization("describe-configs", TOPIC, name):
             return self._configs(ConfigResource(ResourceType.TOPIC, name))
 
+    def readable_topic_config(self, topic: str, key: str) -> str:
+        """Return the value of a topic's config, or an empty string if it is not set or cannot be read."""
+        try:
+            return next((config.value or "" for config in self.topic_configs(topic) if config.name == key), "")
+        except (KafkaException, MoldauError):
+            return ""
+
     def require_compacted(self, name: str, consequence: str) -> None:
         """Raise ConfigError if the topic's cleanup policy is not `compact`.
 

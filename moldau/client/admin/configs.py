@@ -25,6 +25,8 @@ from moldau.core.protocol.messages.incremental_alter_configs import (
 )
 
 TOPIC_RESOURCE, BROKER_RESOURCE, GROUP_RESOURCE = 2, 4, 32
+# The prefixes of topic configs that name a folder in remote storage or a mirror. Tools must not copy them.
+MANAGED_CONFIGS = ("moldau.remote.", "moldau.mirror")
 _SET, _DELETE, _APPEND, _SUBTRACT = range(4)
 TOPIC_SOURCE, BROKER_SOURCE, BROKER_DEFAULT_SOURCE, STATIC_SOURCE, GROUP_SOURCE = 1, 2, 3, 4, 8
 _SOURCES = {

@@ -20,7 +20,7 @@ from typing import TypeVar
 from moldau.client.admin.configs import alter_configs, describe_configs
 from moldau.client.admin.propagation import read_until
 from moldau.client.config import Connection
-from moldau.client.errors import NotFound, Unreachable, raise_for_error
+from moldau.client.errors import NotFound, Unreachable, UnsupportedApi, raise_for_error
 from moldau.client.mirrors.mirror_admin import mirror_names
 from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.broker_pool import BrokerPool, ask_cluster
@@ -159,7 +159,7 @@ def create_tenant(
 
 def _exists_at_a_source(brokers: BrokerPool, name: str) -> bool:
     """Return whether a mirror's source has this tenant. The groups with the tenant's prefix are then its own."""
-    with suppress(KafkaError):  # an earlier release has no mirrors
+    with suppress(KafkaError, UnsupportedApi):  # an earlier release has no mirrors
         results = describe_configs(brokers.any, MIRROR_RESOURCE, mirror_names(brokers), [SOURCE_TENANTS])
         return any(name in (row.value or "").split(",") for result in results for row in result.configs)
     return False

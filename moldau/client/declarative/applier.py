@@ -22,6 +22,7 @@ from moldau.client.declarative.items import (
     ACL,
     CONNECTOR,
     GROUP_SETTING,
+    MIRROR,
     QUOTA,
     SETTING,
     SHARE,
@@ -37,6 +38,7 @@ from moldau.client.declarative.items import (
     TopicSize,
 )
 from moldau.client.declarative.ledger import Ledger
+from moldau.client.declarative.mirror_changes import change_mirrors, check_mirrors
 from moldau.client.declarative.native_format import DEFAULT_ENTITY, MECHANISMS, entity_of
 from moldau.client.declarative.planner import CREATE, DELETE, PARENTS, PlannedChange
 from moldau.client.declarative.tenant_changes import (
@@ -96,6 +98,7 @@ class Applier:
         cluster has an authorizer for any new ACLs. Finally, it raises InvalidDeclaration if a password is not
         available.
         """
+        check_mirrors(self._connection, changes)
         problems = tenant_problems(self._connection, changes)
         new_limits = {change.key for change in changes if change.key.kind == TENANT_SETTING}
         for part in _steps([change for change in changes if change.key.kind in (TOPIC, SETTING)]):
@@ -138,6 +141,7 @@ class Applier:
             ([item for item in changes if item.key.kind == USER], self._users),
             ([item for item in changes if item.key.kind == ACL], self._acls),
             ([item for item in changes if item.key.kind == QUOTA], self._quotas),
+            ([item for item in changes if item.key.kind == MIRROR], partial(change_mirrors, self._connection)),
             ([item for item in changes if item.key.kind == CONNECTOR], self._connectors),
             ([item for item in changes if is_tenant_deletion(item)], partial(delete_tenants, self._connection)),
         ]
@@ -245,10 +249,10 @@ class Applier:
 def _steps(changes: Sequence[PlannedChange]) -> list[list[PlannedChange]]:
     """Split changes into the steps in which they are applied and recorded.
 
-    A topic, group or tenant is one step together with its settings. Sharing a topic with a tenant is one step too.
+    A topic, group or tenant is one step together with its settings. Each shared topic and mirror is one step too.
     Other items are applied in batches of 100.
     """
-    if changes and changes[0].key.kind == SHARE:
+    if changes and changes[0].key.kind in (SHARE, MIRROR):
         return [[change] for change in changes]
     if changes and changes[0].key.kind not in (TOPIC, SETTING, GROUP_SETTING, TENANT, TENANT_SETTING):
         return list(batched(changes, 100))

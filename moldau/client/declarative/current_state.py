@@ -7,6 +7,7 @@ from contextlib import suppress
 
 from moldau.client.admin.acls import acls
 from moldau.client.admin.admin_client import Admin
+from moldau.client.admin.configs import MANAGED_CONFIGS
 from moldau.client.admin.quotas import quotas
 from moldau.client.admin.tenants import TenantsUnsupported, list_tenants
 from moldau.client.admin.users import users
@@ -17,9 +18,11 @@ from moldau.client.declarative.items import (
     CONNECTOR,
     GROUP_SETTING,
     HIDDEN,
+    MIRROR,
     QUOTA,
     SETTING,
     SHARE,
+    TENANT,
     TENANT_KINDS,
     TOPIC,
     USER,
@@ -29,17 +32,17 @@ from moldau.client.declarative.items import (
     TopicSize,
 )
 from moldau.client.declarative.ledger import NAME
+from moldau.client.declarative.mirror_changes import mirror_items
 from moldau.client.declarative.native_format import DEFAULT_ENTITY, ENTITIES, entity_text
 from moldau.client.declarative.tenant_section import tenant_items
 from moldau.client.groups.group_configs import configured_groups, describe_group_configs
 from moldau.client.model import TopicDescription
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.protocol import mirrors
 from moldau.security import acl_text
 
 FORBIDDEN = 403
-# Configs with this prefix are left out. They cannot be changed, and they name the topic's folder in remote storage.
-_OF_REMOTE_FOLDER = "moldau.remote."
 _NOT_THERE = (ErrorCode.SECURITY_DISABLED, ErrorCode.UNSUPPORTED_VERSION)
 
 
@@ -64,11 +67,16 @@ def current_state(
         topics = {
             topic.name: topic for topic in cluster.topics() if not is_internal(topic) or topic.name in (names or ())
         }
+    mirrored: dict[str, list[str]] = {}
     for name, topic in topics.items():
         items[ItemKey(TOPIC, name)] = TopicSize(len(topic.partitions), topic.replication_factor)
         for config in cluster.topic_configs(name) if names is None or name in names else ():
-            if config.own and config.value is not None and not config.name.startswith(_OF_REMOTE_FOLDER):
+            if config.own and config.value is not None and not config.name.startswith(MANAGED_CONFIGS):
                 items[ItemKey(SETTING, name, config.name)] = config.value
+            elif config.name == mirrors.MIRROR and config.value:
+                mirrored.setdefault(config.value, []).append(name)
+    if mirrored or MIRROR in kinds or TENANT in kinds:  # the tenant of a mirror must not be pruned
+        items |= mirror_items(connection, mirrored)
     if USER in kinds:
         for user in users(connection):
             for mechanism in user.mechanisms:

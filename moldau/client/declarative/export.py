@@ -23,14 +23,18 @@ from moldau.client.declarative.items import (
     USER,
     ItemKey,
     ItemValue,
+    MirrorItem,
     TopicSize,
 )
 from moldau.client.declarative.native_format import entity_of
 from moldau.client.declarative.tenant_section import tenant_tables
+from moldau.client.mirrors.mirror_admin import SERVERS
+from moldau.core.protocol.mirrors import MIRRORING
 
 FORMATS = ("toml", "yaml", "json")
 NOTE = "This file holds no passwords."
 USERS_NOTE = "Existing users keep their passwords. A new user's password is written to the file that `generate` names."
+MIRRORS_NOTE = "Existing mirrors keep their logins. For a new mirror, `from-config` names a file with its login."
 _BARE = re.compile(r"[A-Za-z0-9_-]+")
 _UNPRINTABLE = re.compile("[\x7f-\x9f\u2028\u2029\ufeff]")
 
@@ -44,6 +48,7 @@ def document(items: Mapping[ItemKey, ItemValue]) -> dict[str, Any]:
         "topics": {},
         "groups": {},
         "users": {},
+        "mirrors": {},
         "connectors": {},
     }
     for key, value in sorted(items.items(), key=lambda item: (KINDS.index(item[0].kind), item[0])):
@@ -61,6 +66,10 @@ def document(items: Mapping[ItemKey, ItemValue]) -> dict[str, Any]:
             acls.append(key.name)
         elif key.kind == QUOTA:
             quotas.setdefault(key.name, entity_of(key.name))[key.part] = value
+        elif isinstance(value, MirrorItem) and value.state == MIRRORING:
+            tables["mirrors"][key.name] = {
+                "from" if name == SERVERS else name: text for name, text in value.settings.items()
+            }
         elif key.kind == CONNECTOR and isinstance(value, Mapping):
             settings = {name: hide_value(name, text) for name, text in value.items() if name != "name"}
             tables["connectors"][key.name] = settings
@@ -74,7 +83,7 @@ def render(items: Mapping[ItemKey, ItemValue], form: str) -> str:
     if form == "json":
         return json.dumps(content, indent=2, ensure_ascii=False) + "\n"
     lines = _toml(content) if form == "toml" else _yaml(content, "")
-    notes = [NOTE, *([USERS_NOTE] if "users" in content else [])]
+    notes = [NOTE, *([USERS_NOTE] if "users" in content else []), *([MIRRORS_NOTE] if "mirrors" in content else [])]
     return "\n".join([*(f"# {line}" for line in notes), "", *lines, ""])
 
 
@@ -86,7 +95,7 @@ def _toml(content: Mapping[str, Any]) -> Iterator[str]:
         yield "]"
     for quota in content.get("quotas", ()):
         yield from ("", "[[quotas]]", *_pairs(quota))
-    for section in ("tenants", "topics", "groups", "users", "connectors"):
+    for section in ("tenants", "topics", "groups", "users", "mirrors", "connectors"):
         for name, table in content.get(section, {}).items():
             yield from ("", f"[{section}.{_name(name)}]")
             for key, value in table.items():

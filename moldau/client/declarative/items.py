@@ -11,11 +11,12 @@ user alice SCRAM-SHA-512                where the password comes from
 acl allow User:alice read on topic ...  nothing
 quota user=alice producer_byte_rate     a number
 connector logs                          its configs
+mirror old                              MirrorItem(settings, login_file)
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -23,9 +24,9 @@ from moldau.core.base.errors import ConfigError, MoldauError
 
 TOPIC, SETTING, USER, ACL, QUOTA, CONNECTOR = "topic", "setting", "user", "acl", "quota", "connector"
 TENANT, TENANT_SETTING, SHARE = "tenant", "tenant-setting", "share"
-GROUP_SETTING = "group-setting"
+GROUP_SETTING, MIRROR = "group-setting", "mirror"
 TENANT_KINDS = (TENANT, TENANT_SETTING, SHARE)
-KINDS = (TENANT, TENANT_SETTING, TOPIC, SETTING, SHARE, GROUP_SETTING, USER, ACL, QUOTA, CONNECTOR)
+KINDS = (TENANT, TENANT_SETTING, TOPIC, SETTING, SHARE, GROUP_SETTING, USER, ACL, QUOTA, MIRROR, CONNECTOR)
 
 MIN_IN_SYNC = "min.insync.replicas"
 
@@ -94,7 +95,17 @@ class PasswordSource:
         return bool(self.file or self.variable or self.made or self.text)
 
 
-ItemValue = TopicSize | TenantState | PasswordSource | str | float | Mapping[str, str] | None
+@dataclass(frozen=True, slots=True)
+class MirrorItem:
+    """A mirror. Only a declared mirror has a `login_file`, and only an existing mirror has a `state` and `topics`."""
+
+    settings: Mapping[str, str]
+    login_file: str = ""
+    state: str = ""
+    topics: Sequence[str] = ()
+
+
+ItemValue = MirrorItem | TopicSize | TenantState | PasswordSource | str | float | Mapping[str, str] | None
 
 
 class DeclaredState:

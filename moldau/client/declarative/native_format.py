@@ -17,6 +17,7 @@ from moldau.client.declarative.items import (
     ACL,
     CONNECTOR,
     GROUP_SETTING,
+    MIRROR,
     QUOTA,
     SETTING,
     TOPIC,
@@ -24,17 +25,20 @@ from moldau.client.declarative.items import (
     DeclaredState,
     InvalidDeclaration,
     ItemKey,
+    MirrorItem,
     PasswordSource,
     TopicSize,
 )
 from moldau.client.declarative.tenant_section import declare_tenant
+from moldau.client.mirrors.mirror_admin import SERVERS, known_config, require_public
+from moldau.core.base.errors import ConfigError
 from moldau.security import acl_text
 from moldau.security.acl_text import AclSyntaxError
 from moldau.security.roles import role_acls
 from moldau.security.sasl.scram import ScramMechanism
 from moldau.security.tenants.tenant import Tenant, tenant_name_problem
 
-SECTIONS = ("tenants", "topics", "groups", "users", "acls", "roles", "quotas", "connectors")
+SECTIONS = ("tenants", "topics", "groups", "users", "acls", "roles", "quotas", "mirrors", "connectors")
 ENTITIES = ("user", "client-id", "ip")
 DEFAULT_ENTITY = "<default>"
 MECHANISMS = {mechanism.sasl_name: mechanism for mechanism in ScramMechanism}
@@ -70,6 +74,8 @@ def declare(document: dict[str, Any], source: str, wanted: DeclaredState) -> Non
             wanted.add(key, None, source)
     for row in whole.rows("quotas"):
         _quota(DocumentTable(row, f"{source}: quotas"), source, wanted)
+    for name, mirror in whole.tables("mirrors"):
+        wanted.add(ItemKey(MIRROR, name), _mirror(mirror, source), source)
     for name, connector in whole.tables("connectors"):
         settings = {"name": name, **texts(connector.left, connector.where)}
         wanted.add(ItemKey(CONNECTOR, name), settings, source)
@@ -86,6 +92,22 @@ def declare_topic(name: str, table: DocumentTable, source: str, wanted: Declared
     config = table.table("config")
     for setting, text in texts(config.left, config.where).items():
         wanted.add(ItemKey(SETTING, name, setting), text, source)
+
+
+def _mirror(table: DocumentTable, source: str) -> MirrorItem:
+    """Parse one table of `mirrors`. The path in `from-config` is relative to the declaring file `source`."""
+    login_file, settings = table.text("from-config"), {SERVERS: table.text("from")}
+    settings |= texts(table.left, table.where)
+    try:
+        require_public(settings)
+        config = known_config(settings)
+        for pattern in (config.topics, config.excluded_topics):
+            re.compile(pattern)
+    except (ConfigError, re.error, OverflowError, RecursionError) as error:
+        raise InvalidDeclaration(f"{table.where}: {error}") from None
+    if not config.servers:
+        raise InvalidDeclaration(f'{table.where}: `from` is missing, such as "old:9092"')
+    return MirrorItem(settings, login_file and relative_to_source(source, login_file))
 
 
 def _password(user: DocumentTable, source: str) -> PasswordSource:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from decimal import Decimal, InvalidOperation
 from typing import NamedTuple
 
@@ -21,12 +21,16 @@ from moldau.client.declarative.items import (
     USER,
     ItemKey,
     ItemValue,
+    MirrorItem,
     PasswordSource,
     TenantState,
     TopicSize,
 )
+from moldau.client.declarative.mirror_plan import conflict_notes, held_by_mirrors
 from moldau.client.declarative.tenant_plan_limits import limit_problems
 from moldau.client.groups.group_configs import DEAD_LETTER_TOPIC
+from moldau.client.mirrors.mirror_admin import SERVERS
+from moldau.core.protocol.mirrors import PROMOTED, STOPPING
 from moldau.security.tenants.tenant import NAME_SEPARATOR, USER_SEPARATOR
 
 CREATE, CHANGE, DELETE = "+", "~", "-"
@@ -51,11 +55,13 @@ class ApplyPlan(NamedTuple):
     """The changes that bring a cluster to its declared state.
 
     `problems` says why the plan cannot be applied. `skipped` describes differences that the plan leaves unchanged.
+    `notes` explains how mirrors affect the plan.
     """
 
     changes: list[PlannedChange]
     problems: list[str]
     skipped: list[str]
+    notes: Sequence[str] = ()
 
 
 def plan(
@@ -94,7 +100,13 @@ def plan(
         gone_with_parent = parent in made and parent not in wanted
         if key in current and key not in wanted and not gone_with_parent:
             changes.append(PlannedChange(DELETE, key, None, f"{key}{_EVERYTHING if key.kind == TENANT else ''}"))
-    changes = [_with_loss(change, current) for change in changes]
+    held = held_by_mirrors(wanted, current, made)
+    notes = [
+        f"{change.key} stays as it is until mirror {held[change.key]} is promoted"
+        for change in changes
+        if change.key in held
+    ]
+    changes = [_with_loss(change, current) for change in changes if change.key not in held]
     pruned = {change.key for change in changes if change.sign == DELETE}
     problems += _tenant_problems(wanted, current, pruned)
     problems += [
@@ -107,7 +119,7 @@ def plan(
         {change.key: change.value for change in changes if change.sign != DELETE}, current, pruned
     )
     changes.sort(key=lambda change: (change.sign == DELETE, KINDS.index(change.key.kind), change.key))
-    return ApplyPlan(changes, problems, list(skipped.values()))
+    return ApplyPlan(changes, problems, list(skipped.values()), (*notes, *conflict_notes(wanted, current)))
 
 
 def dead_letter_topics(key: ItemKey, value: ItemValue) -> list[str]:
@@ -180,6 +192,8 @@ def _created(key: ItemKey, value: ItemValue) -> tuple[PlannedChange | None, str]
         if not value.known:
             return None, f"{key} does not exist and has no password source: add password: {{file: ...}}"
         text += f" (its password goes to {value.made})" if value.made else ""
+    elif isinstance(value, MirrorItem):
+        text += f" (from {value.settings[SERVERS]})"
     elif isinstance(value, Mapping):
         hidden = [name for name, setting in value.items() if HIDDEN in setting]
         if hidden:
@@ -195,6 +209,9 @@ def _changed(
     """Compare an item's declared value with its actual value. Return (change or None, problem or "")."""
     if isinstance(value, TopicSize) and isinstance(actual, TopicSize):
         return _resized(key, value, actual)
+    if isinstance(value, MirrorItem) and isinstance(actual, MirrorItem):
+        needs_login = new_passwords or value.settings[SERVERS] != actual.settings.get(SERVERS)
+        return _changed_mirror(key, value if needs_login else MirrorItem(value.settings), actual)
     if isinstance(actual, TenantState):
         return (
             None,
@@ -215,6 +232,19 @@ def _changed(
     ):
         return None, ""
     return PlannedChange(CHANGE, key, value, f"{key} = {_shown(value)} (was {_shown(actual)})"), ""
+
+
+def _changed_mirror(key: ItemKey, value: MirrorItem, actual: MirrorItem) -> tuple[PlannedChange | None, str]:
+    """Plan a change of a mirror that is still copying. Return (change or None, problem or "")."""
+    if actual.state in (STOPPING, PROMOTED):
+        return None, ""
+    before, after = actual.settings, value.settings
+    if before.get("tenant", "") != after.get("tenant", ""):
+        return None, f"the tenant of {key} cannot be changed: declare another mirror instead"
+    names = [name for name in {**before, **after} if before.get(name) != after.get(name)]
+    parts = [_setting(name, before.get(name), after.get(name)) for name in names]
+    parts += ["the login"] if value.login_file else []
+    return (PlannedChange(CHANGE, key, value, f"{key}: {'; '.join(parts)}") if parts else None), ""
 
 
 def _with_loss(change: PlannedChange, current: Mapping[ItemKey, ItemValue]) -> PlannedChange:
@@ -269,7 +299,7 @@ def _reconfigured(
 
 
 def _setting(name: str, before: str | None, after: str | None) -> str:
-    """Describe the change of one connector setting without revealing a secret."""
+    """Describe the change of one setting of a connector or mirror without revealing a secret."""
     if after is None:
         return f"{name} is removed"
     before, after = before and hide_value(name, before), hide_value(name, after)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 import uuid
 from collections.abc import Callable, Mapping
@@ -13,20 +14,32 @@ from moldau.client.mirrors.offset_caps import cap_offsets
 from moldau.client.mirrors.status import MirrorStatus
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import MoldauError, some_of
+from moldau.core.protocol.mirrors import MIRRORING
 
 
 class MirrorTimeout(MoldauError):
     """A mirror has not reached the awaited state in time."""
 
+    def __init__(self, summary: str, reasons: list[str]) -> None:
+        super().__init__(f"{summary}: {some_of(reasons)}")
+        self.reasons = reasons
+
 
 class ClusterMirrorControl:
     """The `MirrorControl` for a real cluster. Use it as a context manager.
 
-    It gives up once its waits have lasted `timeout_s`. `on_wait` receives the reasons for each pause.
+    It gives up once its waits have lasted `timeout_s`, or a copying mirror has had problems for `patience_s`.
+    `on_wait` receives the length and the reasons of each pause.
     """
 
     def __init__(
-        self, connection: Connection, name: str, timeout_s: float, on_wait: Callable[[list[str]], None] | None = None
+        self,
+        connection: Connection,
+        name: str,
+        timeout_s: float,
+        on_wait: Callable[[float, list[str]], None] | None = None,
+        *,
+        patience_s: float = math.inf,
     ) -> None:
         self.name = name
         self.connection = connection
@@ -35,6 +48,10 @@ class ClusterMirrorControl:
         self._timeout_s = timeout_s
         self._deadline: float | None = None
         self._on_wait = on_wait
+        self._patience_s = patience_s
+        self._troubles: list[str] = []  # the problems in the latest status
+        self._troubled_s = 0.0  # the length of all pauses since the latest status without problems
+        self._longest_pause: tuple[float, list[str]] = (0.0, [])
 
     def __enter__(self) -> Self:
         return self
@@ -43,7 +60,9 @@ class ClusterMirrorControl:
         self.brokers.close()
 
     def status(self) -> MirrorStatus:
-        return mirror_status(self.brokers, self.name)
+        status = mirror_status(self.brokers, self.name)
+        self._troubles = list(status.troubles) if status.state == MIRRORING else []
+        return status
 
     def alter(self, settings: Mapping[str, str]) -> None:
         alter_mirror(self.brokers, self.name, settings)
@@ -54,10 +73,17 @@ class ClusterMirrorControl:
     def wait(self, seconds: float, reasons: list[str]) -> None:
         """Sleep for `seconds`. Raise MirrorTimeout with the reasons if the time is up."""
         self._deadline = self._deadline or time.monotonic() + self._timeout_s
+        self._troubled_s = self._troubled_s + seconds if self._troubles else 0.0
+        if self._troubled_s > self._patience_s:
+            raise MirrorTimeout(f"mirror {self.name} cannot continue", self._troubles)
+        # The short polls between two quiet times have no useful reason, so report the longest pause too.
+        if seconds >= self._longest_pause[0]:
+            self._longest_pause = seconds, reasons
         if time.monotonic() >= self._deadline:
-            raise MirrorTimeout(f"mirror {self.name} is still waiting after {self._timeout_s:g} s: {some_of(reasons)}")
+            reasons = list(dict.fromkeys([*self._longest_pause[1], *reasons, *self._troubles]))
+            raise MirrorTimeout(f"gave up waiting for mirror {self.name} after {self._timeout_s:g} s", reasons)
         if self._on_wait is not None:
-            self._on_wait(reasons)
+            self._on_wait(seconds, reasons)
         time.sleep(seconds)
 
     def cap_offsets(self, ends: Mapping[tuple[str, int], int]) -> None:

@@ -5,20 +5,56 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from moldau.client.admin.configs import TOPIC_RESOURCE, alter_configs, describe_configs
-from moldau.client.errors import UNKNOWN_TOPIC, NotFound, Unreachable, raise_for_error
+from moldau.client.errors import UNKNOWN_TOPIC, NotFound, Unreachable, UnsupportedApi, raise_for_error
+from moldau.client.mirrors.source_login import login_settings
 from moldau.client.mirrors.status import MirrorStatus, combine_reports
 from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.documents import load_struct
-from moldau.core.base.errors import ErrorCode
+from moldau.core.base.errors import ConfigError, ErrorCode
+from moldau.core.base.options import parse, table
 from moldau.core.protocol.messages.describe_configs import DescribeConfigsResourceResult
 from moldau.core.protocol.messages.list_config_resources import ListConfigResourcesRequest, ListConfigResourcesResponse
-from moldau.core.protocol.mirrors import MIRROR, MIRROR_RESOURCE, MIRRORING, REPORT, BrokerReport
+from moldau.core.protocol.mirrors import MIRROR, MIRROR_RESOURCE, MIRRORING, REPORT, BrokerReport, MirrorConfig
+from moldau.core.protocol.schema import schema_of
+
+SERVERS = "bootstrap.servers"
+_UNSUPPORTED = "this cluster is Apache Kafka or a Moldau before 0.5, so it can only be the source of a mirror"
+
+
+def known_config(settings: Mapping[str, str]) -> MirrorConfig:
+    """Parse a mirror's settings, and skip any settings that a later release has added."""
+    return parse(MirrorConfig, {key: text for key, text in settings.items() if key in table(MirrorConfig)})
+
+
+def public_settings(settings: Mapping[str, str]) -> dict[str, str]:
+    """Return a mirror's settings without its login and its internal state."""
+    return {key: settings[key] for key in _public_keys() if key in settings}
+
+
+def require_public(keys: Iterable[str]) -> None:
+    """Raise ConfigError if a key is not a mirror's setting that users set directly."""
+    if unknown := sorted(set(keys).difference(_public_keys())):
+        valid = ", ".join(_public_keys())
+        raise ConfigError(f"{unknown[0]} cannot be set here. A login belongs in from-config; the settings are {valid}")
+
+
+def _public_keys() -> list[str]:
+    return [key for key, row in table(MirrorConfig).items() if not (row.internal or row.secret)]
+
+
+def with_login(settings: Mapping[str, str], login_file: str | None) -> dict[str, str]:
+    """Return a mirror's settings together with the login from a file of client settings, if one is given."""
+    return {**(login_settings(login_file) if login_file else {}), **settings}
 
 
 def mirror_names(brokers: BrokerPool) -> list[str]:
-    """Return the names of all mirrors, including the promoted ones."""
+    """Return the names of all mirrors, including the promoted ones. Raise UnsupportedApi if there can be none."""
+    if brokers.any.versions().get(schema_of(ListConfigResourcesRequest).key, (0, 0))[1] < 1:
+        raise UnsupportedApi(_UNSUPPORTED)
     response = brokers.any.ask(ListConfigResourcesRequest([MIRROR_RESOURCE]), ListConfigResourcesResponse)
+    if response.error_code == ErrorCode.UNSUPPORTED_VERSION:
+        raise UnsupportedApi(_UNSUPPORTED)
     raise_for_error(response.error_code)
     return [resource.resource_name for resource in response.config_resources]
 
@@ -31,6 +67,11 @@ def create_mirror(brokers: BrokerPool, name: str, settings: Mapping[str, str]) -
 def alter_mirror(brokers: BrokerPool, name: str, settings: Mapping[str, str], removed: Iterable[str] = ()) -> None:
     """Set some settings of a mirror, and reset others to their defaults."""
     alter_configs(brokers.any, MIRROR_RESOURCE, name, settings, removed)
+
+
+def delete_mirror(brokers: BrokerPool, name: str) -> None:
+    """Delete a mirror that has no read-only topics."""
+    alter_mirror(brokers, name, {}, ["state"])
 
 
 def mirror_settings(brokers: BrokerPool, name: str) -> dict[str, str]:

@@ -30,6 +30,11 @@ class MirrorStatus:
     active_groups: tuple[str, ...] = ()  # the copied groups that had members at the source at the last contact
 
     @property
+    def topics(self) -> dict[str, list[PartitionReport]]:
+        """The partitions of each mirrored topic."""
+        return grouped((partition.topic, partition) for partition in self.partitions)
+
+    @property
     def problems(self) -> list[MirrorProblem]:
         """The distinct problems that do not belong to a single partition."""
         return list(dict.fromkeys(problem for job in self.jobs for problem in job.problems if not problem.is_note))
@@ -59,8 +64,11 @@ class MirrorStatus:
     def missing(self, check: str) -> list[str]:
         """Return the reasons why the copy may lack something that the source had when `check` was set."""
         reasons = [problem.text for problem in self.problems]
+        general = set(reasons)
         reasons += (
-            f"{part.topic}-{part.partition}: {why}" for part in self.partitions if (why := _missing(part, check))
+            f"{part.topic}-{part.partition}: {why}"
+            for part in self.partitions
+            if (why := _missing(part, check)) and why not in general
         )
         if any(job.check != check for job in self.jobs):
             reasons.append("the source's topics and group offsets are being read")

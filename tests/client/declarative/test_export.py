@@ -36,7 +36,7 @@ def test_an_export_reads_back_equal_and_has_no_passwords(form: str) -> None:
     for document in documents(f"a.{form}", text.encode()):
         declare(document, "a", wanted)
     assert wanted.items.keys() == ITEMS.keys()
-    assert plan(wanted.items, ITEMS, []) == ([], [], [])
+    assert plan(wanted.items, ITEMS, []) == ([], [], [], ())
 
 
 @pytest.mark.parametrize("form", FORMATS)

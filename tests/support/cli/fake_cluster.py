@@ -68,6 +68,9 @@ class FakeCluster:
         self.orders.append(("delete", name))
         del self.held[name]
 
+    def readable_topic_config(self, topic: str, key: str) -> str:
+        return next((config.value or "" for config in self.topic_configs(topic) if config.name == key), "")
+
     def topic_configs(self, name: str) -> list[ConfigDescription]:
         return [
             ConfigDescription("retention.ms", "1000", "DYNAMIC_TOPIC_CONFIG"),

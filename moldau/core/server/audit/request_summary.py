@@ -12,11 +12,13 @@ from functools import cache
 from typing import Any
 
 from moldau.core.base.ids import ZERO_UUID, uuid_text
-from moldau.core.base.options import Option
+from moldau.core.base.options import Option, table
 from moldau.core.metadata.configs.config_alteration import AlterConfigOp
 from moldau.core.metadata.configs.config_records import topic_options
 from moldau.core.metadata.configs.resource_configs import group_options
 from moldau.core.metadata.image.metadata_image import ResourceType
+from moldau.core.protocol.messages.incremental_alter_configs import AlterConfigsResource
+from moldau.core.protocol.mirrors import MIRROR_RESOURCE, MIRRORING, PROMOTED, STOPPING, MirrorConfig
 from moldau.core.protocol.schema import FieldSpec, schema_of
 from moldau.core.server.config.node_config import options
 from moldau.security.acl import AclOperation, AclPermissionType, AclResourceType, PatternType
@@ -39,6 +41,8 @@ _TENANT_SETTINGS = frozenset(
     {tenant_settings.SUSPENDED, tenant_settings.DELETING, tenant_settings.ADMINS, *tenant_settings.LIMITS}
 )
 _TENANT_PREFIXES = (tenant_settings.SHARE, tenant_settings.TOPIC_MIN, tenant_settings.TOPIC_MAX)
+_OWN_RESOURCES = {TENANT_RESOURCE: "tenant", MIRROR_RESOURCE: "mirror"}
+_MIRROR_ACTIONS = {MIRRORING: "create", STOPPING: "stop", PROMOTED: "promote", "": "delete"}  # by the new state
 _ACL_WORDS: dict[str, type[IntEnum]] = {
     "resource_type": AclResourceType,
     "resource_type_filter": AclResourceType,
@@ -62,7 +66,7 @@ class _RequestSummarizer:
     def __init__(self, words: dict[str, type[IntEnum]]) -> None:
         self._words = words
         self._left = VALUES_MAX
-        self._in_tenant = False  # the current config resource is a tenant
+        self._resource_type = 0  # the type of the current config resource
 
     def part(self, part: Any) -> dict[str, Any]:
         """Summarize one struct of the request. The key `more` marks a truncated summary."""
@@ -73,11 +77,13 @@ class _RequestSummarizer:
                 summary["more"] = True
                 break
             if field.name == "value" and isinstance(value, str):
-                value = _setting(getattr(part, "name", ""), value, of_tenant=self._in_tenant)
+                value = _setting(getattr(part, "name", ""), value, self._resource_type)
             else:
                 value = self._value(field, value)
             if value is not None:
                 summary[field.name] = value
+        if isinstance(part, AlterConfigsResource) and part.resource_type == MIRROR_RESOURCE:
+            summary["action"] = _mirror_action(part)
         return summary
 
     def _value(self, field: FieldSpec, value: Any) -> Any:
@@ -95,9 +101,9 @@ class _RequestSummarizer:
             return value[:TEXT_MAX] if is_safe_to_log(field) else None
         kind = self._words.get(field.name)
         if kind is ResourceType:
-            self._in_tenant = value == TENANT_RESOURCE
-            if self._in_tenant:
-                return "tenant"
+            self._resource_type = value
+            if value in _OWN_RESOURCES:
+                return _OWN_RESOURCES[value]
         return word(kind(value)) if kind is not None and value in kind._value2member_map_ else value
 
     def _many(self, field: FieldSpec, item: FieldSpec, values: list[Any]) -> list[Any]:
@@ -115,6 +121,16 @@ class _RequestSummarizer:
         return summary
 
 
+def _mirror_action(resource: AlterConfigsResource) -> str:
+    """Return what a request does to a mirror, such as "create" or "forced promote"."""
+    changes = {
+        row.name: "" if row.config_operation == AlterConfigOp.DELETE else row.value or "" for row in resource.configs
+    }
+    if "state" not in changes:
+        return "check" if changes.keys() == {"check"} else "alter"
+    return ("forced " if changes.get("forced") == "true" else "") + _MIRROR_ACTIONS.get(changes["state"], "alter")
+
+
 def is_safe_to_log(field: FieldSpec) -> bool:
     entity = field.entity or (field.item.entity if field.item is not None else None)
     return field.type != "bytes" and (entity in ENTITIES or field.name in SAFE_TEXT_FIELDS)
@@ -125,9 +141,9 @@ def _options() -> Mapping[str, Option]:
     return {**options(), **topic_options(), **group_options()}
 
 
-def _setting(name: str, value: str, *, of_tenant: bool) -> str | None:
+def _setting(name: str, value: str, resource_type: int) -> str | None:
     """Return a setting's value if it is known to be safe to log, and None otherwise."""
-    if of_tenant:
+    if resource_type == TENANT_RESOURCE:
         return value[:TEXT_MAX] if name in _TENANT_SETTINGS or name.startswith(_TENANT_PREFIXES) else None
-    option = _options().get(name)
+    option = (table(MirrorConfig) if resource_type == MIRROR_RESOURCE else _options()).get(name)
     return None if option is None or option.secret else value[:TEXT_MAX]

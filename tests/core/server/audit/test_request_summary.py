@@ -21,6 +21,7 @@ from moldau.core.protocol.messages.incremental_alter_configs import (
     AlterConfigsResource,
     IncrementalAlterConfigsRequest,
 )
+from moldau.core.protocol.mirrors import MIRROR_RESOURCE
 from moldau.core.protocol.schema import FieldSpec
 from moldau.core.server.audit.request_events import MUTATING_APIS, READ_ONLY_APIS
 from moldau.core.server.audit.request_summary import is_safe_to_log, summarize_request
@@ -94,3 +95,24 @@ def test_nothing_that_may_be_a_secret_is_shown(key: int) -> None:
     for seed in range(20):
         request = Secretive(api.max_version, Random(seed)).struct(api.request)
         assert SECRET not in json.dumps(summarize_request(request))
+
+
+@pytest.mark.parametrize(
+    ("settings", "action"),
+    [
+        ({"state": "mirroring", "bootstrap.servers": "old:9092", "login": SECRET}, "create"),
+        ({"topics": "a.*", "sasl.password": SECRET}, "alter"),
+        ({"check": "1"}, "check"),
+        ({"state": "promoted"}, "promote"),
+        ({"state": "promoted", "forced": "true"}, "forced promote"),
+        ({"state": None}, "delete"),
+    ],
+)
+def test_a_change_of_a_mirror_is_named_and_has_no_login(settings: dict[str, str | None], action: str) -> None:
+    rows = [AlterableConfig(key, int(value is None), value) for key, value in settings.items()]
+    request = IncrementalAlterConfigsRequest([AlterConfigsResource(MIRROR_RESOURCE, "old", rows)])
+    (summary,) = summarize_request(request)["resources"]
+    assert (summary["resource_type"], summary["resource_name"], summary["action"]) == ("mirror", "old", action)
+    assert [row.get("value") for row in summary["configs"]] == [
+        None if text == SECRET else text for text in settings.values()
+    ]

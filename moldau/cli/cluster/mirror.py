@@ -1,0 +1,345 @@
+"""`moldau mirror`: copy another cluster with its offsets, and take over from it."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any
+
+import click
+
+from moldau.cli.cluster.mirror_text import progress_row, status_document, status_lines
+from moldau.cli.cluster.reassign_throttle import RATE
+from moldau.cli.common.errors import CliError, Exit, usage_errors
+from moldau.cli.common.offset_ranges import offset_ranges_of
+from moldau.cli.common.option_kinds import file_option, limit_option, pairs_option, repeated_option
+from moldau.cli.common.options import NumberRange, connection_options, option_group, output_option
+from moldau.cli.common.output import confirm, emit_object, emit_rows, message, printable, table
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.client.errors import Unreachable
+from moldau.client.mirrors import lifecycle, promotion
+from moldau.client.mirrors.cluster_control import ClusterMirrorControl, MirrorTimeout
+from moldau.client.mirrors.mirror_admin import (
+    SERVERS,
+    alter_mirror,
+    delete_mirror,
+    known_config,
+    mirror_names,
+    mirror_settings,
+    mirror_status,
+    public_settings,
+    require_public,
+    with_login,
+)
+from moldau.client.mirrors.status import MirrorStatus
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.base.errors import KafkaError, some_of
+from moldau.core.base.quantities import count_text
+from moldau.core.protocol.mirrors import MIRRORING, PROMOTED
+
+PROGRESS_S = 2.0  # the shortest time between two lines about a wait
+_SECONDS = NumberRange(0, 7 * 86400)
+_HINT_SOURCE = "the brokers here must reach that address; --from-config FILE has the source's TLS settings and login"
+
+_yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+_wait_option = limit_option("--wait", _SECONDS, 300, "Give up after this time.", metavar="SECONDS")
+_setting_options = option_group(
+    click.option("--from", "servers", metavar="HOST:PORT", help="The source's brokers."),
+    file_option("--from-config", help="A properties file with the client settings for the source."),
+    click.option("--topics", metavar="REGEX", help="Copy only the topics whose whole name matches."),
+    click.option("--throttle", type=RATE, help="Limit the copying, in bytes per second per broker, such as 50MB."),
+    pairs_option("--set", "pairs", help="A setting of the mirror, such as topics.exclude; may be repeated."),
+)
+_mirror_options = option_group(click.argument("name"), connection_options, output_option)
+
+
+@click.group()
+def mirror() -> None:
+    """Copy another cluster with its offsets, and take over from it.
+
+    Run these commands against the cluster that receives the copy.
+    """
+
+
+@mirror.command()
+@_setting_options
+@click.option("--tenant", metavar="NAME", help="Put the copies into this tenant.")
+@_mirror_options
+def create(connection: Connection, output: str, name: str, **options: Any) -> int:
+    """Start to copy another cluster into read-only topics.
+
+    No mirror is created if the source cannot be reached. Exits with 6 if the new mirror has a problem.
+
+    \b
+    Example:
+      moldau mirror create old --from old:9092 --topics 'orders|payments.*'
+    """
+    settings = _settings(options)
+    if not settings.get(SERVERS):
+        raise CliError("give the source's address with --from HOST:PORT", code=Exit.USAGE)
+    with BrokerPool(connection) as brokers, _timeout_hint(_HINT_SOURCE):
+        if name in mirror_names(brokers):
+            raise CliError(f"mirror {name} already exists", hint=f"`moldau mirror alter {name}` changes it")
+        current = lifecycle.start_mirror(connection, name, settings)
+        if not current.troubles and all(topic.endswith(lifecycle.SCHEMAS_TOPIC) for topic in current.topics):
+            pattern = known_config(settings).topics
+            message(f"warning: no topic matches {pattern} yet; the whole name must match, and the login must see it")
+        return _show(brokers, name, current, output)
+
+
+@mirror.command("list")
+@connection_options
+@output_option
+def list_mirrors(connection: Connection, output: str) -> None:
+    """List the mirrors."""
+    columns = ("name", "source", "tenant", "state", "healthy", "lag", "lag_seconds")
+    with BrokerPool(connection) as brokers:
+        documents = [_document(brokers, name, mirror_status(brokers, name)) for name in mirror_names(brokers)]
+    emit_rows(output, columns, [{column: document[column] for column in columns} for document in documents])
+
+
+@mirror.command()
+@click.option("--partitions", is_flag=True, help="Show every partition.")
+@_mirror_options
+def status(connection: Connection, output: str, name: str, partitions: bool) -> int:
+    """Show a mirror's lag and problems. Exits with 6 if it has a problem.
+
+    \b
+    Example:
+      moldau mirror status old
+    """
+    with _control(connection, name) as control:
+        return _show(control.brokers, name, control.status(), output, all_partitions=partitions)
+
+
+@mirror.command()
+@_setting_options
+@repeated_option("--reset", metavar="KEY", help="Reset a setting to its default, such as max.bytes.per.second.")
+@_mirror_options
+def alter(connection: Connection, output: str, name: str, reset: tuple[str, ...], **options: Any) -> int:
+    """Change a mirror's settings, address or login, and show its status.
+
+    \b
+    Example:
+      moldau mirror alter old --throttle 50MB
+    """
+    require_public(reset)
+    settings = _settings(options)
+    if not settings and not reset:
+        raise CliError("give an option that changes the mirror, such as --set KEY=VALUE", code=Exit.USAGE)
+    with _control(connection, name) as control, _timeout_hint(f"the change is stored; {_HINT_SOURCE}"):
+        if (state := control.status().state) != MIRRORING:
+            raise CliError(f"mirror {name} is {state}, and can no longer be changed")
+        alter_mirror(control.brokers, name, settings, reset)
+        return _show(control.brokers, name, lifecycle.fresh_status(control), output)
+
+
+@mirror.command()
+@click.option("--force", is_flag=True, help="Do not wait for the source. What has not been copied is lost.")
+@limit_option("--quiet-time", _SECONDS, promotion.QUIET_S, "How long the source must be idle.", metavar="SECONDS")
+@_wait_option
+@_yes_option
+@_mirror_options
+def promote(connection: Connection, output: str, name: str, force: bool, **options: Any) -> None:
+    """Stop copying, and make the topics writable.
+
+    Stop the source's producers and consumers first. The command waits until nothing is missing. It gives up if a
+    problem lasts for --timeout seconds. If it is interrupted, run it again.
+
+    \b
+    Examples:
+      moldau mirror promote old
+      moldau mirror promote old --force
+    """
+    forcing = f"`moldau mirror promote {name} --force` accepts the loss of what has not been copied"
+    hint = "run the command again to continue" + ("" if force else f"; if the source is gone, {forcing}")
+    with _control(connection, name, options["wait"] + options["quiet_time"]) as control, _timeout_hint(hint):
+        _confirm_promotion(name, control.status(), force=force, yes=options["yes"])
+        try:
+            last = promotion.promote(control, force=force, quiet_s=options["quiet_time"])
+        except promotion.PromotionBlocked as error:
+            raise CliError(str(error), hint=forcing) from None
+        except (KeyboardInterrupt, KafkaError, Unreachable):
+            message("The promotion is not finished. Run the same command again to continue it.")
+            raise
+        result = {
+            "name": name,
+            "forced": known_config(mirror_settings(control.brokers, name)).is_forced,
+            "partitions": [progress_row(partition) for partition in last.partitions],
+            "capped_offsets": control.offset_changes,
+        }
+    emit_object(output, result, lambda: _promotion_lines(result))
+
+
+def _confirm_promotion(name: str, current: MirrorStatus, *, force: bool, yes: bool) -> None:
+    """Warn of what a promotion leaves behind, and ask for confirmation."""
+    if current.state == PROMOTED:
+        return
+    if current.active_groups:
+        groups = printable(some_of(current.active_groups))
+        message(f"warning: groups with members at the source: {groups}; what they read from now on is read again here")
+    for note in current.notes:
+        message(f"note: {printable(note)}")
+    if force and current.conflicts:
+        message(f"warning: these topics differ from the source, and stay as they are: {some_of(current.conflicts)}")
+    if current.state != MIRRORING:
+        message("note: this mirror has already stopped, so it lacks what the source has received since then")
+    loss = " What has not been copied is lost, and open transactions are aborted." if force else ""
+    confirm(
+        f"Stop mirror {name} for good, and make {count_text(len(current.topics), 'topic')} writable?{loss}", yes=yes
+    )
+
+
+def _promotion_lines(result: dict[str, Any]) -> Iterator[str]:
+    """Yield the report of a promotion. Only a forced promotion lists its partitions."""
+    yield f"Mirror {result['name']} is promoted{' by force' if result['forced'] else ''}. Its topics are writable."
+    if result["forced"] and (partitions := result["partitions"]):
+        yield from table(list(partitions[0]), partitions)
+        yield "SOURCE OFFSET is the last known end at the source, which may have received more records."
+    yield from result["capped_offsets"]
+
+
+@mirror.command()
+@click.option("--topics", metavar="REGEX", default=".*", help="Repair only the topics whose whole name matches.")
+@click.option("--dry-run", is_flag=True, help="Show what would be deleted and delete nothing.")
+@_wait_option
+@_yes_option
+@_mirror_options
+def repair(connection: Connection, output: str, name: str, topics: str, **options: Any) -> None:
+    """Delete the local topics that conflict with the source, and copy them again.
+
+    Records that exist only here are lost. Nothing is deleted unless the source is reachable and has the topic.
+
+    \b
+    Example:
+      moldau mirror repair old --topics orders
+    """
+    with usage_errors("--topics", caught=(re.error, OverflowError, RecursionError)):
+        pattern = re.compile(topics)
+    see_status = f"see `moldau mirror status {name}`"
+    with _control(connection, name) as control, _timeout_hint(f"nothing was deleted; {see_status}"):
+        current = lifecycle.fresh_status(control)
+        reasons = {topic: why for topic, why in lifecycle.conflict_reasons(current).items() if pattern.fullmatch(topic)}
+        if not reasons and current.troubles:
+            problems = printable(some_of(list(current.troubles)))
+            raise CliError(f"no topic that matches {topics} can be repaired: {problems}", hint=see_status)
+        rows = _conflict_rows(Admin(connection), reasons) if reasons else []
+        emit_rows(output, ("topic", "records", "reason"), rows)
+        if not rows or options["dry_run"]:
+            message("nothing was deleted" if rows else "nothing to repair")
+            return
+        if any(row["records"] for row in rows):
+            message("Records that the source lacks will be lost. To save a topic first, run:")
+            message(f"  moldau consume TOPIC -b {connection.bootstrap} -o start --exit --output ndjson > TOPIC.ndjson")
+        confirm(f"Delete {count_text(len(rows), 'topic')} here, and copy from the source again?", yes=options["yes"])
+    # Use a new control, so that the time at the prompt does not count as waiting.
+    with _control(connection, name) as control, _timeout_hint(f"nothing was deleted; {see_status}"):
+        local_configs = lifecycle.delete_conflicts(control, reasons)
+    for topic, configs in local_configs.items():
+        for key, value in configs.items():
+            message(f"{topic}: the local setting {key}={value} is set again once the new copy exists")
+    with (
+        ClusterMirrorControl(connection, name, options["wait"], _progress_printer()) as control,
+        _timeout_hint(f"the mirror continues to copy; {see_status}"),
+    ):
+        lifecycle.wait_for_copies(control, local_configs)
+        for note in control.status().notes:
+            message(f"note: {printable(note)}")
+    message(f"{count_text(len(rows), 'topic')} copied again")
+
+
+def _conflict_rows(cluster: Admin, reasons: dict[str, str]) -> list[dict[str, Any]]:
+    """Return a row for each conflicting topic, with an upper bound for the number of its local records."""
+    topics = cluster.topics(sorted(reasons))
+    starts, ends = offset_ranges_of(cluster, [key for topic in topics for key in topic.keys])
+    return [
+        {
+            "topic": topic.name,
+            "records": sum(ends[key] - starts[key] for key in topic.keys),
+            "reason": reasons[topic.name],
+        }
+        for topic in topics
+    ]
+
+
+@mirror.command()
+@click.option("--delete-topics", is_flag=True, help="Also delete its read-only topics and their records.")
+@_yes_option
+@_mirror_options
+def delete(connection: Connection, output: str, name: str, delete_topics: bool, yes: bool) -> None:
+    """Delete a mirror that is promoted or has no topics. Promoted topics always stay.
+
+    \b
+    Example:
+      moldau mirror delete old
+    """
+    with _control(connection, name) as control, _timeout_hint("run the command again to continue"):
+        topics = list(control.status().topics)
+        if not topics:
+            delete_mirror(control.brokers, name)
+        elif delete_topics:
+            confirm(f"Delete mirror {name}, and {some_of(topics)} with all records?", yes=yes)
+            lifecycle.delete_with_topics(control)
+        else:
+            hint = f"to keep the records, run `moldau mirror promote {name}` first; otherwise add --delete-topics"
+            raise CliError(f"mirror {name} still has {count_text(len(topics), 'read-only topic')}", hint=hint)
+    emit_object(output, {"name": name, "deleted_topics": topics}, lambda: [f"Mirror {name} is deleted."])
+
+
+def _settings(options: dict[str, Any]) -> dict[str, str]:
+    """Return the mirror's settings that the options of `create` or `alter` give."""
+    flags = {SERVERS: "servers", "topics": "topics", "tenant": "tenant", "max.bytes.per.second": "throttle"}
+    settings = dict(options["pairs"])
+    require_public(settings)
+    settings |= {key: str(options[flag]) for key, flag in flags.items() if options.get(flag) is not None}
+    return with_login(settings, options["from_config"])
+
+
+def _document(brokers: BrokerPool, name: str, current: MirrorStatus) -> dict[str, Any]:
+    settings = mirror_settings(brokers, name)
+    return {**status_document(name, known_config(settings), current), "settings": public_settings(settings)}
+
+
+def _show(brokers: BrokerPool, name: str, current: MirrorStatus, output: str, *, all_partitions: bool = False) -> int:
+    """Print a mirror's status, and return the exit code for its health."""
+    document = _document(brokers, name, current)
+    emit_object(output, document, lambda: status_lines(document, all_partitions=all_partitions))
+    return Exit.OK if document["healthy"] else Exit.CHECK_FAILED
+
+
+@contextmanager
+def _control(connection: Connection, name: str, wait_s: float | None = None) -> Iterator[ClusterMirrorControl]:
+    """Yield the control of an existing mirror. With `wait_s`, it waits that long and prints what it waits for."""
+    timeout_s, on_wait = (connection.timeout_s, None) if wait_s is None else (wait_s, _progress_printer())
+    with ClusterMirrorControl(connection, name, timeout_s, on_wait, patience_s=connection.timeout_s) as control:
+        if name not in mirror_names(control.brokers):
+            hint = "`moldau mirror list` shows the mirrors; -b must name the cluster that receives the copy"
+            raise CliError(f"mirror {name} does not exist", hint=hint, code=Exit.NOT_FOUND)
+        yield control
+
+
+@contextmanager
+def _timeout_hint(hint: str) -> Iterator[None]:
+    """Add a hint to the error of a wait that gives up."""
+    try:
+        yield
+    except MirrorTimeout as error:
+        raise CliError(printable(str(error)), hint=hint, code=Exit.TIMEOUT) from None
+
+
+def _progress_printer() -> Callable[[float, list[str]], None]:
+    """Return a function that prints the reasons for a pause, unless it has just printed a line or the same reasons."""
+    last_text, due = "", time.monotonic() + PROGRESS_S
+
+    def show(seconds: float, reasons: list[str]) -> None:
+        nonlocal last_text, due
+        text, pause_end = some_of(reasons, 3), time.monotonic() + seconds
+        if pause_end >= due:
+            if text != last_text:
+                message(f"waiting: {printable(text)}")
+            last_text, due = text, pause_end + PROGRESS_S
+
+    return show

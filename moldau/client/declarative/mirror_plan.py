@@ -1,0 +1,46 @@
+"""Decides which differences `moldau apply` leaves alone because of a mirror. This module does no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from moldau.client.declarative.items import MIRROR, SETTING, TENANT, TOPIC, ItemKey, ItemValue, MirrorItem
+from moldau.client.mirrors.lifecycle import selects
+from moldau.client.mirrors.mirror_admin import known_config
+from moldau.core.base.errors import some_of
+from moldau.core.protocol.mirrors import PROMOTED, is_copied
+
+
+def _active_mirrors(items: Mapping[ItemKey, ItemValue]) -> dict[str, MirrorItem]:
+    return {key.name: item for key, item in items.items() if isinstance(item, MirrorItem) and item.state != PROMOTED}
+
+
+def held_by_mirrors(
+    wanted: Mapping[ItemKey, ItemValue], current: Mapping[ItemKey, ItemValue], made: Collection[ItemKey]
+) -> dict[ItemKey, str]:
+    """Return the items that must be neither changed nor pruned until a promotion, with the name of their mirror.
+
+    These are the mirrored topics and their copied configs. A mirror and its tenant are only protected from pruning.
+    """
+    held = {}
+    for name, mirror in _active_mirrors(current).items():
+        config, topics = known_config(mirror.settings), set(mirror.topics)
+        for key in (*wanted, *made):
+            follows_source = key.kind == TOPIC or (key.kind == SETTING and is_copied(config, key.part))
+            is_needed = key in (ItemKey(MIRROR, name), ItemKey(TENANT, config.tenant))
+            if (follows_source and key.name in topics) or (is_needed and key not in wanted):
+                held[key] = name
+    return held
+
+
+def conflict_notes(wanted: Mapping[ItemKey, ItemValue], current: Mapping[ItemKey, ItemValue]) -> list[str]:
+    """Return a note for each mirror that selects topics which are about to be created here."""
+    notes = []
+    new_topics = [key.name for key in wanted if key.kind == TOPIC and key not in current]
+    for name, mirror in _active_mirrors({**wanted, **current}).items():
+        config = known_config(mirror.settings)
+        if topics := [topic for topic in new_topics if selects(config, topic)]:
+            notes.append(
+                f"to copy {some_of(topics)} from the source instead, run `moldau mirror repair {name}` afterwards"
+            )
+    return notes
