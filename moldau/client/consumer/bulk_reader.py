@@ -50,6 +50,7 @@ from moldau.core.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderPartition,
     OffsetForLeaderTopic,
 )
+from moldau.core.protocol.mirrors import HISTORY_GAP
 
 logger = logging.getLogger("moldau.client")
 
@@ -152,6 +153,8 @@ class BulkReader:
         self._retry_at = 0.0
         self._failure: MoldauError | None = None  # an error to raise after the received data has been returned
         self.finds_gaps = False
+        self.stops_at_new_history = False  # whether `read` raises KafkaError after a restore or a promotion
+        self._epochs: dict[PartitionKey, int] = {}  # the leader epoch of each partition's first fetch
         self.problem = ""
         # Counts lost connections and lost leaders. After such a loss, the broker's log may no longer match the records
         # that were already read.
@@ -222,6 +225,11 @@ class BulkReader:
         """Refresh the metadata and return the partitions that exist. Raise KafkaError if a whole topic is missing."""
         self._leaders.refresh({topic for topic, _ in [*keys, *self._positions]})
         return [key for key in keys if key[1] < self._leaders.partitions[key[0]]]
+
+    def leader_epochs(self, topic: str) -> set[int]:
+        """Refresh the metadata and return the leader epochs of a topic's partitions."""
+        self.partitions(topic)
+        return {leader.epoch for leader in self._leaders.all(topic)}
 
     def topic_id(self, topic: str) -> bytes:
         """Return the id of a topic that `offsets` or `read` has used. A recreated topic has a new id."""
@@ -347,6 +355,8 @@ class BulkReader:
             leader = self._leaders.of(key)
             if leader is None:
                 self._retry_later()
+            elif self.stops_at_new_history and leader.epoch >= self._epochs.setdefault(key, leader.epoch) + HISTORY_GAP:
+                raise KafkaError(ErrorCode.FENCED_LEADER_EPOCH, f"topic {key[0]} was restored or promoted")
             elif leader.address not in self._in_flight:
                 wanted.setdefault(leader.address, []).append((key, leader))
         for address, partitions in wanted.items():

@@ -65,9 +65,9 @@ class MirrorConfig:
     )
     transient_topics: str = option(
         "topics.transient",
-        ".*-repartition",
+        ".*-repartition|.*-rebuild-checkpoint",
         doc="A regular expression for topics whose reader deletes what it has consumed. The mirror deletes the same "
-        "records, and does not stop if it has missed some.",
+        "records, and does not stop if it has missed some. If such a topic is recreated, its copy is replaced.",
     )
     local_configs: tuple[str, ...] = option(
         "topic.configs.local", (), doc="Topic settings that are set here and not copied, such as retention.ms."

@@ -238,6 +238,11 @@ class ExecutionPlan:
         return list(dict.fromkeys(topic for topic in (*topics, *self.sent) if topic))
 
     @property
+    def written_topics(self) -> list[str]:
+        """The declared outputs, the dead letter topics and the internal topics."""
+        return list(dict.fromkeys([*self.outputs, *self.dead_letters, *self.internal_topics]))
+
+    @property
     def steps(self) -> list[Step]:
         return [step for _, step in steps([root for roots in self.sources.values() for root in roots])]
 

@@ -10,7 +10,7 @@ from enum import Enum
 from moldau.core.base.errors import MoldauError
 from moldau.streams.dsl.topology import Step
 from moldau.streams.editing.differences import Comparison
-from moldau.streams.editing.errors import HistoryMissing, OffsetsLost, ProgramChanged, by_text
+from moldau.streams.editing.errors import HistoryMissing, OffsetsLost, ProgramChanged, TornByPromotion, by_text
 from moldau.streams.editing.rebuild import Rebuild
 from moldau.streams.editing.replay import ReplayResources
 from moldau.streams.editing.scope import RebuildScope
@@ -64,6 +64,8 @@ class Decision:
         if (severity := _rebuilt_severity(comparison, mode)) is not None:
             self._plan_rebuild(severity)
         elif stopping := comparison.at_least(Severity.UNUSABLE if keeps else Severity.MEANING):
+            if comparison.is_torn and not keeps:
+                raise TornByPromotion(app, self._obstacle())
             reasons = {name: difference.reason for name, difference in stopping.items()}
             raise ProgramChanged(app, reasons, kept_losses(comparison), self._obstacle())
 

@@ -63,6 +63,11 @@ _OLD_RESULTS = "each row keeps the old code's result until that row changes"
 _WRONG_RETRACTIONS = "it keeps its rows, and becomes wrong if its upstream steps now give different results"
 _OUTDATED = Difference(Severity.UNUSABLE, "the stored results of an upstream function are outdated")
 _REPLACED = Difference(Severity.UNUSABLE, "it was computed from another table than the one it now reads")
+_TORN = Difference(
+    Severity.MEANING,
+    "a forced promotion may have lost some of its records",
+    "the last records before the promotion may be missing from its results, or may count twice",
+)
 _UNFINISHED = Difference(Severity.UNUSABLE, "its rebuild has not finished")
 
 
@@ -75,6 +80,7 @@ class Comparison:
         saved: The manifest as it was read from the storage, or None.
         stored: A copy of `saved` with the new names of renamed steps. Without `saved`, it is inferred from the topics.
         renamed: The old name of each renamed step, by its new name.
+        is_torn: Whether a forced promotion may have left the state, the outputs and the offsets at different moments.
     """
 
     def __init__(self, prints: ProgramFingerprints, storage: ProgramStorage) -> None:
@@ -126,6 +132,14 @@ class Comparison:
             self.outputs |= {topic: _OUTDATED for topic in graph.sinks if later.intersection(graph.table_sinks(topic))}
         self.stages = {step: self._without_risk(change, [step], []) for step, change in self.stages.items()}
         self.outputs = {topic: self._without_risk(change, [], [topic]) for topic, change in self.outputs.items()}
+        repaired_epoch = self.saved.forced_epoch if self.saved else 0
+        self.forced_epoch = max(repaired_epoch, storage.forced_epoch())
+        has_run = self.stored.inputs or any(at.offset > at.start and not at.is_foreign for at in self.progress.values())
+        is_affected = self.forced_epoch > repaired_epoch and bool(has_run or self._has_state())
+        self.is_torn = is_affected and not storage.is_consistent_after(self.forced_epoch)
+        if self.is_torn:
+            self.stages = {step: _TORN.including(self.stages.get(step)) for step in graph.stages}
+            self.outputs = {topic: _TORN.including(self.outputs.get(topic)) for topic in graph.sinks}
 
     def changed(self, severity: Severity) -> tuple[list[Step], list[str]]:
         """Return the stages (steps with internal topics) and outputs whose differences have at least this severity."""
@@ -184,6 +198,7 @@ class Comparison:
             skipping=sorted({*self.stored.skipping, *self.current.skipping}),
             names=self.current.names,
             lacking=self._fields.lacking(cleared, are_rebuilt=replayed is not None),
+            forced_epoch=self.forced_epoch,
         )
 
     def include(self, stages: Iterable[Step], outputs: Iterable[str], severity: Severity) -> None:
@@ -221,7 +236,12 @@ class Comparison:
 
     @property
     def unfilled_streams(self) -> set[str]:
-        """The new or deleted topics among those that the program writes a stream to with `create=True`."""
+        """The stream outputs that may lack results of any age, so that a rebuild must fill them.
+
+        These are the new or deleted topics with `create=True`, and all stream outputs after a forced promotion.
+        """
+        if self.is_torn:
+            return {topic for topic in self.graph.sinks if not self.graph.table_sinks(topic)}
         return set(self.graph.created_streams) - (self.stored.outputs.keys() - self.recreated_outputs)
 
     @property
@@ -300,6 +320,9 @@ class Comparison:
         """
         if self.progress or self._recreated or self.saved is None or self.saved.unfinished is not None:
             return False
+        ranges = (held for topic in self.graph.input_topics for held in self._storage.extent(topic).partitions)
+        if self.is_torn and not any(held.start for held in ranges):
+            return False  # The mirror has not copied the offsets, but a rebuild can start from the first record.
         # Fetch the offsets again, because another process may have made the first commit meanwhile.
         return self._has_state() and not self._storage.progress(stable=True)
 

@@ -76,7 +76,7 @@ class ProgramEditor:
                 comparison = decision.comparison
             manifest = comparison.accepted(self.graph.stages, self.graph.sinks) if keeps else comparison.accepted()
             needs_manifest = comparison.saved is not None or self.graph.stages or self.graph.plan.created_outputs
-            if needs_manifest and manifest != comparison.saved:
+            if (needs_manifest or comparison.is_torn) and manifest != comparison.saved:
                 # Create the topics first, because every step in a stored manifest must have its topics.
                 storage.replace_topics(())
                 storage.save(manifest)

@@ -40,6 +40,15 @@ class ProgramChanged(StateMismatch):
         MoldauError.__init__(self, f"{text}. {advice}")
 
 
+class TornByPromotion(ProgramChanged):
+    """The program cannot start, because a forced promotion may have lost parts of its transactions."""
+
+    def __init__(self, app: str, obstacle: HistoryMissing | None) -> None:
+        text = f"after a forced promotion, the state, outputs and offsets of {app} may be from different moments"
+        advice = f"Moldau {obstacle}" if obstacle else f"Recompute its results with `{REBUILD}`"
+        MoldauError.__init__(self, f"{text}. {advice}")
+
+
 class HistoryMissing(StateMismatch):
     """A rebuild cannot compute the right result. `losses` says what `--keep-state` would lose, if known."""
 

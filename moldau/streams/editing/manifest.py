@@ -121,6 +121,7 @@ class Manifest(msgspec.Struct):
     sent: list[str] = []  # the changelogs that store emitted results, so that these can be retracted
     # These changelogs in `sent` were added to an existing program, so they lack its older results.
     partly_sent: list[str] = []
+    forced_epoch: int = 0  # the leader epoch of the latest forced promotion that needs no more repair
     version: int = FINGERPRINT_VERSION
 
     def stored_name(self, name: str) -> str:

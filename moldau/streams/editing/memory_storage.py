@@ -49,6 +49,12 @@ class MemoryStorage:
     def progress(self, *, stable: bool = False) -> dict[Partition, TaskProgress]:  # noqa: ARG002
         return dict(self.offsets)
 
+    def forced_epoch(self) -> int:
+        return 0
+
+    def is_consistent_after(self, forced_epoch: int) -> bool:  # noqa: ARG002
+        return True
+
     def topic_id(self, topic: str) -> str:  # noqa: ARG002
         return ""
 

@@ -92,6 +92,11 @@ class Rebuild:
                     "keys. Outdated rows may stay in a sink, such as a SQL table. To avoid that, write to a new "
                     "topic with cleanup.policy=compact, rebuild, and copy that topic into an empty table"
                 )
+        for topic in sorted(self.scope.stream_outputs) if self._comparison.is_torn else ():
+            yield (
+                f"{topic} gets all results that it lacks, even those that retention has deleted. It keeps the results "
+                "of lost input records, and the last results before the promotion may be repeated"
+            )
         for topic in self.scope.outputs_read_again():
             yield (
                 f"the program reads its own output {topic}. The steps that read this topic are not rebuilt, and keep "
@@ -189,7 +194,10 @@ class Rebuild:
         steps = [(step in scope.running, step in scope.replaced) for step in scope.graph.inputs]
         topics = list(map(storage.topic_id, scope.graph.input_topics)), storage.partition_counts(scope.topics)
         filled = sorted(filled_outputs(self._comparison, scope))
-        parts = [__version__, logic, current.stages, current.outputs, steps, topics, filled]
+        # A mirror keeps the checkpoint that a finished rebuild has deleted, so tell the rebuilds apart.
+        stored = self._comparison.stored
+        occasion = stored.rebuilds - (stored.unfinished is not None), self._comparison.forced_epoch
+        parts = [__version__, logic, current.stages, current.outputs, steps, topics, filled, occasion]
         return sha256(msgspec.json.encode(parts, order="deterministic")).hexdigest()
 
     def _follow(self, comparison: Comparison) -> bool:

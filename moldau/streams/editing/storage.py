@@ -66,6 +66,12 @@ class ProgramStorage(Protocol):
         The call waits for open transactions if `stable` is true, or if the caller holds the lock from `exclusive()`.
         """
 
+    def forced_epoch(self) -> int:
+        """Return the leader epoch of the latest forced promotion of the topics that the program writes, or 0."""
+
+    def is_consistent_after(self, forced_epoch: int) -> bool:
+        """Return whether the program's topics and offsets are known to fit together after a forced promotion."""
+
     def topic_id(self, topic: str) -> str:
         """Return a topic's id, or "" if the topic does not exist."""
 

@@ -5,6 +5,7 @@ TIMES are the task's stream times. These entries exist:
     NAME=ID      a topic and its id, both as 32-bit checksums, because a broker limits the metadata to 4 KB
     #=COUNT      the topic's partition count, if the program relies on its partitioning
     @=OFFSET     the offset at which the streams started, if that was not the partition's beginning
+    !=EPOCH      the leader epoch of the latest forced promotion that needs no more repair
     >KEY=TIME    a frontier: all results before TIME are written. The suffix `i` means idle, and `e` ended
     <KEY=TIME    that frontier's `written` time, if it is known
 """
@@ -22,6 +23,7 @@ from moldau.streams.errors import KeysMoved, SourceTopicRecreated
 
 _PARTITIONS = "#"
 _START = "@"
+_FORCED = "!"
 _FRONTIER, _WRITTEN = ">", "<"
 
 
@@ -46,9 +48,12 @@ class OffsetMetadataCodec:
         known = [name for name in (topic, *self._shared) if name in self._ids]
         return {_checksum(name): (name, _checksum(self._ids[name])) for name in known}
 
-    def metadata(self, topic: str, times: str, start: int = 0, frontiers: Frontiers | None = None) -> str:
+    def metadata(
+        self, topic: str, times: str, start: int = 0, frontiers: Frontiers | None = None, forced_epoch: int = 0
+    ) -> str:
         """Return the metadata to commit with an offset of `topic`."""
         entries = [self._texts.get(topic, ""), *([f"{_START}={start}"] if start else [])]
+        entries += [f"{_FORCED}={forced_epoch}"] if forced_epoch else []
         for key, (time, idle, ended, written) in (frontiers or {}).items():
             entries.append(f"{_FRONTIER}{key}={time}{'i' * idle}{'e' * ended}")
             entries += [] if written == UNKNOWN else [f"{_WRITTEN}{key}={written}"]
@@ -71,6 +76,11 @@ class OffsetMetadataCodec:
 def start_offset(metadata: str) -> int:
     """Return the offset at which the program's streams began to read the partition; 0 for its beginning."""
     return int(_parse(metadata)[1].get(_START, 0))
+
+
+def stored_forced_epoch(metadata: str) -> int:
+    """Return the leader epoch of the latest forced promotion before an offset was committed, or 0."""
+    return int(_parse(metadata)[1].get(_FORCED, 0))
 
 
 def stored_frontiers(metadata: str) -> Frontiers:

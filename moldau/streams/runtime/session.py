@@ -96,6 +96,8 @@ class WorkerSession:
             if options.memory_bytes < _SMALL_BUDGET_BYTES
             else BulkReader(connection)
         )
+        self._reader.stops_at_new_history = True  # the next session checks and restores the state again
+        self.forced_epoch = 0  # the leader epoch of the latest forced promotion; it is committed with the offsets
         self._parts: deque[FetchedPartition] = deque()  # records that were fetched, but not yet passed to the engine
         # The records of the first entry in `_parts` that the engine has not received yet.
         self._rest: RecordColumns | None = None
@@ -252,11 +254,11 @@ class WorkerSession:
         return 1 if place in self._engine.repartition_partitions() else _TIGHT_RECORDS
 
     def _check_history(self) -> bool:
-        """After an interrupted fetch, raise KafkaError if the cluster was restored from a backup.
+        """After an interrupted fetch, raise KafkaError if the group has lost offsets that this session committed.
 
-        An out-of-range offset is not a reliable sign, because new records may have refilled the restored log. So the
-        group's committed offsets are checked instead. Return False if the check must be repeated, because the group's
-        coordinator is moving.
+        This detects a disk snapshot, which does not raise the leader epochs. Checking the input records is not enough,
+        because they may have survived while their results were lost. Return False if the check must be repeated,
+        because the group's coordinator is moving.
         """
         if self._checked_interruptions != self._reader.interruptions:
             try:
@@ -342,7 +344,7 @@ class WorkerSession:
     def _offset_metadata(self, place: Partition) -> str:
         """Return what is stored with a partition's committed offset."""
         times, frontiers = self._engine.times(*place), self._engine.frontiers(*place)
-        return self.group.ids.metadata(place[0], times, self._engine.start_offsets[place], frontiers)
+        return self.group.ids.metadata(place[0], times, self._engine.start_offsets[place], frontiers, self.forced_epoch)
 
     def _add_offsets(self, positions: list[TopicPartition]) -> None:
         """Add the offsets to the transaction. Repeat the transaction if the consumer group's generation has changed.

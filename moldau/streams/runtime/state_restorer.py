@@ -14,7 +14,7 @@ from functools import partial
 from typing import TextIO
 
 from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition
-from moldau.client.consumer.fingerprints import read_fingerprints
+from moldau.client.consumer.fingerprints import read_identities
 from moldau.client.model import EARLIEST, LATEST
 from moldau.client.pipeline.reports import RestoreProgress
 from moldau.core.protocol.batch import RecordBatch
@@ -113,10 +113,10 @@ class StateRestorer:
         first = self._reader.offsets(logs, EARLIEST)
         # Look up all topic ids now, because a read may replace the cached metadata with that of a single topic.
         topic_ids = {topic: self._reader.topic_id(topic) for topic, _ in logs}
-        fingerprints = partial(read_fingerprints, self._reader, waiting=self._poll)
+        fingerprints = partial(read_identities, self._reader, waiting=self._poll)
         changelogs = {}
         for log in logs:
-            extent = ChangelogExtent(topic_ids[log[0]], first[log], ends[log])
+            extent = ChangelogExtent(topic_ids[log[0]], first[log], ends[log], partial(self._epoch_end, log))
             saved = snapshots.find(log, extent, shape(log[0]), fingerprints)
             start = self._reached[log] = first[log] if saved is None else saved.offset
             timed = partial(self._batches, log, start, ends[log])
@@ -124,6 +124,11 @@ class StateRestorer:
             self._snapshots += saved is not None
         self.progress = RestoreProgress(0, sum(ends[log] - self._reached[log] for log in logs))
         return changelogs
+
+    def _epoch_end(self, log: Partition, epoch: int) -> tuple[int, int]:
+        """Return a changelog's highest leader epoch up to `epoch`, and the offset at which that epoch ends."""
+        self._reader.offsets([log], LATEST)  # finds the leader
+        return self._reader.epoch_ends({log: epoch})[log]
 
     def _batches(self, log: Partition, start: int, end: int) -> Iterator[TimedPairs]:
         """Yield a changelog's records from `start` to `end` in batches, and poll the group between them."""

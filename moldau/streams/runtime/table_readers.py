@@ -13,7 +13,8 @@ from dataclasses import dataclass
 
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition, OffsetOutOfRange
-from moldau.client.consumer.fingerprints import fetch_fingerprints, fingerprint
+from moldau.client.consumer.fingerprints import fingerprint
+from moldau.client.consumer.position_check import ReaderPosition, check_positions
 from moldau.client.errors import Unreachable
 from moldau.client.model import EARLIEST, LATEST
 from moldau.core.base.errors import ErrorCode, KafkaError
@@ -131,8 +132,7 @@ class GlobalTableReader:
         self._connection = connection
         self._reader = BulkReader(connection)
         self._parts: deque[FetchedPartition] = deque()
-        self._last_offsets: dict[Partition, int] = {}  # the offset of the last record passed to the engine
-        self._fingerprints: dict[Partition, str] = {}  # the fingerprint of that record
+        self._loaded: dict[Partition, ReaderPosition] = {}  # the position after the last record passed to the engine
         self._checked_interruptions = 0
         self._check_s = self._retry_s = 0.0
 
@@ -162,12 +162,12 @@ class GlobalTableReader:
             if not self._registry.admits(self._engine.join_tables.row_schema_ids(place[0], records)):
                 return
             self._engine.join_tables.feed_global(*place, records)
-            self._parts.popleft()
+            batches = self._parts.popleft().batches
             if len(records):
-                self._last_offsets[place] = int(records.offsets[-1])
-                self._fingerprints[place] = fingerprint(
-                    int(records.timestamps[-1]), records.keys[-1], records.values[-1]
-                )
+                offset = int(records.offsets[-1])
+                epoch = next(batch.epoch for batch in batches if batch.next_offset > offset)
+                digest = fingerprint(int(records.timestamps[-1]), records.keys[-1], records.values[-1])
+                self._loaded[place] = ReaderPosition(offset + 1, epoch=epoch, fingerprint=digest)
         unread = {part[:2]: part.position for part in reversed(self._parts)}
         if self._checked_interruptions != self._reader.interruptions:
             # The connection was interrupted, so the topic may have lost rows that are already loaded. Report no
@@ -195,26 +195,21 @@ class GlobalTableReader:
         if self._checked_interruptions != self._reader.interruptions:
             # Go back to just after the last record that was passed to the engine. Later offsets may have been skipped
             # as aborted, but after a restore they can hold new records.
-            self._reader.seek({place: self._last_offsets.get(place, -1) + 1 for place in self._reader.positions})
+            self._reader.seek({at: self._loaded.get(at, ReaderPosition(0)).offset for at in self._reader.positions})
             self._parts.clear()
             if time.monotonic() >= self._retry_s:
                 self._check_history()
 
     def _check_history(self) -> None:
-        """Raise KafkaError if a topic has lost a record that was already loaded, as after a restore from a backup.
-
-        The end offsets alone do not show this, because the log may have grown again. So the last loaded record of each
-        partition is fetched again, and compared with its remembered fingerprint.
-        """
+        """Raise KafkaError if a topic has lost a record that was already loaded, as after a restore from a backup."""
         try:
-            ends = self._reader.offsets(self._last_offsets, LATEST, with_open=True)
-            lost = [place for place, offset in self._last_offsets.items() if offset >= ends[place]]
-            current = {} if lost else fetch_fingerprints(self._connection, self._last_offsets)
+            self._reader.offsets(self._loaded, LATEST)  # fails at once during an outage, whereas the check would wait
+            checks = check_positions(self._connection, self._loaded)
         except (KafkaError, Unreachable) as error:  # retry later; the reader reports permanent errors
             logger.debug("the last records of global tables are unknown: %s", error)
             self._retry_s = time.monotonic() + _RETRY_S
             return
-        if lost := lost or [place for place in current if current[place] != self._fingerprints[place]]:
+        if lost := [place for place, check in checks.items() if not check.is_same]:
             reason = f"the topic of the global table {lost[0][0]} has lost rows, perhaps in a restore from a backup"
             raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE, reason)
         self._checked_interruptions = self._reader.interruptions

@@ -37,6 +37,7 @@ from moldau.streams.errors import MissingSourceTopic, WriteFailed
 from moldau.streams.runtime.acls import required_acls
 from moldau.streams.runtime.assignors import TaskAssignor, checked_strategy
 from moldau.streams.runtime.edits.edit_guard import EditGuard, EditPolicy
+from moldau.streams.runtime.edits.promotions import require_writable, store_idle_digest
 from moldau.streams.runtime.internal_topics import delete_retention_ms, prepare_topics, require_inputs, topic_ids
 from moldau.streams.runtime.output_partitions import OutputPartitionWatch, has_moved_rows
 from moldau.streams.runtime.output_retention import RetentionWatch
@@ -57,6 +58,8 @@ logger = logging.getLogger("moldau.streams")
 _FIRST_WAIT_S, _LONGEST_WAIT_S = 0.2, 10.0
 _DIAGNOSIS_S = 2.0  # the timeout of diagnostic requests; short, because they delay the next attempt
 _MISSING_INPUT_S = 1.0  # the interval between checks for an input topic that does not exist yet
+# A worker stores an idle digest (see `promotions`) after this much idle time, but at most once per interval.
+_IDLE_S, _IDLE_DIGEST_INTERVAL_S = 10.0, 60.0
 _ONCE_TRIES = 7  # consecutive failures (about 12 seconds) before a `once` run gives up
 
 
@@ -87,6 +90,7 @@ class StreamWorker(WorkerContext):
         self.is_child = False  # true in a child of `--processes`, whose parent has already connected
         # With `once`, no warning is needed, because the final summary reports late records.
         self._warns_of_late = not once and not any(isinstance(step.what, LateNode) for step in plan.steps)
+        self._digest_due_s = 0.0
         self._budget = WorkBudget()
         self._user_loop = UserLoop(plan.lifespans)
         self.engine: StreamEngine | None = None  # the current engine, which queries read
@@ -190,7 +194,7 @@ class StreamWorker(WorkerContext):
         self.snapshots.tombstones_ms = partial(delete_retention_ms, cluster)
         ids = topic_ids(cluster, self.plan)
         self.registry.begin_session(ids)
-        targets = [*self.plan.outputs, *self.plan.dead_letters, *self.plan.internal_topics]
+        targets = self.plan.written_topics
         self.refusals.use_batch_settings(batch_settings(cluster, targets, self.refusals.size_limited_topics))
         self.refusals.oversized = OversizedRecords(
             self.refusals.size_limited_topics,
@@ -199,6 +203,7 @@ class StreamWorker(WorkerContext):
         )
         assignor = TaskAssignor(self._strategy, {topic: partitions[topic] for topic in self.plan.inputs})
         session = WorkerSession(self, identity, assignor)
+        session.forced_epoch = self.edits.forced_epoch
         session.group.confirm_state = partial(self.edits.joined, identity.transactional_id)
         if self.session is not None:
             session.inherit(self.session)
@@ -226,6 +231,11 @@ class StreamWorker(WorkerContext):
                 *(self.plan.app, count),
             )
 
+    def _store_idle_digest(self) -> None:
+        """Store the hash that shows after a forced promotion whether the program's topics were copied completely."""
+        self._digest_due_s = time.monotonic() + _IDLE_DIGEST_INTERVAL_S
+        store_idle_digest(replace(self.connection, timeout_s=_DIAGNOSIS_S), self._quick_admin, self.plan)
+
     def _has_connected(self) -> bool:
         """Return whether the program has ever reached the cluster with its settings."""
         return self.session is not None or self.delayed.is_set() or self.is_child
@@ -243,17 +253,21 @@ class StreamWorker(WorkerContext):
             self._retention.check(session.writer.take_timestamps(), time.time_ns() // 1_000_000)
             self._warn_of_late(session.dropped.get(LATE, 0))
             self._output_partitions.check(time.monotonic())
+            if time.monotonic() >= max(self._digest_due_s, session.activity.busy_s + _IDLE_S):
+                self._store_idle_digest()
 
         while not self.stopping.is_requested:
             news = self.refusals.findings
             try:
                 cluster = Admin(self.connection)
+                require_writable(self.connection, self.plan)
                 if not (self._await_inputs(cluster) and self.edits.prepare(cluster, self._user_loop, self.delayed)):
                     break
                 self._output_partitions.check(time.monotonic())
                 session, engine = self._new_session(cluster, identity)
                 session.run(engine, committed)
                 self.snapshots.take(engine.states, last=True)
+                self._store_idle_digest()
             except (KafkaException, KafkaError, TlsFailed, Unreachable, WriteFailed) as error:
                 if isinstance(error, TlsFailed) and not self._has_connected():
                     # TLS has never worked, so the settings are wrong. After a first success, TLS errors are retried.

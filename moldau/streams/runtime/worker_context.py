@@ -6,7 +6,7 @@ import math
 from functools import partial
 
 from moldau.client.config import Connection
-from moldau.client.consumer.fingerprints import fetch_fingerprints
+from moldau.client.consumer.fingerprints import fetch_identities
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.runtime.config import split_settings
 from moldau.streams.runtime.registry_gate import RegistryGate
@@ -33,7 +33,7 @@ class WorkerContext:
         self.registry = RegistryGate(plan, connection, stopping, wait_s)
         self.directory = self.options.directory(plan.app, tenant=self.connection.tenant)
         self.snapshots = StateSnapshotManager(
-            self.directory, self.options.snapshot_interval_ms, fingerprints=partial(fetch_fingerprints, self.connection)
+            self.directory, self.options.snapshot_interval_ms, fingerprints=partial(fetch_identities, self.connection)
         )
         self.tracer = tracer_from_environment(plan.app)
         self.refusals = RejectedRecords()

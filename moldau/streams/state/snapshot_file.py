@@ -55,6 +55,7 @@ class SnapshotFileHeader(msgspec.Struct, frozen=True, omit_defaults=True):
     taken_ms: int
     spilled: str = ""
     last_record: str = ""
+    epoch: int = -1  # the leader epoch of the record before `offset`, if known
 
 
 class PendingSnapshot(NamedTuple):

@@ -20,6 +20,8 @@ from typing import NamedTuple, Protocol
 import polars as pl
 from msgspec import structs
 
+from moldau.client.consumer.fingerprints import RecordIdentity
+from moldau.client.consumer.position_check import NO_EPOCH, LogFacts, ReaderPosition, compare_position
 from moldau.core.base.errors import MoldauError
 from moldau.core.base.files import Files, OsFiles
 from moldau.streams.errors import SpillCorrupt
@@ -50,8 +52,8 @@ _MIN_PAUSE_FACTOR = 10
 _LAST_WRITE_S = 10.0
 
 Partition = tuple[str, int]
-# Reads the fingerprints of the records at the given offsets. Removed records are omitted.
-FingerprintReader = Callable[[Mapping[Partition, int]], Mapping[Partition, str]]
+# Reads the epochs and fingerprints of the records at the given offsets. Removed records are omitted.
+FingerprintReader = Callable[[Mapping[Partition, int]], Mapping[Partition, RecordIdentity]]
 
 
 class Stateful(Protocol):
@@ -71,6 +73,8 @@ class ChangelogExtent(NamedTuple):
     topic_id: bytes
     first: int
     end: int
+    # Asks the leader where a leader epoch ends. The result is as in `LogFacts.epoch_end`.
+    epoch_end: Callable[[int], tuple[int, int] | None] = lambda _: None
 
 
 class StateSnapshotManager:
@@ -185,7 +189,8 @@ class StateSnapshotManager:
             )
             while wanted:
                 header, snapshot = wanted[-1]
-                header = structs.replace(header, last_record=last_records.get((header.topic, header.partition), ""))
+                if last := last_records.get((header.topic, header.partition)):
+                    header = structs.replace(header, last_record=last.fingerprint, epoch=last.epoch)
                 path = path_of(self._directory, header.topic, header.partition)
                 save(self._files, path, header, snapshot.frames())
                 self._saved[header.topic, header.partition] = snapshot.offset, now_ms
@@ -239,14 +244,20 @@ def _why_unconfirmed(header: SnapshotFileHeader, extent: ChangelogExtent, finger
     """Return why a snapshot may not match the changelog's records, or an empty string if it can be used.
 
     A changelog that was restored from a backup keeps its topic id, but may get different records at the same offsets.
-    The fingerprint of the snapshot's last record detects that.
     """
     place, offset = (header.topic, header.partition), header.offset - 1
-    if current := header.last_record and fingerprints({place: offset}).get(place):
-        reason = f"the changelog has another record at offset {offset}, perhaps after a restore from a backup"
-        return "" if current == header.last_record else reason
+    record = fingerprints({place: offset}).get(place) if header.last_record else None
+    epoch_end = None if record or header.epoch == NO_EPOCH else extent.epoch_end(header.epoch)
+    position = ReaderPosition(header.offset, epoch=header.epoch, fingerprint=header.last_record)
+    check = compare_position(position, LogFacts(extent.end, epoch_end=epoch_end, record=record))
+    if not check.is_same:
+        return f"the changelog has another record at offset {offset}, perhaps after a restore from a backup"
+    if record:
+        return ""
+    # Epochs do not show whether a restore has aborted the record, so prefer a complete changelog. If the changelog has
+    # lost its start, use the snapshot, because it may hold rows that retention has deleted.
     reason = f"its last record, at offset {offset}, cannot be verified against the changelog"
-    if extent.first:  # Use the snapshot anyway, because it may hold rows that retention has deleted from the topic.
+    if extent.first and not check.is_confirmed:
         logger.warning("the snapshot of %s-%d is used although %s. Delete it if you restored a backup", *place, reason)
     if not header.last_record:
         reason = "it lacks the fingerprint of its last record, which is normal after an upgrade"

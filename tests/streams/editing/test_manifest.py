@@ -11,7 +11,7 @@ from moldau.streams import App, col, count, count_distinct, session, sum, tumbli
 from moldau.streams.editing.editor import ProgramEditor
 from moldau.streams.editing.manifest import Manifest
 from moldau.streams.engine.frontiers import Frontier
-from moldau.streams.runtime.offset_metadata import OffsetMetadataCodec, task_progress
+from moldau.streams.runtime.offset_metadata import OffsetMetadataCodec, stored_forced_epoch, task_progress
 from tests.streams.editing.test_edits import Account
 from tests.streams.editing.test_renames import as_released
 
@@ -46,6 +46,11 @@ def test_the_written_time_is_stored_beside_its_frontier() -> None:
     frontiers = {"0": Frontier(90, idle=True), "1f": Frontier(60, written=121)}
     assert task_progress(7, sample).frontiers == frontiers
     assert OffsetMetadataCodec(app.plan(), {}).metadata("in", "", 0, frontiers) == sample
+
+
+def test_a_stored_forced_epoch_is_read() -> None:
+    assert stored_forced_epoch("80;ab=cd,!=63000000,>0=90i") == 63_000_000
+    assert msgspec.json.decode(b'{"forced_epoch": 63000000}', type=Manifest).forced_epoch == 63_000_000
 
 
 def test_stored_frontiers_are_read() -> None:

@@ -15,6 +15,7 @@ import msgspec
 import pytest
 from confluent_kafka import KafkaError, KafkaException, TopicPartition
 
+from moldau.cli.main import run
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.console.forms import produce_form
@@ -128,6 +129,23 @@ def test_a_running_program_drops_lost_state_although_the_log_has_grown_again(nod
         wait_until(lambda: 2 in node.results(), "both are counted")
         assert worker.session is not first_session
         assert node.results()[-1] == 2
+
+
+def test_a_restore_ends_the_session_even_if_no_committed_offset_is_lost(
+    node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The state in memory may include records that were not committed yet."""
+    monkeypatch.setattr("moldau.streams.runtime.membership._SESSION_TIMEOUT_MS", 60_000)  # for a slow restart
+    with node.running(counting()) as worker:
+        node.visit(1)
+        wait_until(node.results, "it is counted")
+        first_session = worker.session
+        assert run(["backup", str(tmp_path / "saved"), "--data-dir", str(tmp_path / "data")]) == 0
+        assert run(["restore", str(tmp_path / "saved"), "--data-dir", str(tmp_path / "backup")]) == 0
+        node.restore()
+        node.visit(1)
+        wait_until(lambda: 2 in node.results(), "it is counted")
+        assert worker.session is not first_session
 
 
 def test_a_restart_of_the_node_keeps_the_state_in_memory(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -131,7 +131,7 @@ def test_every_damaged_byte_is_noticed() -> None:
             read(files)
 
 
-@pytest.mark.parametrize("added", [{}, {"last_record": "00112233aabbccdd"}])
+@pytest.mark.parametrize("added", [{}, {"last_record": "00112233aabbccdd"}, {"last_record": "00", "epoch": 7}])
 def test_headers_with_and_without_a_fingerprint_are_read(added: dict[str, str]) -> None:
     stored = {"topic": "t", "partition": 0, "topic_id": b"i" * 16, "offset": 5, "shape": "shape", "times": b""}
     header = snapshot_file._header.decode(msgspec.msgpack.encode({**stored, "taken_ms": 1, **added}))

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 import polars as pl
 import pytest
 
+from moldau.client.consumer.fingerprints import RecordIdentity
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.streams.state.snapshot_file import PendingSnapshot
 from moldau.streams.state.snapshot_manager import ChangelogExtent, FingerprintReader, Partition, StateSnapshotManager
@@ -18,8 +19,8 @@ FITS = ChangelogExtent(b"i" * 16, 0, 100)
 HOUR_MS = 3_600_000
 
 
-def unchanged(offsets: Mapping[Partition, int]) -> dict[Partition, str]:
-    return dict.fromkeys(offsets, "fingerprint")
+def unchanged(offsets: Mapping[Partition, int]) -> dict[Partition, RecordIdentity]:
+    return dict.fromkeys(offsets, RecordIdentity(3, "fingerprint"))
 
 
 class State:
@@ -147,7 +148,7 @@ def test_a_snapshot_needs_the_changelog_to_confirm_its_last_record(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     def changelog(last_record: str | None) -> FingerprintReader:
-        return lambda offsets: {PLACE: last_record} if last_record and offsets == {PLACE: 49} else {}
+        return lambda offsets: {PLACE: RecordIdentity(3, last_record)} if last_record and offsets == {PLACE: 49} else {}
 
     rig = Rig()
     rig.snapshots._fingerprints = changelog(saved)
@@ -155,6 +156,17 @@ def test_a_snapshot_needs_the_changelog_to_confirm_its_last_record(
     snapshot = rig.started().find(PLACE, FITS._replace(first=log_start), "n by page", changelog(current))
     assert (snapshot is not None) is is_used
     assert warning in caplog.text if warning else not caplog.text
+
+
+@pytest.mark.parametrize(("epoch_end", "is_used"), [(49, False), (50, True)])
+def test_the_epoch_decides_if_the_last_record_and_the_log_start_are_gone(
+    epoch_end: int, is_used: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    rig = Rig()
+    rig.take(last=True)
+    extent = FITS._replace(first=10, epoch_end={3: (3, epoch_end)}.get)
+    assert (rig.started().find(PLACE, extent, "n by page", lambda _: {}) is not None) is is_used
+    assert "Delete it" not in caplog.text
 
 
 def test_a_snapshot_of_an_empty_changelog_needs_no_confirmation() -> None:

@@ -6,6 +6,7 @@ epochs, and neither followers nor consumers accept an epoch that has not begun.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -22,6 +23,7 @@ from moldau.core.metadata.topics.replica_placer import usable_brokers
 from moldau.core.metadata.topics.tenant_policy import TenantTopicPolicy
 from moldau.core.metadata.topics.topic_creation import NewTopic, TopicDefaults, decide_creation
 from moldau.core.protocol.mirrors import MIRROR, SCHEMAS_TOPIC, MirrorConfig, MirrorProblem, is_copied
+from moldau.core.protocol.stored.metadata import RemoveTopicRecord
 
 # These topic configs decide which records are kept and accepted. They are copied even if the source's topic only
 # inherits them from its brokers, because a shorter default here would delete records.
@@ -59,6 +61,13 @@ class TopicSync:
     def name(self) -> str:
         """The topic's name in this cluster."""
         return name_prefix(self.config) + self.source.name
+
+    def delete_replaced(self, image: MetadataImage, _policy: TenantTopicPolicy) -> Outcome:
+        """Delete the copy of a topic in `topics.transient` if the source has recreated that topic."""
+        if mirror_of(image, self.name) == self.mirror and re.fullmatch(self.config.transient_topics, self.source.name):
+            local = image.topics_by_name[self.name]
+            return [] if local.id == self.source.id else [RemoveTopicRecord(topic_id=local.id)]
+        return []
 
     def create_or_adopt(self, image: MetadataImage, policy: TenantTopicPolicy) -> Outcome:
         """Create the copy, or make an earlier copy of the same topic read-only. This step must succeed first."""

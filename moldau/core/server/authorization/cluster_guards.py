@@ -22,7 +22,7 @@ from moldau.core.protocol.messages.elect_leaders import (
 )
 from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
 from moldau.core.protocol.messages.list_config_resources import ConfigResource, ListConfigResourcesResponse
-from moldau.core.protocol.mirrors import MIRROR_RESOURCE
+from moldau.core.protocol.mirrors import FORCED_EPOCH, MIRROR, MIRROR_RESOURCE
 from moldau.core.protocol.schema import schema_of
 from moldau.core.server.authorization.access_check import DENIED, AccessCheck, Guard
 from moldau.core.server.dispatch.api_registry import Handler
@@ -161,7 +161,10 @@ def configs(operation: AclOperation) -> Guard:
         for resource in request.resources:
             kind = _resource_of(resource.resource_type)
             name = CLUSTER_NAME if kind == AclResourceType.CLUSTER else resource.resource_name
-            allowed = ask.may(operation, kind, name)
+            # A program must notice a read-only copy or a forced promotion, even if it may only read or write the topic.
+            describes_topic = (operation, kind) == (AclOperation.DESCRIBE_CONFIGS, AclResourceType.TOPIC)
+            is_mirror_state = describes_topic and resource.configuration_keys in ([MIRROR], [FORCED_EPOCH])
+            allowed = (is_mirror_state and ask.topic(AclOperation.DESCRIBE, name)) or ask.may(operation, kind, name)
             if allowed and kind == AclResourceType.CLUSTER:
                 allowed = _open_to(ctx.tenant, operation, resource)
             if allowed and resource.resource_type == MIRROR_RESOURCE and operation == AclOperation.ALTER_CONFIGS:

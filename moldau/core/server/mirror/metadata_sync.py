@@ -153,7 +153,7 @@ class MetadataSync:
         env, source, controller = self._env, self._source, self._controller
         defaults = controller.settings.defaults
         sync = TopicSync(source.name, source.config, original, defaults, env.random, env.clock.wall_ms())
-        for step in (sync.create_or_adopt, sync.add_partitions, sync.update_configs):
+        for step in (sync.delete_replaced, sync.create_or_adopt, sync.add_partitions, sync.update_configs):
             outcome = step(controller.latest, controller.topic_policy())
             if isinstance(outcome, MirrorProblem):
                 return outcome

@@ -15,6 +15,7 @@ from confluent_kafka import KafkaException, TopicPartition
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition
+from moldau.client.consumer.position_check import forced_epochs
 from moldau.client.diagnostics.permission_check import (
     TOPIC,
     RequiredAcl,
@@ -30,6 +31,7 @@ from moldau.streams.columnar.records import columns
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.editing.errors import REBUILD, RebuildInterrupted
 from moldau.streams.editing.manifest import Manifest
+from moldau.streams.editing.program_graph import ANY_TOPIC, ProgramGraph
 from moldau.streams.editing.storage import Chunk, TaskProgress, TopicExtent, Write, whole_topic
 from moldau.streams.engine.engine import Partition
 from moldau.streams.engine.topic_formats import SchemaIds
@@ -37,6 +39,7 @@ from moldau.streams.errors import Unwritable, WriteFailed
 from moldau.streams.runtime import offset_metadata
 from moldau.streams.runtime.edits.group_lock import GroupLock
 from moldau.streams.runtime.edits.manifest_topic import MANIFEST_KEY, ManifestTopic, append_records
+from moldau.streams.runtime.edits.promotions import idle_digest
 from moldau.streams.runtime.input_partitions import keyed_topics
 from moldau.streams.runtime.internal_topics import planned_partitions, prepare_topics, topic_ids
 from moldau.streams.runtime.rejected_records import RejectedRecords
@@ -76,6 +79,7 @@ class ClusterStorage:
         self._stopping, self._admits = stopping, admits
         self.manifests = ManifestTopic(plan.app, connection, cluster)
         self._lock = GroupLock(plan.app, next(iter(plan.sources)), connection, cluster, stopping, wait_s)
+        self._graph = ProgramGraph(plan)
         self._is_exclusive = False
         self._may_checkpoint = True
         # A producer id may be missing from the manifest topic. The internal topics are then searched for such ids, but
@@ -99,6 +103,29 @@ class ClusterStorage:
 
     def progress(self, *, stable: bool = False) -> dict[Partition, TaskProgress]:
         return {place: offset_metadata.task_progress(*entry) for place, entry in self._committed(stable=stable).items()}
+
+    def forced_epoch(self) -> int:
+        # Outputs that are chosen at run time are unknown. Assume that they were promoted together with the inputs.
+        topics = {*self._plan.written_topics, *(self._plan.sources if ANY_TOPIC in self._graph.sinks else ())}
+        return max(filter(None, forced_epochs(self._connection, topics).values()), default=0)
+
+    def is_consistent_after(self, forced_epoch: int) -> bool:
+        """Return whether the program has run since a forced promotion, or was copied completely while it was idle."""
+        if any(offset_metadata.stored_forced_epoch(text) >= forced_epoch for _, text in self._committed().values()):
+            return True
+        digest = idle_digest(self._connection, self._cluster, self._plan, self.manifests.routes, forced_epoch)
+        return digest == self.manifests.idle_digest
+
+    def skip_purged_records(self) -> None:
+        """Advance the offsets of the repartition topics to their first records. The program must be stopped.
+
+        A mirror may have copied the deletion of consumed records, but not the offsets that were committed before it.
+        """
+        committed = self._committed()
+        for topic in {stage.repartition for stage in self._plan.stages} - {""}:
+            for place, held in whole_topic(self, topic).items():
+                if place in committed and committed[place][0] < held.start:
+                    self._cluster.commit(self._plan.app, {place: held.start}, {place: committed[place][1]})
 
     def topic_id(self, topic: str) -> str:
         return self._cluster.topics([topic])[0].id if self.existing([topic]) else ""
@@ -151,7 +178,7 @@ class ClusterStorage:
             parts = (part for topic in topics for part in self._fetch(whole_topic(self, topic)))
             writers = {written.producer_id for part in parts for written in part.batches if written.is_transactional}
             self.manifests.add_producers(writers | self.manifests.listed_producers())
-        return batch.producer_id in self.manifests.producers
+        return self.manifests.is_own(batch)
 
     def _fetch(self, ranges: Mapping[Partition, range]) -> Iterator[FetchedPartition]:
         """Yield the records at these offsets in pieces. Raise ReadStalled if reading makes no progress."""
@@ -232,7 +259,12 @@ class ClusterStorage:
             app, self._connection, f"{app}-rebuild", refusals, timeout, None, is_repeatable=False
         )
         self._writer.open()
-        self.manifests.record_producer(f"{app}-rebuild")
+        self.record_producer(f"{app}-rebuild")
+
+    def record_producer(self, transactional_id: str) -> None:
+        """Record in the manifest topic that a producer writes the program's table outputs."""
+        outputs = [] if ANY_TOPIC in self._graph.sinks else self._graph.table_outputs
+        self.manifests.record_producer(transactional_id, outputs)
 
     def replace_topics(self, topics: Collection[str]) -> None:
         """Delete these internal topics, and then create all missing topics of the program."""

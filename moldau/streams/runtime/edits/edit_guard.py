@@ -75,6 +75,7 @@ class EditGuard:
         self._editor = ProgramEditor(plan)
         self._mode = policy.mode
         self._rebuilds = 0
+        self.forced_epoch = 0  # the leader epoch of the latest forced promotion that needs no more repair
         self._is_recorded = False  # whether the id of the worker's current producer has been saved in the cluster
         self._storage: ClusterStorage
         self.progress: RestoreProgress | None = None
@@ -92,6 +93,8 @@ class EditGuard:
         Raise StateMismatch if the state does not fit the program.
         """
         resources = self._connect(cluster, user_loop)
+        if self._mode is OnEdit.KEEP_STATE and self._editor.compare(self._storage).is_torn:
+            self._storage.skip_purged_records()
         with closing(RestoreDisplay(verb="rebuilding")) as display:
 
             def report(done: int, total: int) -> None:
@@ -102,7 +105,8 @@ class EditGuard:
 
             resources.report = report
             try:
-                self._rebuilds = self._editor.prepare(self._storage, self._mode, resources).rebuilds
+                manifest = self._editor.prepare(self._storage, self._mode, resources)
+                self._rebuilds, self.forced_epoch = manifest.rebuilds, manifest.forced_epoch
             except RebuildInterrupted:
                 logger.warning("the rebuild was interrupted; the same command continues it")
                 return False
@@ -133,7 +137,7 @@ class EditGuard:
         """
         self.confirm()
         if not self._is_recorded and any(map(self._editor.graph.table_sinks, self._editor.graph.sinks)):
-            self._storage.manifests.record_producer(transactional_id)
+            self._storage.record_producer(transactional_id)
             self._is_recorded = True
 
     def confirm(self) -> None:

@@ -2,15 +2,19 @@
 
 key  "manifest"       value  a `Manifest`, as JSON
 key  "route:TOPIC"    value  empty: a `route` step without declared topics has chosen TOPIC
-key  "producer:ID"    value  empty: the producer with this id belongs to the program
+key  "producer:ID"    value  the histories in which this producer id belongs to the program; empty for all histories
+key  "idle"           value  the program's latest idle digest; see `promotions`
+
+A history is a leader epoch divided by `HISTORY_GAP`. After a promotion, another producer can get the same id.
 """
 
 from __future__ import annotations
 
 import logging
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from contextlib import suppress
+from itertools import chain
 
 import msgspec
 from confluent_kafka import KafkaError, KafkaException
@@ -24,6 +28,8 @@ from moldau.client.errors import error_text
 from moldau.core.base.decoding import prepared
 from moldau.core.base.errors import ConfigError, ErrorCode, MoldauError
 from moldau.core.base.log_limiter import LogLimiter
+from moldau.core.protocol.batch import RecordBatch
+from moldau.core.protocol.mirrors import HISTORY_GAP
 from moldau.streams.editing.manifest import Manifest, manifest_topic
 from moldau.streams.errors import WriteFailed
 
@@ -32,6 +38,7 @@ logger = logging.getLogger("moldau.streams")
 MANIFEST_KEY = b"manifest"
 _ROUTE = b"route:"
 _PRODUCER = b"producer:"
+_IDLE = b"idle"
 _TIMEOUT_S = 30.0
 
 
@@ -45,14 +52,15 @@ class ManifestTopic:
         self.name = manifest_topic(app)
         self.right = RequiredAcl("read,write,create", TOPIC, self.name, f"{app}-")
         self.routes: set[str] = set()  # The output topics that the program has chosen at run time. `read` loads them.
-        self.producers: set[int] = set()
+        self.producers: dict[int, set[int]] = {}  # the histories of each producer id
+        self.idle_digest: bytes | None = None
         self._own_ids = re.compile(rf"{re.escape(app)}-(rebuild|[0-9a-f-]{{36}})")
         self._connection = connection
         self._cluster = cluster
         self._warnings = LogLimiter(logger)
 
     def read(self) -> Manifest | None:
-        """Return the stored manifest, if any, and update `routes` and `producers`.
+        """Return the stored manifest, if any, and update `routes`, `producers` and `idle_digest`.
 
         Raise ConfigError if the manifest is invalid.
         """
@@ -66,7 +74,10 @@ class ManifestTopic:
                 elif record.key is not None and record.key.startswith(_ROUTE):
                     self.routes.add(record.key.removeprefix(_ROUTE).decode())
                 elif record.key is not None and record.key.startswith(_PRODUCER):
-                    self.producers.add(int(record.key.removeprefix(_PRODUCER)))
+                    histories = set(map(int, (record.value or b"").split()))
+                    self.producers[int(record.key.removeprefix(_PRODUCER))] = histories
+                elif record.key == _IDLE:
+                    self.idle_digest = record.value
         try:
             return None if manifest is None else msgspec.json.decode(manifest, type=prepared(Manifest))
         except msgspec.DecodeError as error:
@@ -74,6 +85,16 @@ class ManifestTopic:
 
     def save(self, manifest: Manifest, *, is_vital: bool) -> None:
         self._put([(MANIFEST_KEY, msgspec.json.encode(manifest))], is_vital=is_vital)
+
+    def save_idle_digest(self, digest: bytes) -> None:
+        """Store the hash of the program's offsets and end offsets, if it has changed."""
+        if digest != self.idle_digest:
+            self._put([(_IDLE, digest)], is_vital=False)
+
+    def is_own(self, batch: RecordBatch) -> bool:
+        """Return whether a batch is from one of the program's recorded producers."""
+        histories = self.producers.get(batch.producer_id) if batch.is_transactional else None
+        return histories is not None and (not histories or batch.epoch // HISTORY_GAP in histories)
 
     def add_route(self, topic: str) -> None:
         """Record an output topic of a `route` step, so that a rebuild can delete outdated rows from it.
@@ -84,11 +105,22 @@ class ManifestTopic:
             self._put([(_ROUTE + topic.encode(), b"")], is_vital=False)
             self.routes.add(topic)
 
-    def record_producer(self, transactional_id: str) -> None:
-        """Record a producer's id before its first write, so that a rebuild can recognize the program's records."""
+    def record_producer(self, transactional_id: str, outputs: Collection[str]) -> None:
+        """Record a producer's id before its first write, so that a rebuild can recognize the program's records.
+
+        The id counts only until `outputs` are restored or promoted. Without `outputs`, it counts for ever.
+        """
         # Old brokers, such as Kafka 2, cannot report the producer id. A rebuild then finds the id in the changelogs.
-        with suppress(MoldauError):
-            self.add_producers({transaction(self._connection, transactional_id).producer_id})
+        with suppress(MoldauError), BulkReader(self._connection) as reader:
+            producer_id = transaction(self._connection, transactional_id).producer_id
+            epochs = (reader.leader_epochs(topic) if self._cluster.has_topic(topic) else {0} for topic in outputs)
+            histories = {epoch // HISTORY_GAP for epoch in chain.from_iterable(epochs)}
+            if (known := self.producers.get(producer_id)) is not None:
+                histories = histories | known if histories and known else set()
+            if histories != known:
+                value = " ".join(map(str, sorted(histories))).encode()
+                self._put([(_PRODUCER + b"%d" % producer_id, value)], is_vital=False)
+                self.producers[producer_id] = histories
 
     def listed_producers(self) -> set[int]:
         """Return the program's producers that the cluster still knows."""
@@ -99,9 +131,9 @@ class ManifestTopic:
 
     def add_producers(self, producer_ids: set[int]) -> None:
         """Record in the manifest topic that these producer ids belong to the stream program."""
-        if new := producer_ids - self.producers:
+        if new := producer_ids - self.producers.keys():
             self._put([(_PRODUCER + b"%d" % producer_id, b"") for producer_id in sorted(new)], is_vital=False)
-            self.producers |= new
+            self.producers |= {producer_id: set() for producer_id in new}
 
     def _put(self, records: list[tuple[bytes, bytes]], *, is_vital: bool) -> None:
         """Append records to the manifest topic. If access is denied and `is_vital` is false, only log a warning."""

@@ -14,6 +14,7 @@ from moldau.core.protocol.messages.describe_configs import (
 )
 from moldau.core.protocol.messages.elect_leaders import ElectLeadersRequest, ElectLeadersResponse
 from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
+from moldau.core.protocol.mirrors import FORCED_EPOCH, MIRROR
 from moldau.security.acl import AclOperation, AclPermissionType, AclResourceType, PatternType
 from tests.support.security.authorized_broker import STRANGER, allow
 from tests.support.wire.connection import Wire
@@ -39,6 +40,20 @@ def test_describing_configs_and_getting_producer_ids_need_access(stranger: Wire)
     assert [(row.error_code, row.configs) for row in results] == [(29, []), (31, [])]
     assert stranger.call(InitProducerIdRequest(None), InitProducerIdResponse, 4).error_code == 0
     assert stranger.call(InitProducerIdRequest("tx"), InitProducerIdResponse, 4).error_code == 53
+
+
+def test_a_writer_may_see_only_the_mirror_configs_of_its_topic(me: Wire, stranger: Wire) -> None:
+    def is_denied(topic: str, *keys: str) -> bool:
+        request = DescribeConfigsRequest([DescribeConfigsResource(2, topic, list(keys))])
+        (result,) = stranger.call(request, DescribeConfigsResponse, 4).results
+        return result.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
+
+    allow(me, STRANGER, AclResourceType.TOPIC, "promoted", AclOperation.WRITE)
+    assert not is_denied("promoted", MIRROR)
+    assert not is_denied("promoted", FORCED_EPOCH)
+    assert is_denied("promoted")
+    assert is_denied("promoted", FORCED_EPOCH, "retention.ms")
+    assert is_denied("secret", FORCED_EPOCH)
 
 
 @pytest.mark.parametrize(
