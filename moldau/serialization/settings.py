@@ -20,13 +20,13 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final, Self
 
-from moldau.client.net import access_token
 from moldau.client.net.credentials import takes_login
 from moldau.client.net.http_client import cluster_cas, load_trust, parse_base_url, trust_files
 from moldau.client.net.tls_files import CA_SETTINGS
 from moldau.core.base import options
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import INT_MAX, option
+from moldau.core.net import access_token
 from moldau.security.tls.reloading import ReloadingContext
 from moldau.serialization.registry_client import RegistryClient
 
