@@ -159,4 +159,4 @@ def _newest_result(topic: str, storage: ProgramStorage) -> int:
     """
     topics = storage.routed_topics() if topic == ANY_TOPIC else {topic}
     chunks = (chunk for name in topics for chunk in storage.read(whole_topic(storage, name), transactional=True))
-    return max((time for chunk in chunks for _, time, _ in final_results(chunk)), default=UNKNOWN)
+    return max((time for chunk in chunks for _, _, time, _ in final_results(chunk)), default=UNKNOWN)

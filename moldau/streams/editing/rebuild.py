@@ -94,8 +94,8 @@ class Rebuild:
                 )
         for topic in sorted(self.scope.stream_outputs) if self._comparison.is_torn else ():
             yield (
-                f"{topic} gets all results that it lacks, even those that retention has deleted. It keeps the results "
-                "of lost input records, and the last results before the promotion may be repeated"
+                f"{topic} gets each result for which it has no equal record, so its consumers may see repeats. It "
+                "keeps the results of lost input records"
             )
         for topic in self.scope.outputs_read_again():
             yield (
@@ -147,6 +147,7 @@ class Rebuild:
     def _plan(self, scope: RebuildScope) -> None:
         """Adopt `scope` and find the offsets to replay. Raise HistoryMissing if needed records are gone."""
         self.scope = scope
+        scope.compares_values = self._comparison.is_torn
         history = self.history = self._history(ReplayPosition())
         compacted = set(filter(self._storage.is_only_compacted, history.gapless))
         ranges = history.global_tables | history.tables | history.streams

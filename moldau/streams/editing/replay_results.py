@@ -2,7 +2,7 @@
 
 If an output topic holds a table, it needs the changed rows and tombstones for the removed keys. If an output topic
 holds a stream, its existing records stay. A replayed result is added only if no existing record has the same key and
-timestamp.
+timestamp. After a forced promotion, the value must be the same too.
 
 Everything is kept in the `ReplayStore`. Each key there starts with its kind and a topic:
 
@@ -12,6 +12,7 @@ Everything is kept in the `ReplayStore`. Each key there starts with its kind and
     "r" + number                 a stream's result
     "i" + checksum + number      no value; an index through which a retraction finds its result
     "n" + timestamp + key        how many such results the output topic already has
+    "l" + key                    the key's last result if it must be written again; empty if it was just written
 """
 
 from __future__ import annotations
@@ -35,6 +36,7 @@ from moldau.streams.state.keyed_store import key_time, prefix_end, time_key
 
 _OWN, _FOREIGN = b"o", b"f"
 _TABLE, _OUTPUT, _RESULT, _COUNT, _INDEX, _PLACED = b"t", b"o", b"r", b"n", b"i", b"p"
+_LAST = b"l"
 ((_EARLY, _),) = unpack_headers(EARLY)
 
 
@@ -152,15 +154,27 @@ class ReplayResults:
     def due_results(self, topic: str) -> Iterator[Write]:
         """Yield the replayed stream results that the output topic does not have yet.
 
-        Results are matched by key and timestamp, because the edit may have changed their values. The matching uses up
-        the counts that `compare` has stored, so iterate only once.
+        The matching uses up the counts that `compare` has stored, so iterate only once.
         """
         for _, entry in self._store.entries(_RESULT, topic):
-            key, value, time, partition, headers = decode(entry)
-            if written := decode(self._store.get(count_key := _count_key(topic, key, time)) or b""):
+            _, key, value, time, _, _ = record = _result_record(topic, entry)
+            if written := decode(self._store.get(count_key := self._count_key(topic, key, value, time or 0)) or b""):
                 self._store.put(count_key, encode(written - 1))
             else:
-                yield topic, key, value, time, partition, headers and list(map(tuple, headers))
+                yield record
+            # If an older result of a key is added, repeat the key's last result, so that compaction keeps that one.
+            last_key = topic_prefix(_LAST, topic) + (key or b"")
+            if self._scope.compares_values and key and (not written or self._store.get(last_key) is not None):
+                self._store.put(last_key, entry if written else b"")
+        yield from (_result_record(topic, entry) for _, entry in self._store.entries(_LAST, topic) if entry)
+
+    def _count_key(self, topic: str, key: bytes | None, value: bytes | None, time: int) -> bytes:
+        """Return the store key under which equal stream results are counted.
+
+        The value is normally left out, because an edit may have changed it.
+        """
+        digest = sha256(encode(value)).digest() if self._scope.compares_values else b""
+        return topic_prefix(_COUNT, topic) + time_key(time) + digest + (key or b"")
 
     def _add_result(
         self, topic: str, key: bytes | None, value: bytes | None, time: int, partition: int, headers: Headers | None
@@ -175,7 +189,7 @@ class ReplayResults:
             number = time_key(self._position.results)
             store.put(topic_prefix(_RESULT, topic) + number, encode((key, value, time, partition, headers)))
             store.put(index + number, b"")
-            store.put(_count_key(topic, key, time), encode(0))
+            store.put(self._count_key(topic, key, value, time), encode(0))
         elif earlier := next(store.range(index, prefix_end(index)), None):
             store.delete(earlier[0])
             store.delete(topic_prefix(_RESULT, topic) + earlier[0].removeprefix(index))
@@ -198,8 +212,8 @@ class ReplayResults:
 
     def _note_results(self, topic: str, chunk: Chunk) -> None:
         """Count the replayed results that a chunk of the output topic already contains."""
-        for key, time, sign in final_results(chunk):
-            if written := self._store.get(count_key := _count_key(topic, key, time)):
+        for key, value, time, sign in final_results(chunk):
+            if written := self._store.get(count_key := self._count_key(topic, key, value, time)):
                 self._store.put(count_key, encode(max(0, decode(written) + sign)))
 
     def _output(self, topic: str) -> str:
@@ -207,18 +221,20 @@ class ReplayResults:
         return topic if topic in self._declared else ANY_TOPIC
 
 
-def final_results(chunk: Chunk) -> Iterator[tuple[bytes | None, int, int]]:
-    """Yield the key, timestamp and sign of each record, skipping early results.
+def final_results(chunk: Chunk) -> Iterator[tuple[bytes | None, bytes | None, int, int]]:
+    """Yield the key, value, timestamp and sign of each record, skipping early results.
 
     The sign is -1 for a retraction, and 1 otherwise.
     """
     records = chunk.records
     cells = [None] * len(records) if records.headers is None else records.headers.to_list()
-    rows = zip(records.keys.to_list(), records.timestamps.tolist(), cells, strict=True)
-    for key, time, cell in rows:
+    rows = zip(records.keys.to_list(), records.values, records.timestamps.tolist(), cells, strict=True)
+    for key, value, time, cell in rows:
         if _EARLY not in (headers := {} if cell is None else dict(unpack_headers(cell))):
-            yield key, time, -1 if RETRACTION in headers else 1
+            yield key, value, time, -1 if RETRACTION in headers else 1
 
 
-def _count_key(topic: str, key: bytes | None, time: int) -> bytes:
-    return topic_prefix(_COUNT, topic) + time_key(time) + (key or b"")
+def _result_record(topic: str, entry: bytes) -> Write:
+    """Decode a stored stream result as a record to write."""
+    key, value, time, partition, headers = decode(entry)
+    return topic, key, value, time, partition, headers and list(map(tuple, headers))

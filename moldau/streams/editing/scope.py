@@ -31,6 +31,7 @@ class RebuildScope:
     Attributes:
         is_settled: Whether all records in the repartition topics were read.
         has_versions: If false, a lookup starts from the current rows of a topic's stored table.
+        compares_values: Whether an output record must also have the same value to match a replayed stream result.
         replaced: The stages that get new topics.
         seeds: The stored tables whose rows are replayed.
         running: All steps that run in the replay.
@@ -51,6 +52,7 @@ class RebuildScope:
         self.graph = graph
         self.is_settled = is_settled
         self.has_versions = has_versions
+        self.compares_values = False
         self.replaced = set(changed)
         self.table_outputs = set(filter(graph.table_sinks, outputs))
         self._changed_sinks = [sink for topic in outputs for sink in graph.stream_sinks(topic)]

@@ -19,7 +19,9 @@ from moldau.core.base.errors import ConfigError, ErrorCode, Refusal
 from moldau.core.replication.fetcher.mirrored_partition import MirroredPartition
 from moldau.streams import App, StateMismatch, count, tumbling
 from moldau.streams.editing.decision import OnEdit
+from moldau.streams.editing.memory_storage import MemoryStorage
 from moldau.streams.runtime.edits.manifest_topic import ManifestTopic
+from moldau.streams.testing import TestDriver
 from tests.streams.brokers import small_broker
 from tests.streams.editing.test_cluster_rebuilds import Cluster
 from tests.streams.editing.test_edits import Account, totals
@@ -150,6 +152,23 @@ def test_a_program_without_state_gets_its_lost_outputs(sites: Sites) -> None:
     sites.new.run(copying(), OnEdit.REBUILD)
     sites.new.run(copying())
     assert sorted(sites.new.output("cents")) == sorted((key, row["cents"]) for key, row in sites.surviving())
+
+
+@pytest.mark.parametrize(("key", "expected"), [(None, [2, 1]), ("k", [2, 1, 2])])
+def test_a_lost_result_is_told_from_another_with_the_same_key_and_time(key, expected, monkeypatch) -> None:
+    driver = TestDriver(copying(), partitions=1)
+    for cents in 1, 2:
+        driver.send("in", Account("x", cents), key=key, at=1000)
+
+    def tear(storage: MemoryStorage, _epoch: int) -> bool:
+        (records,) = storage.log("out")
+        records[:] = records[-1:]
+        return False
+
+    monkeypatch.setattr(MemoryStorage, "forced_epoch", lambda _: 20_000)
+    monkeypatch.setattr(MemoryStorage, "is_consistent_after", tear)
+    driver.restart(copying(), rebuild=True)
+    assert [record.json()["cents"] for record in driver._log("out")[0]] == expected
 
 
 def test_idle_and_new_programs_need_no_repair(sites: Sites) -> None:

@@ -140,9 +140,10 @@ def test_a_restore_ends_the_session_even_if_no_committed_offset_is_lost(
         node.visit(1)
         wait_until(node.results, "it is counted")
         first_session = worker.session
-        assert run(["backup", str(tmp_path / "saved"), "--data-dir", str(tmp_path / "data")]) == 0
-        assert run(["restore", str(tmp_path / "saved"), "--data-dir", str(tmp_path / "backup")]) == 0
-        node.restore()
+        node.back_up()
+        assert run(["backup", str(tmp_path / "saved"), "--data-dir", str(tmp_path / "backup")]) == 0
+        assert run(["restore", str(tmp_path / "saved"), "--data-dir", str(tmp_path / "restored")]) == 0
+        node.start("restored")
         node.visit(1)
         wait_until(lambda: 2 in node.results(), "it is counted")
         assert worker.session is not first_session
