@@ -533,7 +533,7 @@ def _warn_of_unknown_lag(item: dict[str, Any]) -> None:
             step = "Moldau moves the offset back automatically; on Apache Kafka, run `moldau group reset`"
         message(
             f"warning: the offset of group {item['name']} is after the log end in {', '.join(places)}, so the lag is "
-            f"unknown and the group may skip records; {step}"
+            f"unknown and the group may skip records; {step}. In a mirrored topic, just wait for the records"
         )
 
 

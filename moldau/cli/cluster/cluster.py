@@ -24,7 +24,7 @@ from moldau.client.admin.log_dirs import log_directories
 from moldau.client.admin.quorum import NO_CONTROLLER, QuorumInfo, unregister_broker
 from moldau.client.admin.quorum import quorum as describe_quorum
 from moldau.client.config import Connection
-from moldau.client.diagnostics import remote_health, replica_health
+from moldau.client.diagnostics import mirror_health, remote_health, replica_health
 from moldau.client.diagnostics.balancer_copies import lagging_replicas, read_copies
 from moldau.client.diagnostics.connectivity import REJECTED_LOGIN_HINT, rejected_logins
 from moldau.client.errors import NoQuorum, UnsupportedApi
@@ -244,6 +244,8 @@ def _health(connection: Connection) -> dict[str, Any]:
         "damaged": [asdict(replica) for replica in damaged],
         "no_eligible_leader": not_eligible,
         "remote_storage": [asdict(problem) for problem in remote],
+        # Mirrors do not affect "healthy", so that a rolling restart does not wait for another site.
+        "unhealthy_mirrors": [mirror._asdict() for mirror in mirror_health.unhealthy_mirrors(connection)],
         "rejected_logins": [{"broker": broker, "reason": reason} for broker, reason in rejected.items()],
     }
 
@@ -285,6 +287,9 @@ def _health_lines(item: dict[str, Any]) -> Iterator[str]:
     for problem in item["remote_storage"]:
         yield f"  {remote_health.RemoteProblem(**problem).summary}"
         yield f"    -> {problem['reason']}"
+    for mirror in item["unhealthy_mirrors"]:
+        yield f"  warning: mirror {mirror['name']} is not healthy: {mirror['problem']}"
+        yield f"    -> {mirror['next_step']}"
     for rejection in item["rejected_logins"]:
         yield f"  your login fails on broker {rejection['broker']}: {rejection['reason']}"
         yield f"    -> {REJECTED_LOGIN_HINT}"

@@ -10,7 +10,7 @@ from typing import Any
 
 import click
 
-from moldau.cli.cluster.mirror_text import progress_row, status_document, status_lines
+from moldau.cli.cluster.mirror_text import status_lines
 from moldau.cli.cluster.reassign_throttle import RATE
 from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.offset_ranges import offset_ranges_of
@@ -34,7 +34,7 @@ from moldau.client.mirrors.mirror_admin import (
     require_public,
     with_login,
 )
-from moldau.client.mirrors.status import MirrorStatus
+from moldau.client.mirrors.status import MirrorStatus, progress_row, status_document
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import KafkaError, some_of
 from moldau.core.base.quantities import count_text

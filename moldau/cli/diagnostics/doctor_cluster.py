@@ -31,6 +31,7 @@ from moldau.client.diagnostics.connectivity import (
     rejected_logins,
     tls_problem,
 )
+from moldau.client.diagnostics.mirror_health import unhealthy_mirrors
 from moldau.client.diagnostics.remote_health import RemoteProblem, remote_problems
 from moldau.client.diagnostics.replica_health import (
     DamagedReplica,
@@ -100,6 +101,8 @@ def cluster(connection: Connection, *, write: bool) -> Iterator[CheckResult]:
     yield from compaction(lagging, compacted_topics(connection, lagging))
     yield log_dirs(connection)
     yield from remote_storage(remote_problems(connection))
+    for mirror in unhealthy_mirrors(connection):
+        yield CheckResult("mirror", CheckStatus.WARN, f"{mirror.name}: {mirror.problem}", mirror.next_step)
     yield from controllers(connection)
     yield from static_settings(connection, [broker.id for broker in brokers])
     yield from balancer(connection)

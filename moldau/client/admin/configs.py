@@ -23,6 +23,7 @@ from moldau.core.protocol.messages.incremental_alter_configs import (
     IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
 )
+from moldau.core.protocol.mirrors import MIRROR
 
 TOPIC_RESOURCE, BROKER_RESOURCE, GROUP_RESOURCE = 2, 4, 32
 # The prefixes of topic configs that name a folder in remote storage or a mirror. Tools must not copy them.
@@ -68,6 +69,12 @@ def describe_topic_configs(brokers: BrokerPool, name: str) -> list[ConfigDescrip
     if result.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
         raise NotFound(f"topic {name} does not exist")
     return config_descriptions(result)
+
+
+def mirrored_among(brokers: BrokerPool, topics: Collection[str]) -> set[str]:
+    """Return the topics that a mirror writes. Topics whose configs the user may not describe are left out."""
+    results = describe_configs(brokers.any, TOPIC_RESOURCE, topics, [MIRROR]) if topics else []
+    return {result.resource_name for result in results for row in result.configs if row.name == MIRROR and row.value}
 
 
 def describe_broker_configs(

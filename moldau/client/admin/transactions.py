@@ -10,6 +10,7 @@ import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
+from moldau.client.admin.configs import mirrored_among
 from moldau.client.admin.propagation import read_until
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound, raise_for_error
@@ -135,10 +136,15 @@ def coordinator(brokers: BrokerPool, transactional_id: str) -> int:
 
 
 def find_hanging(connection: Connection, older_ms: int) -> list[OpenTransaction]:
-    """Return the hanging transactions that have written nothing for `older_ms`."""
+    """Return the hanging transactions that have written nothing for `older_ms`.
+
+    Mirrored topics are skipped, because the coordinators of their transactions are at the source.
+    """
     latest_ms = time.time_ns() // 1_000_000 - older_ms
     with BrokerPool(connection) as brokers:
-        return _without_coordinator(brokers, [txn for txn in _open_transactions(brokers) if txn.last_ms <= latest_ms])
+        idle = [txn for txn in _open_transactions(brokers) if txn.last_ms <= latest_ms]
+        mirrored = mirrored_among(brokers, {txn.partition[0] for txn in idle})
+        return _without_coordinator(brokers, [txn for txn in idle if txn.partition[0] not in mirrored])
 
 
 def _without_coordinator(brokers: BrokerPool, candidates: Sequence[OpenTransaction]) -> list[OpenTransaction]:
@@ -202,6 +208,9 @@ def abort_hanging(connection: Connection, partition: PartitionKey, start_offset:
         target = next((txn for txn in _open_transactions(brokers) if (txn.partition, txn.start_offset) == wanted), None)
         if target is None:
             raise NotFound(f"no open transaction in {partition[0]}-{partition[1]} starts at offset {start_offset}")
+        if mirrored_among(brokers, [partition[0]]):
+            text = f"topic {partition[0]} is mirrored: abort the transaction at the source, or promote with --force"
+            raise KafkaError(ErrorCode.POLICY_VIOLATION, text)
         if not _without_coordinator(brokers, [target]):
             raise KafkaError(
                 ErrorCode.INVALID_TXN_STATE, "the transaction is not hanging: abort it by its transactional id"

@@ -7,9 +7,10 @@ committed offset stays the same.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
+from moldau.client.admin.configs import mirrored_among
 from moldau.client.admin.metadata import all_topics
 from moldau.client.admin.offsets import list_offsets, partition_offsets
 from moldau.client.config import Connection
@@ -53,6 +54,7 @@ class PartitionLag:
     is_shared: bool = False  # whether it is a share group, in which records after `committed` may be done already
     share_lag: int | None = None
     gets_aborted: bool | None = False  # whether the group receives aborted records; None if unknown
+    awaits_mirror: bool = False  # whether a mirror has copied the topic's group offsets before its records
 
     @property
     def count(self) -> RecordCount | None:
@@ -77,7 +79,8 @@ class PartitionLag:
     @property
     def is_after_end(self) -> bool:
         """Whether the committed offset is after the log end. `records` is then 0, although records may be unread."""
-        return self.committed is not None and self.end is not None and self.committed > self.end
+        is_after = self.committed is not None and self.end is not None and self.committed > self.end
+        return is_after and not self.awaits_mirror
 
     @property
     def lost(self) -> int:
@@ -147,7 +150,7 @@ class LagReader:
         leaders: Mapping[PartitionKey, int],
         groups: Mapping[str, GroupDescription],
         now_ms: int,
-        topics: Iterable[TopicDescription] = (),
+        topics: Collection[TopicDescription] = (),
     ) -> dict[str, GroupLag]:
         """Return the lag of each group, by name. Records are counted only in the `topics` that the user may read."""
         keys = {key for group in groups.values() for key in group.partitions}
@@ -166,10 +169,15 @@ class LagReader:
         self._times = self._found_times(
             brokers, leaders, list(dict.fromkeys(waiting))[:TIME_LAG_PARTITIONS_MAX], now_ms
         )
+        committed = (position for group in groups.values() for position in group.committed.items())
+        ahead = {key[0] for key, offset in committed if offset > ends.get(key, offset)}
+        mirrored = mirrored_among(
+            brokers, [topic.name for topic in topics if topic.name in ahead and "DESCRIBE_CONFIGS" in topic.may]
+        )
         return {
             name: GroupLag(
                 group,
-                tuple(self._partition(group, key, starts, ends) for key in group.partitions),
+                tuple(self._partition(group, key, starts, ends, mirrored) for key in group.partitions),
             )
             for name, group in groups.items()
         }
@@ -204,6 +212,7 @@ class LagReader:
         key: PartitionKey,
         starts: Mapping[PartitionKey, int],
         ends: Mapping[PartitionKey, int],
+        mirrored: Collection[str],
     ) -> PartitionLag:
         """Build a group's PartitionLag for one partition, from the counts and timestamps of the current poll."""
         committed, start = group.committed.get(key), starts.get(key)
@@ -230,6 +239,7 @@ class LagReader:
             key in group.share_lag,
             share_lag,
             aborted,
+            awaits_mirror=key[0] in mirrored,
         )
 
 

@@ -8,10 +8,13 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
+from moldau.client.admin.configs import mirrored_among
 from moldau.client.config import Connection
 from moldau.client.diagnostics.tenant_limits import with_limit_note
 from moldau.client.errors import Unreachable
+from moldau.client.net.broker_pool import BrokerPool
 from moldau.console.errors import PageError
+from moldau.core.base.errors import ErrorCode
 from moldau.serialization.errors import InvalidData
 from moldau.serialization.formats import FORMATS
 
@@ -47,7 +50,7 @@ def send(
 ) -> ProducedAt:
     """Write a record and return its position once it is acknowledged.
 
-    Raise KafkaException or Unreachable on failure.
+    Raise KafkaException or Unreachable on failure, and PageError for a mirrored topic.
     """
     from confluent_kafka import KafkaError, KafkaException
 
@@ -69,6 +72,12 @@ def send(
         producer.purge()
         raise Unreachable("the broker did not acknowledge the record in time: it may have been written")
     error, message = reports[0]
+    if error is not None and error.code() == ErrorCode.POLICY_VIOLATION:
+        with BrokerPool(connection) as brokers:
+            if mirrored_among(brokers, [topic]):
+                raise PageError(
+                    f"Topic {topic} is read-only until its mirror is promoted. Write to the source cluster."
+                )
     if error is not None:
         raise KafkaException(KafkaError(error.code(), with_limit_note(connection, error.str())))
     return ProducedAt(message.partition(), message.offset())

@@ -10,13 +10,14 @@ import time
 from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from moldau.client.admin.log_dirs import LogDirDescription, directories_in, log_dirs_response
 from moldau.client.admin.metadata import ClusterState, cluster_state
 from moldau.client.admin.offsets import partition_offsets
 from moldau.client.admin.quorum import QuorumInfo, quorum_state
 from moldau.client.consumer.record_counts import MeterKey, RecordMeter
+from moldau.client.diagnostics.mirror_health import mirror_documents
 from moldau.client.diagnostics.remote_health import RemoteProblem, grouped_problems
 from moldau.client.errors import Unreachable, UnsupportedApi
 from moldau.client.groups.group_admin import all_groups
@@ -66,6 +67,7 @@ class ClusterSnapshot:
     internal: frozenset[str] = frozenset()
     in_flight: Mapping[str, InFlight] = field(default_factory=dict)  # by share group name
     remote_problems: tuple[RemoteProblem, ...] = ()
+    mirrors: tuple[Mapping[str, Any], ...] = ()  # the status documents, if the user may see mirrors
 
     @property
     def records_per_s(self) -> float:
@@ -120,6 +122,7 @@ class ClusterMonitor:
                 # Do not ask for the quorum as a tenant's user. The request would be denied and written to the audit
                 # log.
                 self._quorum = None if self._in_tenant else _quorum(brokers)
+            sees_mirrors = not self._in_tenant and is_authorized(state.operations, AclOperation.DESCRIBE_CONFIGS)
             snapshot = ClusterSnapshot(
                 int(began_s * 1000),
                 state,
@@ -131,6 +134,7 @@ class ClusterMonitor:
                 internal,
                 groups.in_flight,
                 self._remote_problems,
+                tuple(mirror_documents(brokers)) if sees_mirrors else (),
             )
             self._remember(snapshot, began_s)
             self._looked_at = self._now()

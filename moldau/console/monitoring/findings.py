@@ -16,6 +16,7 @@ from moldau.client.admin.quorum import QuorumInfo
 from moldau.client.connect_rest import ConnectorStatus
 from moldau.client.diagnostics.balancer_copies import NO_COPIES, Copies, copies_of, lagging_replicas
 from moldau.client.diagnostics.connectivity import FULL_BYTES
+from moldau.client.diagnostics.mirror_health import unhealthy_among
 from moldau.client.diagnostics.remote_health import RemoteProblem
 from moldau.client.groups.in_flight import InFlight
 from moldau.client.groups.lag import GroupLag
@@ -58,15 +59,27 @@ def findings(
 
     The lag of the `blocked` groups is left out, because the caller reports those groups.
     """
+    mirrored = {row["topic"] for mirror in seen.mirrors for row in mirror["topics"]}
+    # A group without members that reads only mirrored topics is taken for a copy, whose consumers run at the source.
+    groups = [
+        lag
+        for lag in seen.groups.values()
+        if lag.group.members or any(part.topic not in mirrored for part in lag.partitions)
+    ]
     results = [
         *partition_findings(seen.state, copies_of(balancer)),
         *balancer_findings(balancer),
         *quorum_findings(seen.quorum),
         *disk_findings(seen.directories or (), disks),
         *remote_findings(seen.remote_problems),
-        *group_findings(seen.groups.values(), lags, seen.at_ms, blocked),
+        *group_findings(groups, lags, seen.at_ms, blocked),
         *dead_letter_findings(seen.in_flight),
     ]
+    for mirror in unhealthy_among(seen.mirrors):
+        text = f"Mirror {mirror.name}: {mirror.problem}".replace("`", "")
+        results.append(
+            HealthFinding(Severity.PROBLEM, text, f"Next: {mirror.next_step}.".replace("`", ""), ("mirrors",))
+        )
     for broker, why in seen.silent.items():
         text = f"Groups of broker {broker} are not shown: {why}"
         results.append(HealthFinding(Severity.WARNING, text, "Check its log.", ("brokers",)))

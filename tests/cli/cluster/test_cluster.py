@@ -13,7 +13,7 @@ from moldau.cli.main import run
 from moldau.client.admin.features import ApiVersionRange
 from moldau.client.admin.log_dirs import LogDirDescription
 from moldau.client.admin.quorum import QuorumInfo, QuorumNodeInfo
-from moldau.client.diagnostics import remote_health, replica_health
+from moldau.client.diagnostics import mirror_health, remote_health, replica_health
 from moldau.client.errors import LoginFailed, NotListening
 from moldau.client.model import PartitionInfo, TopicDescription
 from moldau.core.base.errors import ErrorCode, KafkaError
@@ -30,6 +30,7 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
     monkeypatch.setattr(commands, "Admin", made)
     monkeypatch.setattr(commands, "describe_quorum", lambda _: quorum_of(0))
     monkeypatch.setattr(replica_health, "damaged_replicas", lambda _: [])
+    monkeypatch.setattr(mirror_health, "unhealthy_mirrors", lambda _: [])
     monkeypatch.setattr(remote_health, "remote_problems", lambda _: [])
     monkeypatch.setattr(commands, "read_copies", lambda _: {})
     monkeypatch.setattr(commands, "rejected_logins", lambda _: {})

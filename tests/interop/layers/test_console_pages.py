@@ -60,6 +60,7 @@ VIEWS = {
     "/brokers": "brokers",
     "/brokers/show": "brokers/show?id=1",
     "/brokers/moves": "brokers/moves?plan=1",
+    "/mirrors": "mirrors",
     "/brokers/balancer": "brokers/balancer",
     "/users": "users",
     "/acls": "acls?principal=alice&operation=read&kind=topic&name=orders",

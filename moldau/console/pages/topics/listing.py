@@ -8,11 +8,13 @@ from typing import Any, NamedTuple
 
 from starlette.responses import Response
 
+from moldau.client.admin.configs import mirrored_among
 from moldau.client.admin.log_dirs import PartitionSize, partition_sizes
 from moldau.client.admin.metadata import all_topics, cluster_operations
 from moldau.client.admin.offsets import topic_offsets
 from moldau.client.consumer.record_counts import RecordCount, total_count
 from moldau.client.diagnostics.balancer_copies import Copies, lagging_replicas
+from moldau.client.diagnostics.mirror_health import visible_mirrors
 from moldau.client.model import EARLIEST, LATEST, PartitionKey, TopicDescription
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.console.errors import PageError, input_errors
@@ -42,6 +44,7 @@ class TopicListing(NamedTuple):
     bytes: dict[str, int] | None
     may: frozenset[str]  # the allowed operations on the cluster
     tiered: Mapping[PartitionKey, PartitionSize] = MappingProxyType({})  # the partitions of tiered topics
+    mirrored: Collection[str] = ()  # the read-only topics, if the user may see mirrors
 
     def is_tiered(self, topic: TopicDescription) -> bool:
         return bool(self.tiered) and any(key in self.tiered for key in topic.keys)
@@ -65,15 +68,18 @@ def load_topics(brokers: BrokerPool) -> TopicListing:
     """Load all topics with their offsets and sizes, in a few requests."""
     topics = all_topics(brokers)
     starts, ends = topic_offsets(brokers, topics.values(), EARLIEST), topic_offsets(brokers, topics.values(), LATEST)
+    may, mirrored = cluster_operations(brokers), set[str]()
+    if "DESCRIBE_CONFIGS" in may and visible_mirrors(brokers):
+        mirrored = mirrored_among(brokers, [name for name, topic in topics.items() if "DESCRIBE_CONFIGS" in topic.may])
     try:
         sizes = partition_sizes(brokers)
     except KafkaError:
-        return TopicListing(topics, starts, ends, None, cluster_operations(brokers))
+        return TopicListing(topics, starts, ends, None, may, mirrored=mirrored)
     of_topics: dict[str, int] = {}
     for (name, _), size in sizes.items():
         of_topics[name] = of_topics.get(name, 0) + size.local_bytes
     tiered = {key: size for key, size in sizes.items() if size.local_starts}
-    return TopicListing(topics, starts, ends, of_topics, cluster_operations(brokers), tiered)
+    return TopicListing(topics, starts, ends, of_topics, may, tiered, mirrored)
 
 
 def counted_records(
@@ -134,6 +140,7 @@ def _row(listing: TopicListing, topic: TopicDescription, is_internal: bool, copi
     return {
         "name": topic.name,
         "internal": is_internal,
+        "mirrored": topic.name in listing.mirrored,
         "partitions": len(topic.partitions),
         "replicas": topic.replication_factor,
         "records": listing.records(topic),

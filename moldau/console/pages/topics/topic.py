@@ -73,6 +73,7 @@ def topic_page(context: PageContext, template: str, tab: str, *, topic: TopicDes
         ),
         size=None if listing.bytes is None else listing.bytes.get(topic.name, 0),
         sum_age_s=sum_age_s,
+        is_mirrored=topic.name in listing.mirrored,
         is_tiered=listing.is_tiered(topic),
         remote_size=listing.remote_bytes(topic),
         trouble=unhealthy_partitions(topic, new_replicas(context.login, topic.partitions)),
