@@ -47,6 +47,9 @@ class VirtualEnvironment(NodeEnvironment):
     def worker(self, name: str, threads: int = 1) -> Any:
         return self.process.worker(name)
 
+    def connect(self, *_args: object, **_options: object) -> Any:
+        return self.process
+
     def run_planner(self, job: bytes, done: Any) -> None:
         self.process.worker("planner").submit(lambda: run_job(job), done)
 
@@ -157,6 +160,8 @@ class BrokerProcess:
     # -- `Links`
 
     def send(self, to: NodeAddress, request: Any, then: Any, timeout_ms: int, purpose: str = "") -> None:
+        if to.port == CLIENT_PORT:  # a mirror does not know the name of its source's listener
+            to = to._replace(listener=CLIENTS)
         self.network.send(self, to, request, then, timeout_ms / self.clock.speed, purpose)
 
     def tick(self, now_ms: int) -> None:

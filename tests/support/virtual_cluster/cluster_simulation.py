@@ -421,7 +421,7 @@ def _run(world: World, steps: int) -> World:
     _admit_clients(world)
     world.run(random.choice((500, 3000, 3000)))
     for _ in range(steps):
-        _disturb(world, random.random())
+        disturb(world, random.random())
         world.run(random.choice((20, 100, 400, 1000, 2500)))
     world.settle()
     world.close()
@@ -480,7 +480,7 @@ def _admit_clients(world: World) -> None:
     add(Client, begin)
 
 
-def _disturb(world: World, action: float) -> None:
+def disturb(world: World, action: float) -> None:
     random = world.random
     machine = random.choice(list(world.machines.values()))
     down = [each for each in world.machines.values() if each.process is None]

@@ -36,7 +36,7 @@ from moldau.eventstore import Conflict, Recorded, Store, StoreError
 from moldau.eventstore.writing import retries, transaction_runner
 from tests.support.apps import bank
 from tests.support.virtual_cluster.clients import LISTENER, PORT, Broken
-from tests.support.virtual_cluster.cluster_simulation import NOW_MS, World, _disturb
+from tests.support.virtual_cluster.cluster_simulation import NOW_MS, World, disturb
 from tests.support.virtual_cluster.network import ONCE, Connection
 from tests.support.virtual_cluster.timeline import VirtualClock, VirtualLoop
 
@@ -329,7 +329,7 @@ def _run(world: StoreWorld, steps: int) -> None:
         if random.random() < 0.6:
             world.disturb_client()
         else:
-            _disturb(world, random.random())
+            disturb(world, random.random())
         world.run(random.choice((20, 100, 400, 1000, 2500)))
     world.settle()
     world.run_until("all calls have returned", lambda: not world.writing.total())
