@@ -10,9 +10,12 @@ import google_crc32c
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.files import Buffer
+from moldau.core.base.options import INT_MAX
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.segments.batch_scan import BatchHeader
-from moldau.core.protocol.batch import CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM, MAGIC
+from moldau.core.protocol.batch import CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM, MAGIC, pack_batch
+
+GAP_MAX = 1 << 40  # a wider gap between two batches is taken for a corrupt offset
 
 
 def append_replicated(log: PartitionLog, records: Buffer, leader_epoch: int) -> Refusal | None:
@@ -35,10 +38,28 @@ def append_replicated(log: PartitionLog, records: Buffer, leader_epoch: int) -> 
             return _corrupt(log, base, "it does not match its checksum")
         if base < log.end_offset:
             return _corrupt(log, base, f"the log ends at offset {log.end_offset}")
+        if base + delta - log.end_offset > INT_MAX and (refusal := _fill_gap(log, header)):
+            return refusal
         refusal = log.append_checked(header, bytes(records[position : position + CRC_FROM]), tail)
         if refusal is not None:
             return refusal
         position += size
+    return None
+
+
+def _fill_gap(log: PartitionLog, following: BatchHeader) -> Refusal | None:
+    """Cover the offsets before the batch `following` with empty batches. Return a Refusal on failure.
+
+    A new segment starts at the log end offset, and can span only 2**31 offsets. Compaction can leave wider gaps.
+    """
+    end, _, epoch, _, _, _, _, _, timestamp, *_ = following
+    if end - log.end_offset > GAP_MAX:
+        return _corrupt(log, end, f"the log ends at offset {log.end_offset}")
+    for base in range(log.end_offset, end, INT_MAX):
+        delta = min(end - base, INT_MAX) - 1
+        empty = pack_batch(b"", count=0, timestamp=timestamp, last_delta=delta, base_offset=base, leader_epoch=epoch)
+        if refusal := log.append_checked(HEADER.unpack_from(empty), empty[:CRC_FROM], empty[CRC_FROM:]):
+            return refusal
     return None
 
 

@@ -15,6 +15,7 @@ from moldau.core.log.file_names import METADATA_TOPIC
 from moldau.core.log.log_dirs.log_directory import LogDirectory
 from moldau.core.log.log_dirs.log_manager import LogManager
 from moldau.core.log.partition_log import PartitionLog
+from moldau.core.log.recovery.header_check import final_gap
 from moldau.core.log.segments.damage import Damage, DamageKind, missing_records
 from moldau.core.metadata.brokers.log_directories import directory_of
 from moldau.core.metadata.features import REMOTE_STORAGE_VERSION
@@ -625,6 +626,9 @@ class ReplicaManager:
         """
         partition_log = self._open_log(image, topic, index, state)
         partition_log.replica.set_under_replicated(len(state.isr) < len(state.replicas))
+        config, damage = partition_log.config, partition_log.damage
+        if damage and config.mirror and config.compacted and damage == final_gap(damage.start, damage.end):
+            partition_log.clear_damage()  # the gap comes from the mirror's source, so all replicas have it
         home = self._vanished_from(topic, index, state)
         if home is not None:
             end_offset = home.vanished.pop((topic.name, index))

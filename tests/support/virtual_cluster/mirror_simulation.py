@@ -170,6 +170,7 @@ class MirrorWorld:
         self.source.timeline.watch, self.source.timeline.watch_every = self.source.look, 1
         self._faults_left = 0  # how many of the next pauses may have a fault
         self._is_source_lost = False
+        self._first_ends: dict[Key, int] = {}  # where the first committed batch of each copy ends
 
     # -- faults
 
@@ -212,7 +213,10 @@ class MirrorWorld:
         for stored in self.copy.logs():
             history = self.source.histories[stored.topic_id, stored.partition]
             batches = _batches(stored)
-            if stored.start_offset > history.start:
+            key = stored.topic_id, stored.partition
+            if batches and _end(batches[0]) <= stored.committed_offset:
+                self._first_ends.setdefault(key, _end(batches[0]))
+            if stored.start_offset > min(history.start, self._first_ends.get(key, history.start)):
                 raise Broken(f"{stored.directory} has skipped the offsets below {stored.start_offset}")
             if not all(batch in history.previous for batch in batches):
                 raise Broken(f"{stored.directory} has a batch that the source has not committed")
@@ -229,7 +233,8 @@ class MirrorWorld:
             ours = self.copy.leader(original.topic, original.index)
             if ours is None or (ours.topic_id, ours.high_watermark) != (original.topic_id, original.log.end_offset):
                 return False
-            start = max(self.source.histories[ours.topic_id, ours.index].start, original.log.start_offset)
+            # On the way back, the copy also lacks the records that it deleted while it was the source.
+            start = max(site.histories[ours.topic_id, ours.index].start for site in (self.source, self.copy))
             return _batches(ours.log, start) == _batches(original.log, start)
 
         return [original for original in self.source.leaders() if not is_copied(original)]
@@ -250,6 +255,7 @@ class MirrorWorld:
             log.info("REPAIR %s", topic)
             self.seen["copied again"] += 1
             self.copy.delete_topic(topic)
+            self._first_ends.clear()
             self._pause(2000)
 
     def _catch_up(self) -> None:

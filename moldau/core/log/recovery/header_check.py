@@ -13,6 +13,11 @@ from moldau.core.log.segments.batch_scan import BASE_OFFSET, LAST_OFFSET_DELTA, 
 from moldau.core.log.segments.damage import Damage, DamageKind
 
 
+def final_gap(start: int, end: int) -> Damage:
+    """Return the suspected damage of a log whose last batch follows a gap that begins at `start`."""
+    return Damage(DamageKind.TAIL, start, end, f"its last batch does not start at the expected offset {start}")
+
+
 class HeaderCheck:
     """Watches batch headers for a falling leader epoch, and for an offset gap before the last batch."""
 
@@ -44,8 +49,7 @@ class HeaderCheck:
         batch, because the batch after it then has a lower offset.
         """
         if self._gap_start is not None:
-            reason = f"its last batch does not start at the expected offset {self._gap_start}"
-            return Damage(DamageKind.TAIL, self._gap_start, end_offset, reason)
+            return final_gap(self._gap_start, end_offset)
         if self._epoch_drop is not None:
             reason = f"the leader epoch decreases at offset {self._epoch_drop}"
             return Damage(DamageKind.TAIL, self._epoch_drop, end_offset, reason)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from moldau.core.metadata.image.metadata_image import MetadataImage
+from moldau.core.metadata.image.metadata_image import BrokerImage, MetadataImage
 
 UNKNOWN = -1
 PAUSE_THRESHOLD_MS = 1000  # a longer gap between two checks means that this process was paused
@@ -101,6 +101,11 @@ class BrokerHeartbeatManager:
         """Return whether the broker was reported as silent and has sent no heartbeat since."""
         session = self._sessions.get(broker)
         return session is not None and session.doubted
+
+    def has_reached(self, broker: BrokerImage, offset: int) -> bool:
+        """Return whether a broker is live, and has reported this metadata offset or a later one."""
+        session = self._sessions.get(BrokerEpoch(broker.id, broker.epoch))
+        return broker.live and session is not None and session.metadata_offset >= offset
 
     def lowest_offset(self, image: MetadataImage) -> int | None:
         """Return the lowest metadata offset that a live broker has reached, or None if none is live."""

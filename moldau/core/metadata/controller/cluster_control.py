@@ -104,6 +104,11 @@ class ClusterControlManager:
     def _restore_sessions(self) -> None:
         self._sessions.start_missing(self._writer.latest, self._clock.monotonic_ms())
 
+    def brokers_behind(self, offset: int) -> set[int]:
+        """Return the registered brokers whose heartbeats do not show that they have the metadata up to `offset`."""
+        brokers = self._writer.latest.brokers.values()
+        return {broker.id for broker in brokers if not self._sessions.has_reached(broker, offset)}
+
     def connection_lost(self, broker: BrokerEpoch) -> None:
         """Probe a broker whose heartbeat connection has closed."""
         suspect = self._unfenced_peer(broker)

@@ -3,6 +3,9 @@
 The leader fetches like a consumer, so it gets only records that the source has committed. It stores each batch
 unchanged, with the source's leader epoch. Unlike a follower, it never truncates its log and never skips records. If it
 cannot continue, it stops. A stop is not stored, because the next leader finds the same cause.
+
+Leader epochs reveal most divergences, but a source that was restored from a disk snapshot repeats its epochs. So after
+each interruption, the last copied record is fetched again and compared before anything is appended.
 """
 
 from __future__ import annotations
@@ -13,12 +16,15 @@ from contextlib import suppress
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.log.follower_append import append_replicated, first_offsets, lacks_offsets
+from moldau.core.base.files import Buffer
+from moldau.core.log.follower_append import append_replicated, lacks_offsets
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.producer_state.transactions import build_marker
+from moldau.core.protocol.batch import MAGIC, RecordBatch, read_batches
 from moldau.core.protocol.messages.fetch import FetchPartition, PartitionData
-from moldau.core.protocol.mirrors import COPYING, ORPHANED, SEALED, STOPPED, WAITING, PartitionReport
+from moldau.core.protocol.mirrors import COPYING, ORPHANED, SEALED, STOPPED, WAITING, MirrorConfig, PartitionReport
 from moldau.core.replication.delayed_operations import CallbackWaiter
+from moldau.core.replication.fetcher.truncation import truncation_offset
 from moldau.core.replication.partition import Partition
 from moldau.core.replication.replica_manager import ReplicaManager
 
@@ -27,13 +33,20 @@ log = logging.getLogger("moldau.mirror")
 COMMIT_WAIT_MS = 1000  # how long a partition's slow followers may delay the fetches of other partitions
 PAUSE_MIN_MS = 30_000  # a shorter time without contact to the source does not count as an interruption
 _RETRY = Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER)  # the fetcher retries this error without logging it
+_EPOCH_AHEAD = _RETRY._replace(message="waiting for the controller to follow the source's leader epoch")
+_OLD_FORMAT = Refusal(
+    ErrorCode.UNSUPPORTED_FOR_MESSAGE_FORMAT,
+    "the source has records in a format from before Kafka 0.11; delete them there, or exclude the topic",
+)
+_MAGIC_AT = 16  # the position of the format's version, which is the same in all formats
 
 
 class MirroredPartition:
     """Copies one partition from a mirror's source, as a `FetchTarget`, and tracks how far behind the copy is."""
 
-    def __init__(self, partition: Partition, replicas: ReplicaManager, clock: Clock) -> None:
+    def __init__(self, partition: Partition, replicas: ReplicaManager, clock: Clock, config: MirrorConfig) -> None:
         self.partition = partition
+        self.config = config
         self.topic, self.topic_id, self.index = partition.topic, partition.topic_id, partition.index
         self._replicas = replicas
         self._clock = clock
@@ -48,9 +61,11 @@ class MirroredPartition:
         self.settled = True
         self.failed = False
         self.backoff_ms = self.retry_at_ms = 0
-        self._has_begun = False  # whether the source has accepted a fetch offset
+        self._has_begun = self.log.end_offset > 0  # until then, the copy may move to the source's oldest record
+        self._is_compared = False  # whether the last record has been compared since the last interruption
+        self._is_comparing = False  # whether the last record is being fetched for that purpose
         self._start_offset = 0  # the log start offset to adopt once it is committed
-        self._contact_ms = _last_write_ms(partition.log)
+        self._contact_ms = _last_contact_ms(partition.log, config.created_ms)
         self._may_lack_tombstones = False
         self._goal: tuple[int, int] | None = None  # a high watermark of the source, and when it was seen
         self._complete_ms = -1  # the copy has everything that the source had at this time
@@ -69,50 +84,84 @@ class MirroredPartition:
 
     @property
     def position(self) -> tuple[int, ...]:
-        return self.log.end_offset, self.leader_epoch
+        return self._fetch_offset, self.leader_epoch
+
+    @property
+    def _fetch_offset(self) -> int:
+        return self.log.end_offset - 1 if self._is_comparing else self.log.end_offset
 
     def ask(self, bytes_max: int) -> FetchPartition:
         """Return this partition's entry for the next Fetch request."""
         last_epoch = self.log.leader_epochs.latest
-        return FetchPartition(self.index, self.leader_epoch, self.log.end_offset, last_epoch, -1, bytes_max)
+        return FetchPartition(self.index, self.leader_epoch, self._fetch_offset, last_epoch, -1, bytes_max)
 
     def take(self, answer: PartitionData) -> Refusal | None:
         """Append the records of the source's response, or stop the partition if they do not continue its log."""
         if self.partition.closed or self.state == STOPPED:
             return _RETRY
         end_offset, now_ms = self.log.end_offset, self._clock.wall_ms()
-        if answer.diverging_epoch.epoch >= 0:
-            offset = answer.diverging_epoch.end_offset
+        records, diverging = memoryview(answer.records or b""), answer.diverging_epoch
+        if diverging.epoch >= 0:
+            offset = truncation_offset(self.log.leader_epochs, end_offset, diverging.epoch, diverging.end_offset)
             return self.stop(f"the logs have diverged: the source lacks the records from offset {offset} on")
+        if len(records) > _MAGIC_AT and records[_MAGIC_AT] < MAGIC:
+            return _OLD_FORMAT
+        first = next(read_batches(records, cut_tail=True, verify=False), None)
+        if first is not None and self._is_comparing:
+            if self._has_other_last_record(first):
+                return self.stop(f"the logs have diverged: the source has another record at offset {end_offset - 1}")
+            self._is_compared, self._is_comparing = True, False
+            return None
+        both_have_last = max(answer.log_start_offset, self.log.start_offset) < end_offset
+        if not self._is_compared and both_have_last and end_offset < answer.high_watermark:
+            self._is_comparing = True
+            return None
         if self._misses_tombstones(answer, now_ms):
             return self.stop("copying paused for longer than delete.retention.ms, so deletions may be missing")
         self._has_begun, self._contact_ms = True, now_ms
         if self.is_transient:
             self._start_offset = answer.log_start_offset
-        if (span := first_offsets(answer.records or b"")) is not None:
-            if span[0] < end_offset == self.log.start_offset:
-                # The source's log starts inside this batch. Store the whole batch, and then hide its first records.
-                self._restart_at(span[0])
-                self._start_offset = end_offset
-            refusal = append_replicated(self.log, answer.records, self.partition.leader_epoch)
-            if refusal is not None:
-                return refusal
-            if self.log.end_offset <= end_offset:  # the controller has yet to raise the epoch above the batch's
-                return _RETRY
-            self.settled = False
+        if first is not None and (refusal := self._append(records, first)):
+            return refusal
+        self.state, self.problem, self.backoff_ms = COPYING, "", 0
+        # A new leader at the source can report a lower high watermark than its predecessor did.
+        self.note_source_offset(max(self.source_offset, answer.high_watermark))
+        return None
+
+    def _has_other_last_record(self, theirs: RecordBatch) -> bool:
+        """Return whether the source's batch differs in the copy's last record. Compaction may have removed that."""
+        offset = self.log.end_offset - 1
+        ours = next(map(RecordBatch, self.log.batches(offset, self.log.written_offset)), theirs)
+        if (ours.base_offset, ours.crc) == (theirs.base_offset, theirs.crc):
+            return False
+        versions = [record for batch in (ours, theirs) for record in batch.records() if record.offset == offset]
+        return any(record != versions[0] for record in versions)
+
+    def _append(self, records: Buffer, first: RecordBatch) -> Refusal | None:
+        """Append the source's batches, which begin with `first`, and start waiting for their commit."""
+        if first.epoch > self.partition.leader_epoch:
+            return _EPOCH_AHEAD
+        if first.base_offset < self.log.end_offset == self.log.start_offset:
+            # The source's log starts inside this batch. Store the whole batch, and then hide its first records.
+            self._start_offset = self.log.end_offset
+            self._restart_at(first.base_offset)
+        refusal = append_replicated(self.log, records, self.partition.leader_epoch)
+        if refusal is None:
+            self.settled, self._is_compared = False, True
             waiter = CallbackWaiter(self._committed, self._replicas.now_ms + COMMIT_WAIT_MS)
             self.partition.wait_committed(self.log.end_offset, waiter, None)
-        self.state, self.problem, self.backoff_ms = COPYING, "", 0
-        self.note_source_offset(answer.high_watermark)
-        return None
+        return refusal
 
     def out_of_range(self, leader_start: int, leader_end: int) -> bool:
         """Move a new copy to the source's oldest record, or stop if records are lost. Return whether it was moved."""
         end_offset = self.log.end_offset
         if self.partition.closed:
             return False
-        if leader_start > end_offset:
-            if self.is_transient or not (self._has_begun or self.log.size or self.log.leader_epochs.entries):
+        if self._is_comparing:
+            self._is_comparing = False  # the ordinary fetch shows whether the copy can continue
+        elif leader_start > end_offset:
+            if self.is_transient or not self._has_begun:
+                log.info("%s-%d is mirrored from the source's oldest offset, %d", self.topic, self.index, leader_start)
                 self._restart_at(leader_start)
                 return True
             self.stop(f"offsets {end_offset} to {leader_start - 1} were deleted at the source before they were copied")
@@ -122,6 +171,7 @@ class MirroredPartition:
 
     def note_error(self, why: str) -> None:
         """Record why the partition cannot be copied at the moment."""
+        self._is_compared = self._is_comparing = False
         if self.state != STOPPED:
             self.state, self.problem = WAITING, why
 
@@ -187,7 +237,9 @@ class MirroredPartition:
         ends, in_sync = {partition.high_watermark, partition.last_stable_offset}, partition.in_sync
         if in_sync is not None:
             ends |= {progress.end_offset for id, progress in in_sync.followers.items() if id in in_sync.isr}
-        self.state, self.problem = SEALED if ends == {self.log.end_offset} else WAITING, ""
+        # While the ISR is too small, such a follower can become the leader even if it is not in sync.
+        is_final = ends == {self.log.end_offset} and not partition.under_min_isr
+        self.state, self.problem = SEALED if is_final else WAITING, ""
 
     def report(self, stop_epoch: int) -> PartitionReport:
         """Return the partition's status. `stop_epoch` is 0, or the first epoch after the mirror stopped."""
@@ -197,7 +249,9 @@ class MirroredPartition:
         timestamp_ms = next((segment.max_timestamp for segment in reversed(self.log.segments) if segment.size), -1)
         complete_ms = self._complete_ms if self._complete_ms >= 0 else timestamp_ms
         lag_ms = -1 if complete_ms < 0 else max(0, self._clock.wall_ms() - complete_ms)
-        is_current = self.state == ORPHANED or (self.state == COPYING and copied_offset >= self.source_offset)
+        # The source's end offset is requested at each interval. A dead link causes no error until a request times out.
+        is_recent = self.state == COPYING and lag_ms <= 2 * self.config.interval_ms
+        is_current = self.state == ORPHANED or (is_recent and copied_offset >= self.source_offset)
         return PartitionReport(
             topic=self.topic,
             partition=self.index,
@@ -213,10 +267,14 @@ class MirroredPartition:
         )
 
 
-def _last_write_ms(partition_log: PartitionLog) -> int:
-    """Return when a compacted log was last written, or 0 if that is unknown or the log is not compacted."""
+def _last_contact_ms(partition_log: PartitionLog, created_ms: int) -> int:
+    """Return a time up to which a compacted log has missed no tombstone, or 0 if that is unknown.
+
+    The time of the last write is not enough, because a restart, a reassignment or a partial catch-up renews it. So the
+    time of the newest record limits the result. Nothing was missed before `created_ms`, when the mirror was created.
+    """
     for segment in reversed(partition_log.segments) if partition_log.config.compacted else ():
         if segment.size:
             with suppress(OSError):
-                return partition_log.files.modified_ms(segment.path())
+                return min(partition_log.files.modified_ms(segment.path()), max(segment.max_timestamp, created_ms))
     return 0

@@ -55,6 +55,8 @@ _TRANSIENT_ERRORS = frozenset(
     }
 )
 
+_ERROR_CODES = {code.value: code for code in ErrorCode}  # a newer leader may use other codes too
+
 _SESSION_ERRORS = frozenset(
     {
         ErrorCode.FETCH_SESSION_ID_NOT_FOUND,
@@ -128,6 +130,7 @@ class ReplicaFetcher(Generic[T]):
     ) -> None:
         """Create an idle fetcher. `throttle_of` returns a partition's throttle, and `limit` covers all partitions."""
         self.leader = leader
+        self.peer = f"broker {leader}"  # names the leader in the log
         self._limit = limit
         self._send = send
         self._reader = reader
@@ -185,6 +188,12 @@ class ReplicaFetcher(Generic[T]):
         key = _key(follower)
         if key in self._positions:
             self._asked.want(key)
+
+    def reset_session(self) -> None:
+        """Ignore the requests in flight, and make the next one a full fetch, whose response has every partition."""
+        self._asked.reset()
+        self._waiting = 0
+        self._generation += 1
 
     def tick(self, now_ms: int) -> None:
         """Retry the delayed partitions that are due. Call it often."""
@@ -259,7 +268,7 @@ class ReplicaFetcher(Generic[T]):
             return
         self._waiting -= 1
         if isinstance(outcome, RequestFailure) or outcome.error_code:
-            self._failed(outcome if isinstance(outcome, RequestFailure) else ErrorCode(outcome.error_code))
+            self._failed(outcome if isinstance(outcome, RequestFailure) else _error_code(outcome.error_code))
             return
         self._failures = 0
         self._asked.answered(outcome)
@@ -281,9 +290,7 @@ class ReplicaFetcher(Generic[T]):
 
     def _failed(self, why: RequestFailure | ErrorCode) -> None:
         """Reset the fetch session after the whole request failed, and schedule a retry."""
-        self._asked.reset()
-        self._waiting = 0
-        self._generation += 1
+        self.reset_session()
         self._failures += 1
         if self._failures == 1 and why in _SESSION_ERRORS:
             self.maybe_fetch()
@@ -291,11 +298,11 @@ class ReplicaFetcher(Generic[T]):
         wait_ms = min(FIRST_BACKOFF_MS << min(self._failures - 1, 10), self._config.fetch_backoff_ms)
         self._retry_at_ms = self._reader.now_ms() + wait_ms
         if self._failures == 1:
-            log.info("replicas cannot be fetched from broker %d, trying again: %s", self.leader, why.name)
+            log.info("cannot fetch from %s, trying again: %s", self.peer, why.name)
 
     def _take(self, key: Key, follower: T, answer: PartitionData) -> None:
         """Apply one partition's response and schedule its next fetch, or handle its error."""
-        code = ErrorCode(answer.error_code) if answer.error_code else ErrorCode.NONE
+        code = _error_code(answer.error_code) if answer.error_code else ErrorCode.NONE
         if code in (ErrorCode.OFFSET_OUT_OF_RANGE, ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE):
             self._asked.forget(key)
             self._positions.pop(key, None)
@@ -318,7 +325,7 @@ class ReplicaFetcher(Generic[T]):
             code, why = refusal.code, refusal.message or refusal.code.name
         follower.note_error(why)
         if code not in _TRANSIENT_ERRORS and not follower.backoff_ms:
-            log.warning("%s-%d cannot be copied from broker %d: %s", follower.topic, follower.index, self.leader, why)
+            log.warning("%s-%d cannot be copied from %s: %s", follower.topic, follower.index, self.peer, why)
         self._delay(key, follower)
 
     def _delay(self, key: Key, follower: T) -> None:
@@ -333,12 +340,13 @@ class ReplicaFetcher(Generic[T]):
 
     def _list_offset(self, key: Key, follower: T, timestamp: int, then: Callable[[int], None]) -> None:
         """Ask the leader for the offset at `timestamp` and pass it to `then`. Back off if the request fails."""
+        position = follower.position  # the response is outdated if this changes
 
         def responded(outcome: ListOffsetsResponse | RequestFailure) -> None:
             if self._followers.get(key) is not follower:
                 return
             listed = None if isinstance(outcome, RequestFailure) else outcome.topics[0].partitions[0]
-            if listed is None or listed.error_code or listed.offset < 0:
+            if listed is None or listed.error_code or listed.offset < 0 or follower.position != position:
                 self._delay(key, follower)
             else:
                 then(listed.offset)
@@ -370,6 +378,10 @@ class ReplicaFetcher(Generic[T]):
             self.maybe_fetch()
 
         ask(LATEST, lambda leader_end: ask(EARLIEST, lambda leader_start: go_on(leader_end, leader_start)))
+
+
+def _error_code(number: int) -> ErrorCode:
+    return _ERROR_CODES.get(number, ErrorCode.UNKNOWN_SERVER_ERROR)
 
 
 def _key(follower: FetchTarget) -> Key:

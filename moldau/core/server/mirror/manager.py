@@ -52,9 +52,10 @@ class MirrorManager:
         """Apply new metadata. The replica manager must have applied it already."""
         if image.configs is not before.configs and not self._is_closed:
             self._reconfigure(active_mirrors(image))
-        for mirror in self.running.values():
-            mirror.records.update()
-            mirror.groups.update()
+        if image.configs is not before.configs or image.topics_by_id is not before.topics_by_id:
+            for mirror in self.running.values():
+                mirror.records.update()
+                mirror.groups.update()
 
     def _reconfigure(self, configs: dict[str, MirrorConfig]) -> None:
         """Start, update and stop mirrors so that exactly those in `configs` run."""

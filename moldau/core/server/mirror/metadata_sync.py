@@ -58,6 +58,8 @@ class MetadataSync:
         self._group_configs = GroupConfigSync(controller, source, lambda: self._may_write)
         self.job = SyncJob(source.name, self._run)
         self._stored_report = self.job.report
+        self._holders: dict[bytes, set[int]] = {}  # the brokers with replicas of each copy, by topic id
+        self._deleted_at: dict[bytes, int] = {}  # a metadata offset after the deletion of a copy, by topic id
 
     @property
     def _may_write(self) -> bool:
@@ -141,6 +143,9 @@ class MetadataSync:
         if configs.error_code or not topic.partitions:
             why = error_name(configs.error_code or topic.error_code)
             return MirrorProblem(f"the source does not describe the settings of topic {topic.name}: {why}")
+        if holders := self._stale_holders(topic.topic_id):
+            text = f"topic {topic.name} is copied again once broker {min(holders)} has deleted its old replica"
+            return MirrorProblem(f"{text}; if that broker is down, start or unregister it")
         rows = [row for row in configs.configs if row.value is not None]
         original = SourceTopic(
             configs.resource_name,
@@ -160,6 +165,23 @@ class MetadataSync:
             if not self._append(outcome):
                 raise SyncFailed("the controller cannot write the metadata")
         return None
+
+    def _stale_holders(self, topic_id: bytes) -> set[int]:
+        """Return the brokers that may still have a replica of a deleted copy.
+
+        The next copy has the same topic id. A broker that has missed the deletion would keep its old records.
+        """
+        image = self._controller.latest
+        if local := image.topics_by_id.get(topic_id):
+            self._holders[topic_id] = {id for partition in local.partitions for id in partition.replicas}
+            self._deleted_at.pop(topic_id, None)
+        elif topic_id in self._holders:
+            offset = self._deleted_at.setdefault(topic_id, image.offset)
+            behind = self._controller.membership.brokers_behind(offset)
+            if topic_id not in self._controller.image.topics_by_id:
+                behind.discard(self._controller.broker_id)  # a single node sends no heartbeats
+            return self._holders[topic_id] & behind
+        return set()
 
     def _set_status(self, key: str, text: str) -> None:
         before = self._controller.latest.config(MIRROR_RESOURCE, self._source.name)

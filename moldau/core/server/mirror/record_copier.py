@@ -14,7 +14,7 @@ from moldau.core.net.node_client import RequestFailure
 from moldau.core.protocol.messages.fetch import FetchRequest, FetchResponse, FetchTopic, ForgottenTopic
 from moldau.core.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from moldau.core.protocol.messages.metadata import MetadataResponseTopic
-from moldau.core.protocol.mirrors import MIRRORING, ORPHANED, STOPPED, MirrorProblem
+from moldau.core.protocol.mirrors import COPYING, MIRRORING, ORPHANED, MirrorProblem
 from moldau.core.replication.fetcher.mirrored_partition import MirroredPartition
 from moldau.core.replication.fetcher.replica_fetcher import LATEST, FetchingBroker, ReplicaFetcher
 from moldau.core.replication.replica_manager import ReplicaManager
@@ -42,11 +42,12 @@ class RecordCopier:
         self._leaders: dict[MirroredPartition, int] = {}  # the source's leader of each partition that is being fetched
         self._fetchers: dict[int, ReplicaFetcher[MirroredPartition]] = {}
         self._measuring: set[int] = set()  # the source's brokers that are being asked for their end offsets
+        self._misses: dict[bytes, int] = {}  # how many responses in a row have lacked a topic, by topic id
         self._throttle = ReplicationThrottle()
         self.job = SyncJob(source.name, self._run)
 
     def update(self) -> None:
-        """Adopt the partitions that this broker has begun to lead, and drop the others. Call it for each new image."""
+        """Adopt the partitions that this broker has begun to lead, and drop the others."""
         config = self._source.config
         known = {mirrored.partition: mirrored for mirrored in self.partitions}
         led = [partition for partition in self._replicas.all() if partition.log.config.mirror == self._source.name]
@@ -55,7 +56,7 @@ class RecordCopier:
         self.partitions = [
             known.pop(partition)
             if partition in known
-            else MirroredPartition(partition, self._replicas, self._env.clock)
+            else MirroredPartition(partition, self._replicas, self._env.clock, config)
             for partition in led
         ]
         for mirrored in known.values():
@@ -91,38 +92,51 @@ class RecordCopier:
             metadata = yield from self._source.metadata(self._names.values())
         except SyncFailed as error:
             for mirrored in self.partitions:
-                self._unassign(mirrored)
-                mirrored.note_error(str(error))
+                if mirrored.state != COPYING:  # the partition's own leader may still be reachable
+                    self._unassign(mirrored)
+                    mirrored.note_error(str(error))
             raise
         topics = {topic.name: topic for topic in metadata.topics}
+        missing = [id for id, name in self._names.items() if name in topics and _is_gone(id, topics[name])]
+        self._misses = {id: self._misses.get(id, 0) + 1 for id in missing}
+        assigned = []
         for mirrored in self.partitions:
-            if (topic := topics.get(self._names[mirrored.topic_id])) is not None:
-                self._assign(mirrored, topic, check)
+            topic = topics.get(self._names[mirrored.topic_id])
+            if topic is not None and self._assign(mirrored, topic, check):
+                assigned.append(mirrored)
+        # An incremental response leaves out idle partitions, so it would not confirm those that were just assigned.
+        for leader in {self._leaders[mirrored] for mirrored in assigned}:
+            self._fetchers[leader].reset_session()
         for leader in self._fetchers.keys() - self._measuring:
             self._measure(leader, check)
         for fetcher in self._fetchers.values():
             fetcher.maybe_fetch()
-        if any(mirrored.problem and mirrored.state != STOPPED for mirrored in self.partitions):
-            self._source.try_another_broker()
+        self._source.try_another_broker()
         return []
 
-    def _assign(self, mirrored: MirroredPartition, topic: MetadataResponseTopic, check: str) -> None:
-        """Give a partition to the fetcher of its leader at the source, or record why that is not possible."""
+    def _assign(self, mirrored: MirroredPartition, topic: MetadataResponseTopic, check: str) -> bool:
+        """Give a partition to the fetcher of its leader at the source, or record why that is not possible.
+
+        Return whether the partition was added to a fetcher.
+        """
+        mirrored.config = self._source.config
         mirrored.is_transient = re.fullmatch(self._source.config.transient_topics, topic.name or "") is not None
-        is_deleted = topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-        if is_deleted or (not topic.error_code and topic.topic_id != mirrored.topic_id):
+        # One broker may have stale metadata, so a topic counts as deleted only after each broker has been asked.
+        if self._misses.get(mirrored.topic_id, 0) >= len(self._source.addresses()):
             self._unassign(mirrored)
             mirrored.state, mirrored.problem, mirrored.check = ORPHANED, "", check
-            return
+            return False
+        if mirrored.state == COPYING and _is_outdated(mirrored, topic):
+            return False
         if problem := _leader_problem(mirrored, topic):
             self._unassign(mirrored)
             mirrored.note_error(problem)
             self.job.run_soon()
-            return
+            return False
         there = topic.partitions[mirrored.index]
         leader = there.leader_id
         if (leader, there.leader_epoch) == (self._leaders.get(mirrored), mirrored.leader_epoch):
-            return
+            return False
         self._unassign(mirrored)
         mirrored.note_error("")  # the new leader must first confirm that its log has not diverged
         mirrored.leader_epoch, mirrored.retry_at_ms = there.leader_epoch, 0
@@ -131,7 +145,9 @@ class RecordCopier:
             reader = FetchingBroker(CONSUMER, lambda: CONSUMER, self._env.clock.monotonic_ms)
             send, config = partial(self._send, leader), self._env.configs.replication
             self._fetchers[leader] = ReplicaFetcher(leader, send, reader, config, lambda _: None, self._throttle)
+            self._fetchers[leader].peer = f"source broker {leader} of mirror {self._source.name}"
         self._fetchers[leader].add(mirrored)
+        return True
 
     def _unassign(self, mirrored: MirroredPartition) -> None:
         if (leader := self._leaders.pop(mirrored, None)) is not None:
@@ -193,8 +209,23 @@ class RecordCopier:
         then(outcome)
 
 
+def _is_gone(topic_id: bytes, topic: MetadataResponseTopic) -> bool:
+    """Return whether the source's metadata says that the topic with this id was deleted or recreated."""
+    if topic.error_code:
+        return topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    return topic.topic_id != topic_id
+
+
+def _is_outdated(mirrored: MirroredPartition, topic: MetadataResponseTopic) -> bool:
+    """Return whether the source's metadata has an older leader epoch than the one that a partition fetches in."""
+    is_listed = topic.topic_id == mirrored.topic_id and mirrored.index < len(topic.partitions)
+    return is_listed and topic.partitions[mirrored.index].leader_epoch < mirrored.leader_epoch
+
+
 def _leader_problem(mirrored: MirroredPartition, topic: MetadataResponseTopic) -> str | None:
     """Return why the source's metadata names no usable leader for a partition, or None if it does."""
+    if _is_gone(mirrored.topic_id, topic):
+        return "a broker of the source does not have this topic"
     if mirrored.index >= len(topic.partitions):
         return error_name(topic.error_code) if topic.error_code else "the source does not have this partition"
     there = topic.partitions[mirrored.index]

@@ -48,6 +48,7 @@ class MirrorSource:
         self._timeout_ms = env.configs.replication.socket_timeout_ms
         self._label = f"mirror {name}"  # appears in the log in place of a listener name
         self._turn = 0  # selects the broker for requests that any broker can answer
+        self._unreachable: set[NodeAddress] = set()  # the addresses whose last request has failed
         self._login_problem = ""  # while this is set, nothing is sent
         try:
             login = LoginCipher(env).decrypt(config) if config.login else {}
@@ -73,9 +74,28 @@ class MirrorSource:
     def send(self, broker: int, request: Any, then: Callable[[RequestOutcome], None], purpose: str = "") -> None:
         """Send a request to one of the source's brokers. If its address is unknown, `then` is called at once."""
         if broker in self.brokers:
-            self.links.send(self.brokers[broker], request, then, self._timeout_ms, purpose)
+            self._send_to(self.brokers[broker], request, then, purpose)
         else:
             then(RequestFailure.LOST)
+
+    def _send_to(
+        self, address: NodeAddress, request: Any, then: Callable[[RequestOutcome], None], purpose: str
+    ) -> None:
+        """Send a request, and note whether its address is reachable."""
+
+        def responded(outcome: RequestOutcome) -> None:
+            self._unreachable.discard(address)
+            if isinstance(outcome, RequestFailure) and outcome is not RequestFailure.UNSUPPORTED:
+                self._unreachable.add(address)
+            then(outcome)
+
+        self.links.send(address, request, responded, self._timeout_ms, purpose)
+
+    def addresses(self) -> list[NodeAddress]:
+        """Return the source's addresses. Those whose last request has failed are left out, if others remain."""
+        bootstrap = [NodeAddress(*parse_address("bootstrap.servers", to), self._label) for to in self.config.servers]
+        known = list(dict.fromkeys([*bootstrap, *self.brokers.values()]))
+        return [address for address in known if address not in self._unreachable] or known
 
     def ask(self, broker: int, request: Any) -> Pending[RequestOutcome]:
         """Send a request to one of the source's brokers. The result is the response or a RequestFailure."""
@@ -87,13 +107,10 @@ class MirrorSource:
         """Return the response of any broker. Raise SyncFailed if it does not respond; the next call tries another."""
         if self._login_problem:
             raise SyncFailed(self._login_problem)
-        bootstrap = [
-            NodeAddress(*parse_address("bootstrap.servers", text), self._label) for text in self.config.servers
-        ]
-        addresses = list(dict.fromkeys([*bootstrap, *self.brokers.values()]))
+        addresses = self.addresses()
         turn, outcome = self._turn, Pending[RequestOutcome]()
         address = addresses[turn % len(addresses)]
-        self.links.send(address, request, outcome.complete, self._timeout_ms)
+        self._send_to(address, request, outcome.complete, "")
         response = yield outcome
         if isinstance(response, RequestFailure):
             self._turn = turn + 1
@@ -116,6 +133,9 @@ class MirrorSource:
             self.try_another_broker()
             raise SyncFailed(f"the source's address now leads to cluster {cluster_id}, and no longer to {expected}")
         self.brokers = {node.node_id: NodeAddress(node.host, node.port, self._label) for node in response.brokers}
+        for id, address in self.brokers.items():
+            if address in self._unreachable:  # find out in the background whether the broker is back
+                self.ask(id, MetadataRequest([], allow_auto_topic_creation=False))
         for topic in response.topics:
             topic.partitions.sort(key=lambda partition: partition.partition_index)
             if not any(topic.topic_id):  # some managed services have no topic ids

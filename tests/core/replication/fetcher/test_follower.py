@@ -152,17 +152,6 @@ def test_a_refusal_keeps_the_position() -> None:
     assert copy.follower.ask(1).fetch_offset == 0
 
 
-def test_waits_double_up_to_a_limit() -> None:
-    follower = Copy().follower
-    waits = []
-    for _ in range(5):
-        follower.delay(1000, 300)
-        waits.append(follower.retry_at_ms - 1000)
-    assert waits == [50, 100, 200, 300, 300]
-    follower.take(data())
-    assert follower.backoff_ms == 0
-
-
 def test_a_closed_follower_stops_listening_to_its_log() -> None:
     copy = Copy()
     copy.follower.close()

@@ -461,3 +461,28 @@ def test_a_throttled_partition_is_copied_at_its_rate_though_it_is_asked_for_now_
         copies.wait(100)
         ms += 100
     assert 95_000 < copied * len(records) < 115_000
+
+
+def test_backoff_doubles_up_to_a_limit_also_for_unknown_error_codes() -> None:
+    copies = Copies()
+    follower = copies.follow()
+    for backoff_ms in (50, 100, 200, 400, 800, 1000, 1000):
+        copies.answer(PartitionData(0, error_code=30_000))
+        assert follower.backoff_ms == backoff_ms
+        copies.wait(backoff_ms)
+    copies.answer(code=30_000)
+    copies.wait(50)
+    copies.answer(PartitionData(0))
+    assert follower.backoff_ms == 0
+
+
+def test_leader_offsets_are_ignored_if_the_log_has_grown_since_the_request() -> None:
+    copies = Copies()
+    follower = copies.follow()
+    copies.answer(PartitionData(0, error_code=ErrorCode.OFFSET_OUT_OF_RANGE))
+    append(follower.log, [b"fetched after a reassignment"])
+    copies.rig.settle()
+    while copies.sent and isinstance(copies.sent[0][0], ListOffsetsRequest):
+        listed = ListOffsetsTopicResponse("orders", [ListOffsetsPartitionResponse(0, offset=0)])
+        copies.sent.popleft()[1](ListOffsetsResponse(topics=[listed]))
+    assert follower.log.end_offset == 1

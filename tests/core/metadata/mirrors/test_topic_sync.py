@@ -1,0 +1,107 @@
+"""The controller creates, adopts and updates the copies of a source's topics, and reports conflicts."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from moldau.core.base.documents import load_struct
+from moldau.core.log.config import LogConfig
+from moldau.core.log.producer_state.state_manager import HISTORY_GAP
+from moldau.core.metadata import record_serde
+from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
+from moldau.core.metadata.mirrors.mirrored_topics import active_mirrors, change_problem, mirror_of
+from moldau.core.metadata.mirrors.topic_sync import SourceTopic, TopicSync
+from moldau.core.metadata.topics.tenant_policy import TenantTopicPolicy
+from moldau.core.metadata.topics.topic_creation import NewTopic, TopicDefaults
+from moldau.core.protocol.mirrors import FORCED_EPOCH, MIRROR, MirrorConfig, MirrorProblem, SyncReport
+from moldau.core.protocol.stored.metadata import ConfigRecord
+from tests.support.metadata.images import Random, replayed, with_brokers, with_topics
+
+WRITABLE = with_topics(NewTopic("orders", 2))
+SOURCE = SourceTopic("orders", WRITABLE.topics_by_name["orders"].id, (4, 7), 3, {}, {})
+CONFIG = MirrorConfig(local_configs=("segment.ms",))
+
+# Metadata records as release 0.5 stores them. Later releases must read these bytes.
+STORED = [
+    b"\x01\x04\x00|\x04old\x12bootstrap.servers\x0ea:9092,b:9092\x00",
+    b"\x01\x04\x00|\x04old\x06state\tstopping\x00",
+    b"\x01\x04\x00|\x04old\x07forced\x05true\x00",
+    b"\x01\x04\x00|\x04old\x12status.created.ms\x0e1800000000000\x00",
+    b"\x01\x04\x00|\x04old\x12status.cluster.id\x04abc\x00",
+    b"\x01\x04\x00|\x04old\x12status.stop.epoch\t64310400\x00",
+    b'\x01\x04\x00|\x04old\x10status.metadata<{"check": "", "problems": [{"text": "x", "conflict": "t"}]}\x00',
+    b"\x01\x04\x00\x02\x07orders\x0emoldau.mirror\x04old\x00",
+    b"\x01\x04\x00\x02\x07orders\x1bmoldau.mirror.forced.epoch\x0620000\x00",
+]
+
+
+def synced(image: MetadataImage, mirror: str = "old", **changes: Any) -> Any:
+    """Return the image after one sync with a changed SOURCE, or the first problem."""
+    sync = TopicSync(mirror, CONFIG, SOURCE._replace(**changes), TopicDefaults(), Random(), 0)
+    for step in (sync.create_or_adopt, sync.add_partitions, sync.update_configs):
+        outcome = step(image, TenantTopicPolicy(image, LogConfig()))
+        if isinstance(outcome, MirrorProblem):
+            return outcome
+        image = replayed(image, outcome) if outcome else image
+    return image
+
+
+def epochs(image: MetadataImage) -> list[int]:
+    return [partition.leader_epoch for partition in image.topics_by_id[SOURCE.id].partitions]
+
+
+def test_a_copy_follows_the_sources_partitions_and_stays_above_its_epochs() -> None:
+    image = synced(with_brokers())
+    assert epochs(image) == [7 + HISTORY_GAP] * 2
+    assert synced(image, leader_epochs=(5, 8)) is image
+    assert epochs(synced(image, leader_epochs=(5, 50_000))) == [50_000 + HISTORY_GAP] * 2
+    assert len(epochs(synced(image, leader_epochs=(4, 7, 0)))) == 3
+
+
+def test_inherited_retention_is_copied_and_local_configs_are_kept() -> None:
+    overrides = {"flush.ms": "5", "min.insync.replicas": "3", "segment.ms": "9", "vendor.only": "x", MIRROR: "theirs"}
+    effective = {"retention.ms": "-1", "cleanup.policy": "delete", "segment.bytes": "2000000"}
+    image = synced(with_brokers(), overrides=overrides, effective=effective)
+    assert image.config(ResourceType.TOPIC, "orders") == {MIRROR: "old", "flush.ms": "5", "retention.ms": "-1"}
+    image = replayed(image, [ConfigRecord(ResourceType.TOPIC, "orders", "segment.ms", "7")])
+    assert synced(image).config(ResourceType.TOPIC, "orders") == {MIRROR: "old", "segment.ms": "7"}
+
+
+@pytest.mark.parametrize("key", ["retention.ms", MIRROR, FORCED_EPOCH, "min.insync.replicas"])
+def test_clients_may_change_only_local_configs(key: str) -> None:
+    problem = change_problem(WRITABLE, {MIRROR: "old"}, {MIRROR: "old", key: "2"})
+    assert (problem is None) == (key == "min.insync.replicas")
+
+
+def test_the_way_back_adopts_a_topic_in_place() -> None:
+    image = synced(WRITABLE)
+    assert (mirror_of(image, "orders"), epochs(image)) == ("old", [7 + HISTORY_GAP] * 2)
+
+
+@pytest.mark.parametrize(
+    ("is_mirrored", "changes", "text", "conflict"),
+    [
+        (False, {"id": b"x" * 16}, "a different topic", "orders"),
+        (False, {"leader_epochs": (0, 0)}, "may be newer than the source", "orders"),
+        (False, {"leader_epochs": (9,)}, "more partitions here", "orders"),
+        (False, {"overrides": {MIRROR: "theirs"}}, "promote mirror theirs", ""),
+        (False, {"name": "renamed"}, "under the name orders", ""),
+        (True, {"id": b"x" * 16}, "recreated at the source", "orders"),
+        (True, {"mirror": "second"}, "mirror old already writes", ""),
+    ],
+)
+def test_a_conflict_is_reported(is_mirrored: bool, changes: dict[str, Any], text: str, conflict: str) -> None:
+    problem = synced(synced(WRITABLE) if is_mirrored else WRITABLE, **changes)
+    assert text in problem.text
+    assert problem.conflict == conflict
+
+
+def test_stored_mirror_metadata_is_read() -> None:
+    image = replayed(WRITABLE, list(map(record_serde.decode, STORED)))
+    config = active_mirrors(image)["old"]
+    assert (config.servers, config.state, config.is_forced) == (("a:9092", "b:9092"), "stopping", True)
+    assert (config.created_ms, config.cluster_id, config.stop_epoch) == (1_800_000_000_000, "abc", 64_310_400)
+    assert load_struct(config.metadata_report, SyncReport) == SyncReport("", [MirrorProblem("x", "t")])
+    assert image.config(ResourceType.TOPIC, "orders") == {MIRROR: "old", FORCED_EPOCH: "20000"}
