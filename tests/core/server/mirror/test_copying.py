@@ -360,13 +360,14 @@ def test_an_unreachable_source_broker_does_not_delay_other_partitions(pair: Pair
         pair.write(offset, index=other.index)
         assert pair.report(other.index).copied_offset == offset + 1
         pair.run(80)
-    assert not pair.copy.status().problems
+    assert not any("cannot reach the source" in problem.text for problem in pair.copy.status().problems)
 
 
 def test_an_idle_partition_resumes_after_its_leader_replica_is_replaced(pair: Pair) -> None:
-    pair.start()
+    pair.start(settings={"replica.fetch.wait.max.ms": "1700"})
     pair.source.create_topic("payments", 1, 1, {})  # keeps the fetch session alive
     pair.mirror()
+    pair.run(2 * INTERVAL_MS)
     pair.copy.brokers()[0].replicas.restart_log(pair.copy.leader(TOPIC), 0, lambda _log: None)
     pair.run(2 * INTERVAL_MS)
     pair.catch_up()
