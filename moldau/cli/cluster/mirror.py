@@ -38,7 +38,7 @@ from moldau.client.mirrors.status import MirrorStatus, progress_row, status_docu
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import KafkaError, some_of
 from moldau.core.base.quantities import count_text
-from moldau.core.protocol.mirrors import MIRRORING, PROMOTED
+from moldau.core.protocol.mirrors import MIRRORING, PROMOTED, SCHEMAS_TOPIC
 
 PROGRESS_S = 2.0  # the shortest time between two lines about a wait
 _SECONDS = NumberRange(0, 7 * 86400)
@@ -84,7 +84,7 @@ def create(connection: Connection, output: str, name: str, **options: Any) -> in
         if name in mirror_names(brokers):
             raise CliError(f"mirror {name} already exists", hint=f"`moldau mirror alter {name}` changes it")
         current = lifecycle.start_mirror(connection, name, settings)
-        if not current.troubles and all(topic.endswith(lifecycle.SCHEMAS_TOPIC) for topic in current.topics):
+        if not current.troubles and all(topic.endswith(SCHEMAS_TOPIC) for topic in current.topics):
             pattern = known_config(settings).topics
             message(f"warning: no topic matches {pattern} yet; the whole name must match, and the login must see it")
         return _show(brokers, name, current, output)
@@ -313,7 +313,8 @@ def _show(brokers: BrokerPool, name: str, current: MirrorStatus, output: str, *,
 @contextmanager
 def _control(connection: Connection, name: str, wait_s: float | None = None) -> Iterator[ClusterMirrorControl]:
     """Yield the control of an existing mirror. With `wait_s`, it waits that long and prints what it waits for."""
-    timeout_s, on_wait = (connection.timeout_s, None) if wait_s is None else (wait_s, _progress_printer())
+    timeout_s = connection.timeout_s if wait_s is None else wait_s
+    on_wait = None if wait_s is None else _progress_printer()
     with ClusterMirrorControl(connection, name, timeout_s, on_wait, patience_s=connection.timeout_s) as control:
         if name not in mirror_names(control.brokers):
             hint = "`moldau mirror list` shows the mirrors; -b must name the cluster that receives the copy"

@@ -16,10 +16,17 @@ from moldau.client.mirrors.mirror_admin import create_mirror, delete_mirror, kno
 from moldau.client.mirrors.promotion import wait_for_status
 from moldau.client.mirrors.status import MirrorStatus
 from moldau.core.base.errors import MoldauError, some_of
-from moldau.core.protocol.mirrors import COPYING, MIRRORING, STOPPED, STOPPING, WAITING, MirrorConfig, is_copied
+from moldau.core.protocol.mirrors import (
+    COPYING,
+    MIRRORING,
+    SCHEMAS_TOPIC,
+    STOPPED,
+    STOPPING,
+    WAITING,
+    MirrorConfig,
+    is_copied,
+)
 from moldau.security.tenants.tenant import NAME_SEPARATOR
-
-SCHEMAS_TOPIC = "_schemas"
 
 
 def start_mirror(connection: Connection, name: str, settings: Mapping[str, str]) -> MirrorStatus:
