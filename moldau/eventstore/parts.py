@@ -74,7 +74,7 @@ class StoreParts:
         return self.privacy.keyring.generation != generation
 
     def recorded(self, revealed: StoredEvent, position: Position) -> list[Recorded]:
-        """Decode a decrypted record into one `Recorded` event, or into any number if an upcaster returns a list.
+        """Decode a decrypted record into `Recorded` events. There is one event, unless an upcaster returns a list.
 
         `position` gets a reference to the record, so that a reader can later check that the log still has it. Raise
         UnknownEvent if the record cannot be decoded.

@@ -84,7 +84,7 @@ def ambient_tracer() -> Tracer | None:
 
 
 def tracer_from_environment(service: str, environment: Mapping[str, str] = os.environ) -> Tracer | None:
-    """Return the tracer that the `OTEL_*` variables configure, or None if tracing is off.
+    """Create a tracer from the `OTEL_*` variables. Return None if tracing is off.
 
     Raise TracingNotInstalled if its packages are missing.
     """

@@ -36,7 +36,7 @@ class UserFailure(NamedTuple):
 
 
 def user_failure(error: BaseException | None) -> UserFailure | None:
-    """Return the first exception in `error`'s chain of causes that came from user code, or None."""
+    """Find the first exception from user code in an error's chain of causes. Return None if there is none."""
     for _ in range(_CAUSES_MAX):
         if error is None:
             break
@@ -69,7 +69,7 @@ def _user_frames(error: BaseException) -> list[tuple[str, int, str]]:
 
 
 def error_text(error: BaseException) -> str:
-    """Return `str(error)` without the query plan that polars appends, or a placeholder if `__str__` fails."""
+    """Return an error's message, without any polars query plan. Return a placeholder if `__str__` fails."""
     try:
         return str(error).partition(_POLARS_CONTEXT)[0]
     except Exception:  # noqa: BLE001 - a user's `__str__` may raise anything

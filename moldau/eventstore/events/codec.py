@@ -94,7 +94,7 @@ class EventCodec:
         return self.round_trip(event)[0]
 
     def round_trip(self, event: Any) -> tuple[EncodedEvent, Any]:
-        """Return the stored form of an event, and the event that readers will decode from it.
+        """Return an event's stored form, and the result of decoding that form again.
 
         Raise TypeError if its class is not registered, and InvalidEvent if it could not be read back.
         """

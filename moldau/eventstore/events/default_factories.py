@@ -1,7 +1,8 @@
-"""Detects stored events that lack a field whose default factory varies, such as `uuid4` or `date.today`.
+"""Detects stored events that would decode differently on each read.
 
-Such an event would decode differently on each read. A factory varies if two calls give different results, or if its
-code refers to a clock, randomness, the environment or a context variable.
+This happens if a missing field is filled by a varying default factory, such as `uuid4` or `date.today`. A factory
+varies if two calls give different results, or if its code refers to a clock, randomness, the environment or a context
+variable.
 
 Values that come from validators or `__post_init__`, and defaults that are computed at import, are not detected.
 """
@@ -31,7 +32,10 @@ _VARYING_MODULES = frozenset({"time", "random", "secrets", "os", "posix", "socke
 
 
 class _Watched(NamedTuple):
-    """A field that has a default factory, or whose nested objects may have one. `keys` are its possible JSON keys."""
+    """A field to check for default factories.
+
+    The factory may belong to the field itself, or to a nested object. `keys` holds the field's possible names in JSON.
+    """
 
     name: str
     keys: tuple[Any, ...]
@@ -78,7 +82,7 @@ def varying_default(event: Any, tree: Any) -> str | None:
 
 
 def _items(value: Any, tree: Any) -> Iterable[tuple[Any, Any]]:
-    """Pair each item of a collection with its part of the parsed JSON `tree`, or with None if that is unknown."""
+    """Pair each item of a collection with its parsed JSON from `tree`. Unknown JSON is given as None."""
     if isinstance(value, str | bytes) or not isinstance(value, Collection):
         return ()
     if isinstance(value, Mapping):
@@ -103,7 +107,7 @@ def _has_tag_of(value: Any, tree: Any) -> bool:
 
 @functools.lru_cache(maxsize=4096)
 def _watched(kind: Any) -> tuple[_Watched, ...] | None:
-    """Return the fields of a class that involve default factories, or None if it is not a class with fields."""
+    """Return a class's fields that may use default factories. Return None for a type without fields."""
     if (fields := resolved_fields(kind)) is None:
         return None
     factories = _factories(kind)

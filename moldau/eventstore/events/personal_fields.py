@@ -82,13 +82,16 @@ def _markers(annotation: Any, seen: set[Any], *, deep: bool) -> Iterator[Persona
 
 @functools.lru_cache(maxsize=4096)
 def _rules(kind: Any) -> tuple[tuple[Field, _Rule], ...] | None:
-    """Return each field of a class with the rule that locates its personal values, or None for other types."""
+    """Return a (field, rule) pair for each field of a class.
+
+    The rule locates the personal values in the field. Return None for a type without fields.
+    """
     fields = fields_of(kind)
     return None if fields is None else tuple((field, _rule(kind, field, field.annotation)) for field in fields)
 
 
 def _rule(owner: type, field: Field, annotation: Any) -> _Rule:
-    """Return a rule that says where an annotation has `Personal` markers, or None if it has none.
+    """Return a rule for finding the `Personal` markers in an annotation. Return None if there are no markers.
 
     Raise TypeError for a marker in an unsupported place.
     """

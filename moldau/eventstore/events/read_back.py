@@ -1,4 +1,4 @@
-"""Compares a value with its decoded copy, to reject values that would lose data when they are stored.
+"""Detects values that would lose data when stored. Each value is compared with its decoded copy.
 
 There are two checks. `loss` is for tagged msgspec structs. It allows decoding to convert a value to its declared type,
 as when a `UUID` in a `str` field becomes a string. `difference` is for all other events, which must equal their decoded
@@ -53,7 +53,7 @@ def difference(given: Any, read: Any, path: str = "$") -> str | None:
 
 
 def _compared_attributes(value: Any) -> list[str] | None:
-    """Return the attributes by which to compare an object, or None if it is not compared by attributes."""
+    """Return the attribute names for comparing an object. Return None if the object is compared in another way."""
     if (fields := resolved_fields(value.__class__)) is not None:
         return [*(field.name for field in fields), "__pydantic_extra__", "__pydantic_private__"]
     return (sorted(attribute_names(value)) or None) if value.__class__.__eq__ is object.__eq__ else None
@@ -134,7 +134,7 @@ def loss(given: Any, read: Any) -> str | None:
 
 @functools.lru_cache(maxsize=4096)
 def _values_getter(kind: Any) -> Callable[[Any], tuple[Any, ...]] | None:
-    """Return a function that gets the items or field values of a `kind` object, or None for other types."""
+    """Return a function that extracts an object's items or field values. Return None if the type `kind` has neither."""
     if kind in (list, tuple):
         return tuple
     if issubclass(kind, msgspec.Struct):
@@ -161,7 +161,7 @@ def _field_pairs(given: Any, read: Any) -> list[tuple[Any, Any]]:
 
 
 def _loss_in_set(given: Iterable[Any], read: Iterable[Any]) -> str | None:
-    """Describe the data that items lose when they are decoded into a set, or return None.
+    """Describe the data loss from decoding items into a set. Return None if nothing is lost.
 
     The items of a set cannot be paired by position. An original item that is missing from `read` is therefore compared
     with each decoded item that it could have become. A loss is reported only if all these comparisons find a loss.

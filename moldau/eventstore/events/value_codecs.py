@@ -100,7 +100,7 @@ def register_codec(
 
 
 def codec_of(kind: Any) -> ValueCodec | None:
-    """Return the codec that is registered for a class or its nearest base class, or None."""
+    """Return the registered codec for a class, or None. A class inherits the codec of its nearest base class."""
     if _CODECS:
         for base in getattr(kind if type(kind) is type else get_origin(kind) or kind, "__mro__", ()):
             if base in _CODECS:

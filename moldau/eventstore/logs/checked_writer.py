@@ -221,9 +221,10 @@ class CheckedWriter:
         return ends
 
     async def _settled_receipt(self, name: str) -> StoredEvent | None:
-        """Wait until a commit's outcome is certain. Return its receipt (the record of its id), or None if it failed.
+        """Wait until a commit's outcome is certain. Return its receipt, or None if the commit failed.
 
-        Raise Unreachable if that record is still uncommitted or unreplicated at the timeout.
+        The receipt is the record that proves the commit. Raise Unreachable if the receipt is still uncommitted or
+        unreplicated at the timeout.
         """
         absent = check_only_batch(self.log.partition_of(name), {name: 0})
 

@@ -137,9 +137,10 @@ class EventLog(Protocol):
 
     @property
     def history(self) -> int:
-        """A counter that increases whenever the log turns out to have lost records that this client has seen.
+        """A counter of detected data losses.
 
-        If it changes during a write to an existing stream, the write raises HistoryChanged.
+        It increases whenever records that this client has seen disappear from the log. If it changes during a write to
+        an existing stream, the write raises HistoryChanged.
         """
 
     @property

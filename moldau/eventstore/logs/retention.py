@@ -1,4 +1,4 @@
-"""Turns off the retention limits that an existing event topic inherits from the brokers' defaults."""
+"""Turns off inherited retention limits on an existing event topic. They come from the brokers' defaults."""
 
 from __future__ import annotations
 

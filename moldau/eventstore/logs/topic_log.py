@@ -165,7 +165,7 @@ class TopicLog:
         return await self._with_retries(describe)
 
     async def keeps_deleted(self) -> str:
-        """Return a message that says where a deleted stream's events would remain, or "" if all are removed."""
+        """Explain why a deleted stream's events would stay in storage. Return "" if they would all be removed."""
         if not self.removes_deleted:
             return f"the brokers of {self._topic.name} keep its events"
         if settings_in(await self._describe()).get("remote.storage.enable", "").strip().lower() == "true":

@@ -104,7 +104,9 @@ class Intake:
             )
 
     def require_live_types(self, live: Lineage, built: Lineage | None) -> None:
-        """Raise StoreError if a view's new version skips an event type that its live version has applied.
+        """Check that a view's new version does not drop event types.
+
+        Raise StoreError if it skips a type that the live version has applied.
 
         Types that are listed in `skips` are allowed.
 

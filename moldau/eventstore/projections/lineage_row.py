@@ -1,4 +1,4 @@
-"""Reads and writes the database row that records what a version of a view was built from.
+"""Reads and writes a view's lineage row. The row describes what one version of the view was built from.
 
 A writer must hold the lock on that version's checkpoint.
 """
@@ -30,7 +30,7 @@ class LineageRow:
         self.revision = ""
 
     def read(self, connection: Connection) -> Lineage | None:
-        """Load the record of what this version of a view was built from, or return None if there is none."""
+        """Load this view version's lineage, or return None. The lineage describes what the version was built from."""
         row = connection.execute(select(LINEAGE).where(self._row)).first()
         if row is None:
             return None
@@ -46,7 +46,7 @@ class LineageRow:
         return values["revision"] if connection.execute(self._update, values).rowcount == 1 else None
 
     def write(self, connection: Connection, revision: str, lineage: Lineage) -> bool:
-        """Store the lineage (what the view was built from) under the `revision` that `claim()` returned.
+        """Store the lineage, which describes what the view was built from. `revision` must come from `claim()`.
 
         Return False if the row does not have that revision, because the transaction was rolled back in between. If the
         commit fails afterwards, call `read()` before the next `claim()`.

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 
 class ParkedEvent(NamedTuple):
-    """An event on which a projection's handler failed, as `Projection.parked` lists it.
+    """An event that was set aside after a projection's handler failed. See `Projection.parked`.
 
     Attributes:
         topic: The topic of its store.

@@ -125,9 +125,10 @@ class PostgreSQLStaging:
         self._run(f"DROP SCHEMA IF EXISTS {quoted(self._schema)} CASCADE")
 
     def _is_shared(self, statement: Any) -> bool:
-        """Return whether a statement creates an object that does not belong in the new version's temporary schema.
+        """Return whether a statement creates a shared object.
 
-        Such objects are the sequences of other tables, and enums that already exist with the same labels.
+        Shared objects are the sequences of other tables, and enums that already exist with the same labels. They do not
+        belong in the temporary schema of the view's new version.
         """
         if isinstance(statement, CreateSequence):
             return not any(column.default is statement.element for table in self._tables for column in table.columns)

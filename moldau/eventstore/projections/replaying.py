@@ -42,7 +42,7 @@ class Replay:
                 log_parked(self._intake, row.stream, row.stream_version, error)
 
     def _next(self) -> Any:
-        """Return the row of the next parked (failed) event that is to be replayed or discarded, or None."""
+        """Return the row of the next parked (failed) event to replay or discard. Return None if there is none."""
         with self._view.database.transaction() as connection:
             return self._intake.parked.next_requested(connection)
 

@@ -141,7 +141,7 @@ class Version:
         return list(dict.fromkeys([*(self._recorded_tables(connection, live) or ()), *self._names]))
 
     def _require_own_tables(self, connection: Connection, live: int) -> None:
-        """Raise StoreError if a table that this version adds already exists and holds rows."""
+        """Raise StoreError if one of this version's new tables already exists with rows."""
         if (known := self._recorded_tables(connection, live)) is not None:
             require_unused(connection, self._view, [table for table in self._tables if table.name not in known])
 

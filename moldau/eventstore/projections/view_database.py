@@ -191,7 +191,7 @@ class ViewDatabase:
                     )
 
     def mark_lost(self) -> None:
-        """Record that this version has applied events that the log has since lost. The view then needs a rebuild.
+        """Mark this version of the view as needing a rebuild. It has applied events that are now lost.
 
         Raise CheckpointConflict if another process has changed the view, perhaps by rebuilding it.
         """

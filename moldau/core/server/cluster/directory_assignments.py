@@ -45,7 +45,7 @@ class DirectoryAssignmentReporter:
             self._send_soon()
 
     def _send_soon(self) -> None:
-        """Schedule a request that tells the controller which log directories hold this broker's replicas."""
+        """Schedule a request to the controller. The request reports the log directory of each local replica."""
         if self.unsent and not self.in_flight and self.retry_at_ms is None:
             self.in_flight = True
             self.soon(self._send)

@@ -54,7 +54,7 @@ def is_security_setting(name: str) -> bool:
 def security_to_join(
     configured: Mapping[str, str | None], controller_listener: str, *, is_complete: bool = True
 ) -> JoinSecurity:
-    """Extract the security settings that a joining node needs from a running broker's settings.
+    """Return the security settings for a joining node. They are taken from a running broker's settings.
 
     `configured` holds the broker's non-default settings, with None for secret values. `is_complete` says whether it
     includes the per-listener settings.

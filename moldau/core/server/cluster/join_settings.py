@@ -1,4 +1,4 @@
-"""Derives the settings of a node that joins a cluster, and checks that it can join. It does no I/O."""
+"""Derives a joining node's settings, and checks that the node can join its cluster. Does no I/O."""
 
 from __future__ import annotations
 

@@ -30,8 +30,8 @@ class NodeIdTaken(ConfigError):
 class JoinState(NamedTuple):
     """The settings that a node took over from the cluster when it joined.
 
-    `secrets` names the settings whose values brokers do not reveal. `repeated` names the settings that the user
-    specified explicitly, with the same value that the cluster has.
+    The field `secrets` has the names of secret settings, whose values brokers do not reveal. The field `repeated` has
+    the names of settings that the user set explicitly to the cluster's value.
     """
 
     settings: dict[str, str]
@@ -92,7 +92,7 @@ def propose(files: Files, directory: str, log_dirs: list[str], state: JoinState)
 
 
 def _renumber(files: Files, directory: str, state: JoinState) -> None:
-    """Write the proposed node id into a directory that an earlier join attempt formatted.
+    """Write the proposed node id into a directory. The directory was formatted by an earlier join attempt.
 
     Raise StorageError if the directory has partitions or belongs to another cluster.
     """

@@ -132,10 +132,10 @@ class ClusterMembership:
         return image.offset >= self.lifecycle.epoch >= 0 and self._configs.broker.node_id not in image.brokers
 
     def _predecessor(self) -> int:
-        """Return the broker epoch of this node's previous process, which has died, or -1.
+        """Return the broker epoch of this node's previous process, or -1.
 
-        The epoch is returned only if the previous process is still unfenced, and shares an ISR with other brokers. It
-        must also have used one of this process's log directories. That proves that it is dead, because this process now
+        The epoch is returned only if that process is still unfenced, shares an ISR with other brokers, and is known to
+        be dead. It is known to be dead if it used one of the current log directories, because the current process now
         holds the directory's lock.
         """
         image = self._controller.image
@@ -253,7 +253,7 @@ class ClusterMembership:
     # -- the broker
 
     def leader_lease(self) -> LeaderLease:
-        """Create the broker's leader lease, assuming that the active controller uses the same timeout settings."""
+        """Create the broker's leader lease. The active controller is assumed to use the same timeout settings."""
         duration_ms = lease_duration_ms(
             heartbeat_interval_ms=self._configs.cluster.heartbeat_interval_ms,
             session_timeout_ms=self._configs.controller.session_timeout_ms,

@@ -92,7 +92,7 @@ def from_kafka(
 
 
 def from_moldau(known: Callable[[str], bool], environment: Mapping[str, str]) -> dict[str, EnvironmentSetting]:
-    """Return the settings in MOLDAU_ variables, including unknown keys so that they can be reported."""
+    """Return the settings from the `MOLDAU_*` variables. Unknown keys are included, so that they can be reported."""
     settings: dict[str, EnvironmentSetting] = {}
     for name, text in sorted(environment.items()):
         if not name.startswith(MOLDAU_PREFIX) or name in NOT_SETTINGS:

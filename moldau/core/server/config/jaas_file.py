@@ -29,7 +29,7 @@ _MECHANISMS = {
 
 
 def path_in(environment: Mapping[str, str]) -> str:
-    """Return the path of the JAAS file that KAFKA_OPTS names, or "" if there is none."""
+    """Return the JAAS file's path from the variable KAFKA_OPTS, or "" if no path is set."""
     try:
         options = shlex.split(environment.get("KAFKA_OPTS", ""))
     except ValueError:  # a quote that is not closed

@@ -213,7 +213,10 @@ def is_kafka_setting(key: str) -> bool:
 
 
 def closest_setting(known: Iterable[str], key: str) -> str | None:
-    """Return the Kafka setting or `known` setting that `key` may be a misspelling of, or None."""
+    """Suggest a setting for the misspelled `key`, or return None.
+
+    The candidates are Kafka's settings and the names in `known`.
+    """
     from difflib import get_close_matches
 
     close = get_close_matches(key, {*known, *NAMES}, n=1, cutoff=0.8)

@@ -89,7 +89,7 @@ def _kept(rows: Sequence[MigrationVerdict]) -> Iterator[MigrationVerdict]:
 
 
 def _comments(rows: Sequence[MigrationVerdict], source: str) -> Iterator[str]:
-    """Yield the new file's header, which lists the settings that were left out or have no effect."""
+    """Yield the header of the migrated config file. The header lists omitted settings and settings without effect."""
     yield f"# Settings for Moldau, from {_one_line(source)}."
     yield f"# {_DURABILITY}"
     for verdict, title in (

@@ -180,7 +180,7 @@ def _check_url(url: str, listener: str) -> None:
 
 
 def _ca_path(jaas: str) -> str:
-    """Return the PEM trust store that an OAUTHBEARER JAAS configuration names, or "" if there is none."""
+    """Return the PEM trust store's path from an OAUTHBEARER JAAS configuration, or "" if none is set."""
     module = parse_jaas(jaas)
     if module.name != _LOGIN_MODULE:
         raise ConfigError(f"the JAAS configuration for OAUTHBEARER uses {module.name}, not {_LOGIN_MODULE}")

@@ -74,7 +74,7 @@ def _entry(option: Option, note: str = "") -> str:
 
 
 def _topic_entry(option: Option) -> str:
-    """Return a topic setting's list item, which names the broker settings that supply its default."""
+    """Return the documentation entry for a topic setting. The entry says which broker settings supply the default."""
     names = ", ".join(f"`{name}`" for name, _ in TOPIC_CONFIG_SYNONYMS.get(option.key, ()))
     return _entry(option, f"broker: {names}" if names else "")
 

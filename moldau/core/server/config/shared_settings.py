@@ -74,7 +74,7 @@ def compare(static: Mapping[int, Mapping[str, str]], hiding: Collection[int] = (
 
 
 def _has_listener_of(name: str, settings: Mapping[str, str]) -> bool:
-    """Return whether a node opens the listener to which the setting `name` belongs."""
+    """Return whether a per-listener setting is for one of the node's listeners."""
     listener = name.removeprefix(LISTENER_PREFIX).partition(".")[0]
     return any(entry.strip().lower().startswith(f"{listener}://") for entry in settings.get("listeners", "").split(","))
 

@@ -167,7 +167,7 @@ def _given(variables: Mapping[str, config_environment.EnvironmentSetting]) -> di
 def _from_jaas_file(
     environment: Mapping[str, str], layers: Sequence[Mapping[str, RawSetting]], warnings: list[str]
 ) -> dict[str, RawSetting]:
-    """Return the settings from the JAAS file that KAFKA_OPTS names, or warn if it cannot be read."""
+    """Read the settings in the JAAS file, or warn if it is unreadable. The file's path comes from KAFKA_OPTS."""
     path = jaas_file.path_in(environment)
     # Collect this node's own listeners, and the listeners that it connects to on other nodes.
     keys = "listeners", "controller.listener.names", "inter.broker.listener.name"

@@ -160,7 +160,7 @@ class RequestContext(ClientIdentity):
         return [(leader, *address, self.config.broker_rack or None if broker is None else broker.rack)]
 
     def address_of(self, broker_id: int) -> tuple[str, int] | None:
-        """Return a broker's address on the listener that this client uses, or None if it has none."""
+        """Return a broker's address for this client's listener. Return None if the broker lacks that listener."""
         if broker_id == self.services.config.node_id:
             return self.advertised_host()
         broker = self.image.brokers.get(broker_id)

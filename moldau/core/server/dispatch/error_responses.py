@@ -175,7 +175,7 @@ def _has_error(cls: type[Any], version: int) -> bool:
 
 
 def _key_field(cls: type[Any], version: int) -> str:
-    """Return the name of the field that identifies a struct in a list, or "" if there is none."""
+    """Return the name of a struct's key field, or "". The key field identifies the struct within a list."""
     names = {field.name for field in schema_of(cls).fields if field.versions.covers(version)}
     return next((name for name in _KEYS if name in names), "")
 

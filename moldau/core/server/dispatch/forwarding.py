@@ -58,7 +58,10 @@ def install_forwarding(table: DispatchTable) -> None:
 
 
 def forwarding_handler(api: ApiSpec, here: Handler) -> Handler:
-    """Wrap the local handler `here`, so that requests go to the active controller if that is another node."""
+    """Return a handler that forwards requests to the active controller.
+
+    If this node is the active controller, the local handler (`here`) is called instead.
+    """
 
     def handle(ctx: RequestContext, request: Any, version: int) -> Any:
         return here(ctx, request, version) if is_active_controller(ctx) else _send(ctx, api, request, version)

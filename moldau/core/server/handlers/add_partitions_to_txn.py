@@ -82,7 +82,7 @@ def _result(
 def problem_of(
     ctx: RequestContext, partition: TopicPartition, topic_id: bytes = ZERO_UUID, *, of_client: bool
 ) -> ErrorCode:
-    """Return the error code for a partition that cannot be added to any transaction, or NONE."""
+    """Return NONE if a partition can be added to transactions. Otherwise return the error code."""
     name, index = partition
     if of_client and name in INTERNAL_TOPICS:
         return ErrorCode.TOPIC_AUTHORIZATION_FAILED  # clients must use AddOffsetsToTxn for the offsets topic

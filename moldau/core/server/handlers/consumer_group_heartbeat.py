@@ -1,4 +1,6 @@
-"""ConsumerGroupHeartbeat v0-1: a KIP-848 member joins (epoch 0), stays, or leaves (-1, or -2 temporarily).
+"""ConsumerGroupHeartbeat v0-1: a member joins, stays in or leaves a KIP-848 group.
+
+The member sends epoch 0 to join, -1 to leave, and -2 to leave temporarily.
 
 v1: the client generates its member id; subscriptions by regular expression.
 Deviations: a regular expression is resolved in the heartbeat that sets it, not asynchronously.

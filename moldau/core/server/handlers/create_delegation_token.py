@@ -56,7 +56,7 @@ def create_delegation_token(
 
 
 def owner_of(ctx: RequestContext, request: CreateDelegationTokenRequest) -> str:
-    """Return the principal that will own the new token, which defaults to the requester."""
+    """Return the owner of the new delegation token. By default, the owner is the requester."""
     if not request.owner_principal_name:
         return ctx.principal
     return f"{request.owner_principal_type}:{request.owner_principal_name}"

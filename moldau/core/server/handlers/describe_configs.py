@@ -100,7 +100,7 @@ def _rows(ctx: RequestContext, resource: DescribeConfigsResource) -> list[Config
 
 
 def _mirror_rows(ctx: RequestContext, resource: DescribeConfigsResource) -> list[ConfigEntry]:
-    """Return a mirror's settings, or this broker's report on the mirror if the request asks for that."""
+    """Return a mirror's settings. If the request asks for the key `REPORT`, return a status report instead."""
     entries = list(ctx.image.config(MIRROR_RESOURCE, resource.resource_name).items())
     if REPORT in (resource.configuration_keys or ()) and ctx.services.mirrors is not None:
         import msgspec  # imported late, because most brokers have no mirror

@@ -259,7 +259,7 @@ class ListOffsetsQuery(NamedTuple):
 
 
 def _epoch(epoch: int, version: int) -> int:
-    """Return the leader epoch for the response, or -1 before v4, which has no such field."""
+    """Return the leader epoch for the response. Return -1 before v4, because older versions lack the field."""
     return epoch if version >= EPOCHS_SINCE else -1
 
 

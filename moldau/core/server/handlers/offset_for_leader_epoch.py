@@ -34,7 +34,7 @@ def offset_for_leader_epoch(
 
 
 def _answer(ctx: RequestContext, topic: str, part: OffsetForLeaderPartition) -> EpochEndOffset:
-    """Return the offset at which the requested leader epoch ends in one partition, or an error."""
+    """Return the end offset of the requested leader epoch in one partition, or an error."""
     answer = EpochEndOffset(partition=part.partition)
     partition = ctx.replicas.get(topic, part.partition)
     if partition is None:

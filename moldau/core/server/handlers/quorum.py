@@ -45,7 +45,7 @@ def raft_request(ctx: RequestContext, request: Any, version: int) -> Any:
 
 @handles(AddRaftVoterRequest)
 def add_raft_voter(ctx: RequestContext, request: AddRaftVoterRequest, version: int) -> Any:
-    """Add a voter to the quorum, unless it lacks support for features that the cluster uses."""
+    """Add a voter to the quorum. The voter is rejected if it does not support the cluster's features."""
     image = ctx.controller.latest
     if image.tenants and ctx.controller.writer.active and request.voter_id not in controllers_with_tenants(image):
         text = f"Controller {request.voter_id} has not registered as one that supports tenants. {NEEDS_TENANTS}"

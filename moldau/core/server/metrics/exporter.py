@@ -60,7 +60,10 @@ NameFilter = Callable[[AclResourceType, str], bool]  # whether a resource's name
 
 @dataclass(slots=True)
 class LostPartitionCounts:
-    """The counts of partitions that this broker no longer leads, so that counters never decrease."""
+    """Keeps a partition's counter values after this broker loses its leadership.
+
+    Otherwise the exported totals would decrease.
+    """
 
     totals: Counter[str] = field(default_factory=Counter)  # by metric name
     topics: dict[bytes, Counter[str]] = field(default_factory=dict)  # by topic id and metric name
@@ -98,7 +101,7 @@ class MetricsExporter:
         self._late_transactions = LateTransactions()
 
     def lost(self, partition: Partition) -> None:
-        """Save the counts of a partition that this broker no longer leads, so that totals do not decrease."""
+        """Save a partition's counter values when this broker stops leading it. Totals must not decrease."""
         gone, existing = self._gone, self._sources.services.controller.image.topics_by_id
         counts = {metric.name: read(partition) for metric, read in APPENDED}
         gone.totals.update(counts)

@@ -84,7 +84,7 @@ def _memory() -> tuple[int, int] | None:
 
 
 def _disk() -> tuple[int, int] | None:
-    """Return the bytes that the process has read from and written to disk, or None if unavailable."""
+    """Return the process's disk I/O as (bytes read, bytes written), or None if unavailable."""
     try:
         with open("/proc/self/io", "rb") as file:
             rows = dict(line.split(b": ") for line in file.read().splitlines())

@@ -30,7 +30,7 @@ ACLS_PER_BATCH = 1000
 
 
 class SourceTenants(NamedTuple):
-    """The tenants of a source. `shares` has the topics that are shared with each tenant, by tenant and alias."""
+    """The tenants of a mirror's source cluster. The field `shares` holds their shared topics, by tenant and alias."""
 
     shares: dict[str, dict[str, str]]
     are_hidden: bool = False  # the source has tenants, but the login may not list them

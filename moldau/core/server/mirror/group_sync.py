@@ -1,7 +1,9 @@
 """Copies the offsets of a source's consumer groups and share groups. Each broker copies the groups it coordinates.
 
-An offset may be above the end of the local log, until the promotion caps it. A promotion without force relies on this
-job: a run that reports no problem has copied every offset that was committed before the mirror's `check` was set.
+A copied offset may be above the end of the local log, until the promotion caps it.
+
+A promotion without force relies on this job. If a run reports no problem, all offsets are copied that were committed
+before the mirror's `check` setting was written.
 """
 
 from __future__ import annotations
@@ -113,7 +115,11 @@ class GroupSync:
         return reader.problems
 
     def _own_groups(self, reader: SourceGroups, listed: dict[str, SourceGroup]) -> Steps[list[SourceGroup]]:
-        """Return the source's groups that this broker coordinates, and the copied groups that are no longer listed."""
+        """Return the source cluster's groups whose offsets this broker must copy.
+
+        Each broker handles the groups that it coordinates. A group that was copied earlier is included even if it is
+        now missing from the source's list.
+        """
         unlisted: list[str] = []
         for shard in self._groups.shards():
             for group_id in [*shard.groups, *shard.consumers.by_id]:

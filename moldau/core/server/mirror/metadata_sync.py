@@ -111,7 +111,7 @@ class MetadataSync:
         return problems
 
     def _store_schemas_ids(self, tenants: SourceTenants) -> list[MirrorProblem]:
-        """Store the ids that the tenants have at the source, because their copied schemas are found by these ids."""
+        """Store each tenant's id from the source cluster. The id is needed to find the tenant's copied schemas."""
         if tenants.are_hidden:
             return [
                 MirrorProblem("to copy the tenants' schemas, the login needs describe-configs on the source cluster")

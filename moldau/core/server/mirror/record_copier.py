@@ -47,7 +47,7 @@ class RecordCopier:
         self.job = SyncJob(source.name, self._run)
 
     def update(self) -> None:
-        """Adopt the partitions that this broker has begun to lead, and drop the others."""
+        """Update the list of mirrored partitions led by this broker. Call this after each metadata change."""
         config = self._source.config
         known = {mirrored.partition: mirrored for mirrored in self.partitions}
         led = [partition for partition in self._replicas.all() if partition.log.config.mirror == self._source.name]
@@ -115,7 +115,7 @@ class RecordCopier:
         return []
 
     def _assign(self, mirrored: MirroredPartition, topic: MetadataResponseTopic, check: str) -> bool:
-        """Give a partition to the fetcher of its leader at the source, or record why that is not possible.
+        """Assign a partition to the fetcher for its source leader. If that is not possible, save the reason.
 
         Return whether the partition was added to a fetcher.
         """

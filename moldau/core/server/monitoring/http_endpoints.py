@@ -136,7 +136,7 @@ class MonitoringEndpoints:
 
 
 def out_of_sync_replica(image: MetadataImage, node_id: int) -> str:
-    """Return the name of a partition whose replica on this node is out of sync, or "" if there is none.
+    """Return the name of an out-of-sync partition on this node, or "" if there is none.
 
     Replicas being added by a reassignment and partitions without a leader are ignored.
     """

@@ -211,7 +211,7 @@ class ResponseQueue:
         return chunks
 
     def _encode(self, answer: Any, correlation: int, endpoint: ApiEndpoint) -> list[Any]:
-        """Encode a response as chunks of bytes and file slices, or close the connection if that fails.
+        """Encode a response as chunks of bytes and file slices. If encoding fails, close the connection.
 
         This never raises. The caller may be completing several requests, and an exception would leave the others
         unanswered.

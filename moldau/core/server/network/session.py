@@ -448,7 +448,7 @@ class ClientSession(asyncio.BufferedProtocol):
             self._transport.pause_reading()
 
     def _resume_reading(self) -> None:
-        """Resume reading, or finish closing, now that responses were sent or a throttle has ended."""
+        """Continue with a paused or closing connection. This is called after responses are sent or a throttle ends."""
         if self._finishing:
             self._finish()
         elif self._paused:

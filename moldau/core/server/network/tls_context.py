@@ -30,7 +30,7 @@ def is_inline_pem(place: str) -> bool:
 
 
 def files_of(place: str) -> list[Path]:
-    """Return the files to which a key store or trust store setting refers."""
+    """Return the files for a key store or trust store setting."""
     if not place or is_inline_pem(place):
         return []
     path = Path(place)

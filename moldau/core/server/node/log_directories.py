@@ -87,12 +87,12 @@ def _why_not_format(config: BrokerConfig, files: Files) -> str:
 
 
 def _format_marker(config: BrokerConfig) -> str:
-    """Return the path of the marker file which records that this node has been formatted before."""
+    """Return the path of the format marker. This file shows that the node has been formatted before."""
     return os.path.abspath(f"{config.format_marker_dir}/node-{config.node_id}")
 
 
 def _write_format_marker(config: BrokerConfig, files: Files, cluster_id: str) -> None:
-    """Write a marker file on another disk, which records that this node has data.
+    """Write a marker file on another disk, to show that this node has data.
 
     If the data disk is lost, the marker keeps the node from silently formatting an empty directory.
     """

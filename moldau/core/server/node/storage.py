@@ -107,7 +107,7 @@ class NodeStorage:
             self._directories.housekeeping()
 
     def keep_unassigned_partitions(self) -> None:
-        """Rename the directories of partitions that are not assigned to this broker, so that they are not deleted.
+        """Rename the directories of unassigned partitions, to protect them from deletion.
 
         After a restore or a quorum recovery, these directories may hold the only copy of the data.
         """

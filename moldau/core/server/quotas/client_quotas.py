@@ -74,7 +74,7 @@ class MutationQuota:
         self.wait_ms = 0  # the throttle time
 
     def admit(self, partitions: int) -> Refusal | None:
-        """Charge for partitions that are about to be created or deleted, or return the error."""
+        """Charge the quota for creating or deleting partitions. Return an error if the request is rejected."""
         bucket, rate, now_ms = self._bucket, self._rate, self._now_ms
         if bucket is None:
             return None
@@ -336,7 +336,7 @@ class ClientQuotaManager:
 
 
 def _finite_limit(limit: float) -> float:
-    """Replace infinity and NaN, which Kafka accepts as quotas, by a finite limit that is never reached."""
+    """Replace an infinite or NaN quota with a very large number. Kafka accepts both values as quotas."""
     return limit if limit < UNLIMITED else UNLIMITED
 
 

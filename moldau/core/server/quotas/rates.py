@@ -85,7 +85,7 @@ class WindowedRate:
         return self.wait_ms(limit, now_ms)
 
     def wait_ms(self, limit: float, now_ms: int) -> int:
-        """Return the throttle time that brings the rate back to the limit, or 0 if the rate is within it."""
+        """Return how long to throttle until the rate is back at the limit. Return 0 if the limit is not exceeded."""
         rate = self.rate(now_ms)
         return round((rate - limit) / limit * self._elapsed_ms(now_ms)) if rate > limit else 0
 
@@ -110,7 +110,7 @@ class WindowedRate:
         return self._sum <= 0
 
     def _elapsed_ms(self, now_ms: int) -> float:
-        """Return the time over which the rate is measured, which is at least `samples - 1` windows."""
+        """Return the length of the rate's measuring period. It is at least `samples - 1` windows."""
         elapsed = now_ms - self._windows[0][0]
         missing = self.samples - 1 - elapsed // self.window_ms
         if missing > 0:

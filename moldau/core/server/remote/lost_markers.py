@@ -38,7 +38,7 @@ class LostMarker(NamedTuple):
 
 
 def find_lost_markers(log: PartitionLog, remote: RemoteLog, claim: Claim) -> Generator[Job, Any, list[LostMarker]]:
-    """Find the transactions that are open in the local log, but whose outcome is in remote storage.
+    """Find lost transaction markers. Such a transaction is open in the local log, but has ended in remote storage.
 
     The leader calls this after it has compared the manifest (the list of remote segments) with its log.
     """

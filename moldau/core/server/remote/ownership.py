@@ -74,7 +74,7 @@ class Ownership:
         self._restored_at = files.read_file(self._path).decode(errors="replace") if files.exists(self._path) else None
 
     def note_restored(self, image: MetadataImage) -> None:
-        """Record on disk that this node was restored, which blocks remote writes until an operator allows them.
+        """Mark this node on disk as restored. The mark blocks remote writes until an operator allows them.
 
         Raise OSError if the file cannot be written.
         """
@@ -118,7 +118,10 @@ class Ownership:
                 controller.writer.append([remote_record(RESTORED, TAKEOVER, self._restored_at)])
 
     def claim(self, now_ms: int, wall_ms: int, config: RemoteConfig) -> None:
-        """Rewrite the object that names the remote store's owner, if that is due and this is the active controller."""
+        """Renew the cluster's claim on the remote store, if a renewal is due.
+
+        The claim is an object that identifies the store's owner. Only the active controller writes it.
+        """
         controller = self._controller
         if not controller.writer.active:
             self._claimed_for, self.problem = None, ""

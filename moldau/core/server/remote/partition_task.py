@@ -256,9 +256,10 @@ class PartitionTask:
         self.remote.problem = problem
 
     def _release_if_never_used(self) -> None:
-        """Unblock appends without waiting for remote storage, if a local marker file says that the log was never used.
+        """Unblock appends to a log that was never used, without waiting for remote storage.
 
-        While remote storage is down, only this file distinguishes an unused log from a lost log.
+        An unused log is recognized by a local marker file. While remote storage is down, only this file distinguishes
+        an unused log from a lost log.
         """
         self._hold_until_ms = LONG_MAX
         is_doubtful = self._log.config.remote_restore_id or self._is_unclean or not self.remote.is_searching
@@ -266,13 +267,13 @@ class PartitionTask:
             self._release_appends()
 
     def _is_noted_unused(self) -> bool:
-        """Return whether a local marker file says that this partition has never had records."""
+        """Return whether this partition has the local marker file for a log that was never used."""
         with suppress(OSError):
             return self.remote.is_noted_unused or read_remote_start(self._log.files, self._log.directory) == (0, 0)
         return False
 
     def _note_if_unused(self) -> None:
-        """If the log is empty, write a local marker file that says that this partition has never had records.
+        """Mark an empty log as never used, by writing a local marker file.
 
         Call this only when remote storage has no records that this cluster wrote to the partition.
         """

@@ -108,9 +108,10 @@ class TopicPurge:
             self.tick(now_ms, config)
 
     def _over_tenant_limit(self, folder: str) -> list[DeletedTopic]:
-        """Return the deleted topics that the tenant of `folder` must lose, so that the others fit its remote limit.
+        """Return the deleted topics to purge early, because they exceed their tenant's remote storage limit.
 
-        The oldest are chosen first. The latest always stays, because a single topic can exceed the limit a little.
+        The tenant is the owner of `folder`. The oldest topics are chosen first. The newest always stays, because a
+        single topic can exceed the limit a little.
         """
         latest = self._controller.latest
         tenant = owner_of(latest.tenants, folder)

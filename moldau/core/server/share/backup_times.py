@@ -1,4 +1,4 @@
-"""Compares the times at which the brokers' backups copied the state of share groups.
+"""Compares when each broker's backup copied the state of share groups.
 
 Brokers exchange ages instead of times, so their clocks need not agree.
 """

@@ -247,7 +247,7 @@ class BatchReader:
             piece.read()
 
         def done(_result: object, error: BaseException | None) -> None:
-            """Report that the background read of a log slice into the page cache has ended."""
+            """Report the end of a background read. The read loads a log slice into the page cache."""
             piece.release()
             self.is_warming, self._is_warm, self._failure = False, True, error
             self._on_warm()

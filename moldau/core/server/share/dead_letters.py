@@ -222,7 +222,7 @@ class DeadLetterQueue:
     def _written(
         self, records: InFlightRecords, covered: list[FailedRecords], count: int, error: Exception | None
     ) -> None:
-        """Archive the records whose dead letters were written, or schedule a retry after an error."""
+        """Archive failed records after their dead letters are written. If the write has failed, schedule a retry."""
         self._is_writing = False
         if error is None:
             records.archive(covered)

@@ -399,7 +399,7 @@ class SharePartition:
         return self.partition.log.leader_epochs.entry_at(end_offset - 1) or (self.partition.leader_epoch, end_offset)
 
     def _known_end(self, stored: LogEpoch) -> int:
-        """Return the offset up to which the log has the same records as when the state was stored.
+        """Return the offset up to which the log is unchanged since the share state was stored.
 
         Reading the log can raise OSError or CorruptData.
         """

@@ -177,7 +177,7 @@ class _PoolProcess(asyncio.SubprocessProtocol):
             stdin.write(frame)
 
     def _watch(self) -> None:
-        """Restart the timer that ends this process if its job hangs or it stays idle."""
+        """Restart the child process's timer. The timer ends the process if a job hangs or the process stays idle."""
         if self._timer is not None:
             self._timer.cancel()
         if self.works:

@@ -242,10 +242,10 @@ class TenantAccount:
         return max(wait_ms, self.throttle(produced, MAX_PRODUCE))
 
     def count_timed(self, size: int, spent_ns: int) -> None:
-        """Count the size and the measured time of a small Produce request that skipped the limit check in `begin`.
+        """Charge the tenant for the size and measured time of a small Produce request.
 
-        Such requests are normally not timed, and are later charged an estimated time. This request is excluded from
-        that estimate, so that it is not charged twice.
+        Small requests skip the limit check in `begin()`. They are normally not timed, and are later charged an
+        estimated time. This request is excluded from that estimate, so that it is not charged twice.
         """
         self.untimed -= 1
         self._granted -= 1
@@ -378,7 +378,7 @@ class TenantAccount:
         return self.rejected(LimitReached(self.tenant.name, MAX_CONNECTIONS, limit, detail))
 
     def add_group(self, group_id: str) -> str | None:
-        """Count a group that is about to be created, or return an error message if the limit is reached."""
+        """Count a new group against the tenant's limit. Return an error message if the limit is reached."""
         limit, used = self.tenant.limits.groups, self._held.groups + len(self._new_groups) + self._others.groups
         if limit is not None and used >= limit and group_id not in self._new_groups:
             detail = f"it has {used} groups. Delete groups, or ask for a higher limit"

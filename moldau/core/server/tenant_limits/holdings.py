@@ -132,7 +132,7 @@ class HoldingsMeter:
         return size
 
     def _led(self, image: MetadataImage, tenant: str) -> Iterable[tuple[Partition, int]]:
-        """Yield the tenant's partitions that this broker leads, each with its number of replicas."""
+        """Yield (partition, number of replicas) for each of the tenant's partitions led by this broker."""
         for name in self._topics_by_tenant(image).get(tenant, ()):
             states = image.topics_by_name[name].partitions
             for partition, state in zip(self._replicas.by_name.get(name, ()), states, strict=False):

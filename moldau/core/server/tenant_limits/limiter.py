@@ -60,7 +60,7 @@ class TenantLimiter:
         return {name: account.current_usage() for name, account in self._accounts.items()}
 
     def cluster_usage(self, name: str) -> TenantUsage:
-        """Return a tenant's usage on this broker plus the usage that the other brokers last reported."""
+        """Return a tenant's usage in the whole cluster. For other brokers, their last reports are used."""
         tenant, account = self._image().tenants.get(name), self._accounts.get(name)
         others = [] if tenant is None else self.exchange.others(key_of(tenant))
         return total_usage(others if account is None else [account.current_usage(), *others])

@@ -1,4 +1,4 @@
-"""Limits the partitions that a tenant creates and deletes per second, in addition to users' quotas."""
+"""Limits the rate at which a tenant creates and deletes partitions. User quotas apply too."""
 
 from __future__ import annotations
 
@@ -31,7 +31,10 @@ class TenantMutationQuota(MutationQuota):
         self._of_user = of_user
 
     def admit(self, partitions: int) -> Refusal | None:
-        """Charge partitions that are about to be created or deleted to both quotas, or return the error."""
+        """Charge the tenant's and the user's quota for creating or deleting partitions.
+
+        Return an error if the request is rejected.
+        """
         account, bucket, rate, now_ms = self._account, self._bucket, self._rate, self._now_ms
         assert bucket is not None
         ahead_ms = bucket.wait_ms(rate, now_ms)

@@ -50,9 +50,10 @@ def limit_share_fetch(account: TenantAccount, request: ShareFetchRequest) -> Non
 
 
 def _bytes_to_charge(response: FetchResponse, size: int, limit: int | None) -> int:
-    """Drop a trailing partial batch from a response that hit the tenant's cap, and return its new size.
+    """Drop a trailing partial batch from a Fetch response, and return the response's new size.
 
-    A consumer would discard that batch and fetch it again, which could waste half of the tenant's rate.
+    This applies only if the response has hit the tenant's size cap. A consumer would discard the partial batch and
+    fetch it again, which could waste half of the tenant's rate.
     """
     if limit is None or size != limit // FETCHES_PER_SECOND:
         return size

@@ -91,11 +91,13 @@ def declare(
     inside: Step | None = None,
     tune: Tune | None = None,
 ) -> None:
-    """Declare how the API of the request class `message` is served to tenants.
+    """Declare how an API is served to tenants. `message` is the API's request class.
 
-    `request` and `response` say what kind of name a field holds, by the field's full path. They override the automatic
-    choice. `plain` is a space-separated list of the request and response fields that are passed on unchanged. In
-    `plain`, the end of a path is enough, such as "member_id" or "configs.name".
+    The arguments `request` and `response` map a field's full path to the kind of name in that field. They override the
+    automatic choice.
+
+    The argument `plain` is a space-separated list of fields to pass on unchanged. There, the end of a path is enough,
+    such as "member_id" or "configs.name".
     """
     api = APIS[schema_of(message).key]
     endings = plain.split()
@@ -118,7 +120,7 @@ def declare(
 
 
 def reject(*messages: type[Any]) -> None:
-    """Declare that tenants get CLUSTER_AUTHORIZATION_FAILED for these APIs, which concern the whole cluster."""
+    """Forbid these cluster-wide APIs for tenants. A tenant's request gets CLUSTER_AUTHORIZATION_FAILED."""
     for message in messages:
         _add(ApiMapping(APIS[schema_of(message).key], True, {}, {}))
 
@@ -152,7 +154,7 @@ class MappedResponse(Pending[Any]):
     __slots__ = ("_change", "_scope")
 
     def __init__(self, scope: TenantScope, answer: Pending[Any], change: MessageMapper) -> None:
-        """Wrap a tenant's pending response, so that `change` is applied to the response when it completes."""
+        """Wrap a tenant's pending response. The function `change` is applied once the response is complete."""
         self.weight = answer.weight  # an inlined `Pending.__init__`, because this is the hot path
         self.done = False
         self.value = self._listener = None
@@ -195,7 +197,7 @@ def _not_for_tenants(api: ApiSpec, ctx: RequestContext, request: Any, version: i
 
 
 def map_endpoint(endpoint: ApiEndpoint, view: TenantView) -> None:
-    """Wrap an endpoint's handler so that it adds and removes the tenant's prefix, or rejects a forbidden API."""
+    """Wrap an endpoint's handler to add and remove the tenant's prefix. A forbidden API is rejected instead."""
     api, handler = endpoint.api, endpoint.handle
     mapping = declared().get(api.key)
     if mapping is None or mapping.rejected or mapping.undeclared:
@@ -231,7 +233,7 @@ def _mapped_handler(mapping: ApiMapping, version: int, view: TenantView, handler
         return codec.decoder(api.response, version)(answer, 0, len(answer))[0] if type(answer) is bytes else answer
 
     def own(scope: TenantScope, answer: Any) -> Any:
-        """Replace the stored names in a response with the names that the tenant uses."""
+        """Translate the names in a response from their stored form to the tenant's form."""
         if type(answer) is bytes:
             answer = decoded(answer)
         if outward is None or type(answer) is not response:

@@ -74,7 +74,7 @@ class ErrorTexts:
         return word
 
     def _is_secret(self, word: str) -> bool:
-        """Return whether a word in an error message names another owner's topic and must be hidden.
+        """Return whether a word in an error message must be hidden. Topic names of other owners are hidden.
 
         A word that the client itself sent is never hidden, because hiding it would reveal that such a topic exists.
 

@@ -113,6 +113,9 @@ def textual_fields(message: type[Any], above: str = "") -> Iterator[tuple[str, F
 
 
 def derived_kind(field: FieldSpec) -> FieldKind | None:
-    """Return the mapping that follows from a field's entity type or name, or None if it must be declared."""
+    """Infer what kind of name a protocol field holds, such as a topic name.
+
+    The field's entity type or its own name decides. Return None if the kind must be declared explicitly.
+    """
     entity = field.entity or (field.item or field).entity
     return _BY_ENTITY.get(entity or "") or _BY_NAME.get(field.name)

@@ -20,7 +20,7 @@ from moldau.core.server.tenants.view import TenantView
 
 
 def group_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> None:
-    """Install a fast path that adds the tenant's prefix to a request whose only name is `group_id`."""
+    """Install a fast path that adds the tenant's prefix to `group_id`. The request must contain no other names."""
     general, prefix = endpoint.handle, view.tenant.prefix
 
     def handle(ctx: RequestContext, request: Any, version: int) -> Any:

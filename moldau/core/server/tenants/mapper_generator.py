@@ -1,4 +1,4 @@
-"""Generates the functions that translate the names in a message between a tenant's form and the stored form.
+"""Generates functions that add or remove a tenant's prefix in a message.
 
 The code is generated, like the codecs, because looping over the fields would take a fifth of the time of a small
 request.

@@ -1,4 +1,7 @@
-"""Adds partitions to a transaction, or verifies them, at its coordinator: locally or by AddPartitionsToTxn.
+"""Asks the transaction coordinator to add partitions to a transaction.
+
+The caller can also just verify that the partitions were added earlier. A local coordinator is called directly, and a
+remote coordinator gets an AddPartitionsToTxn request.
 
 A transaction stores only topic names, which are ambiguous if a topic was recreated. The request therefore also carries
 topic ids, and the coordinator rejects it while its own metadata still has the old topic. Without this check, the

@@ -105,9 +105,10 @@ class TransactionalAppend:
         self.gathering = True
 
     def append(self, partition: Partition, records: Any, then: AppendCallback) -> AppendOutcome | None:
-        """Append a batch, or hold it until the coordinator confirms that the transaction has this partition.
+        """Append a transactional batch, once its partition is known to be in the transaction.
 
-        For a held batch, return None and call `then` with the outcome later.
+        If the coordinator must confirm that first, the batch is held and None is returned. The callback `then` later
+        receives the outcome.
         """
         log = partition.appends
         if len(records) < HEADER_SIZE:

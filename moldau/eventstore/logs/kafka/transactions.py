@@ -49,7 +49,7 @@ class QueuedTransactions:
                 raise Interrupted(str(error)) from None
 
     async def _open_queue(self) -> None:
-        """Open the topic in which writers queue for their turn, and create it if it is missing."""
+        """Open the topic that serves as the writers' queue. Create the topic if it is missing."""
         queue = self._queue
         queue.id, queue.leaders = bytes(16), []  # Forget the metadata, because the topic may have been recreated.
         try:
@@ -86,7 +86,7 @@ class QueuedTransactions:
             raise KafkaError(error.code, explanation(self._connection, await self._missing_rights())) from None
 
     async def _missing_rights(self) -> list[RequiredAcl]:
-        """Return the ACLs that the writer lacks, or all required ACLs if the cluster does not reveal which."""
+        """Return the writer's missing ACLs. If they cannot be determined, return all required ACLs."""
         queue = self._queue
         rights = [
             RequiredAcl("write", "transactional-id", queue.transactional_id, prefix=self._topic.name),

@@ -151,7 +151,10 @@ class FetchReader:
         return asked_ms if authentication is None else authentication.cap_wait_ms(asked_ms)
 
     def wait_for_sync(self) -> None:
-        """Extend the short wait of a fetch that found no data, so that it gets the records being synced."""
+        """Let an empty fetch wait for the records that are being synced to disk.
+
+        This affects only a fetch that would otherwise return almost at once.
+        """
         in_a_hurry = self._max_wait_ms < HURRY_MS or self.bytes_min <= 0
         if in_a_hurry and not self.size:
             self._max_wait_ms, self.bytes_min = SYNC_WAIT_MS, 1
@@ -351,7 +354,7 @@ class FetchReader:
         return None if result is None else answer
 
     def _would_spread_damage(self, partition: LocalReplica, damage: Damage, offset: int) -> bool:
-        """Return whether serving this offset would make the reader lose records that another replica has.
+        """Return whether a read at this offset would lose records. Only records that survive on another replica count.
 
         This replica is damaged and lacks some records. A consumer would skip these records. A follower would skip them
         too, or delete them from its own log.

@@ -134,8 +134,8 @@ class DelayedFollowerFetch(DelayedIncrementalFetch):
     def moved(self, part: SessionPartition) -> None:
         """React to new records in the partition.
 
-        The base class may wait briefly, to send more records in one response. If the recent waits have brought no
-        further records, respond at once instead, except for one trial wait in every `ALONE_TRIES` responses.
+        The base class may wait briefly, to send more records in one response. This method skips the wait if recent
+        waits have brought no further records. It still tries a wait once every `ALONE_TRIES` responses.
         """
         session = self._session
         if session.alone >= ALONE_MAX and session.alone % ALONE_TRIES and not self._gathering:
@@ -211,7 +211,7 @@ def _set_timer(ctx: RequestContext, session: FetchSession, at_ms: int) -> None:
 
 
 def _on_timer(ctx: RequestContext, session: FetchSession, at_ms: int) -> None:
-    """End the session's waiting fetch if its deadline has passed, or set the timer for that deadline."""
+    """End the session's waiting fetch if its deadline has passed. Otherwise set the timer for the deadline."""
     if session.timer_due_ms != at_ms:
         return  # this timer was replaced by one with an earlier deadline
     session.timer_due_ms = 0

@@ -115,7 +115,7 @@ def _name_of(ctx: RequestContext, topic_id: bytes) -> str:
 
 
 class IncrementalFetchReader:
-    """Reads only those partitions of a fetch session that have changed or that the request names."""
+    """Reads an incremental fetch. A partition is read only if it has changed or appears in the request."""
 
     __slots__ = ("answers", "enough", "reading", "session")
 

@@ -34,7 +34,7 @@ def _stored(scope: TenantScope, acl: AclCreation) -> tuple[str, int] | None:
 
 
 def _unstorable(scope: TenantScope, acl: AclCreation) -> AclCreationResult | None:
-    """Return the error for a tenant's ACL that cannot be stored, or None if it can."""
+    """Check whether a tenant's ACL can be stored. Return the error result, or None if the ACL is acceptable."""
     stored = _stored(scope, acl)
     if stored is None:
         return AclCreationResult(ErrorCode.INVALID_REQUEST, "The name of a USER resource must be User:NAME or *.")

@@ -52,7 +52,7 @@ def _map_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> 
 
 
 def _encode_by_id(endpoint: ApiEndpoint, view: TenantView) -> None:
-    """Wrap the Fetch encoder so that topic ids which the tenant may not see are reported as unknown."""
+    """Wrap the Fetch encoder to hide topics from the tenant. A forbidden topic id is reported as unknown."""
     encode, metadata, prefix = endpoint.encode_chunks, view.services.controller.writer, view.tenant.prefix
 
     def checked(answer: FetchResponse) -> list[Any]:
@@ -77,7 +77,7 @@ def _encode_by_name(endpoint: ApiEndpoint, view: TenantView) -> None:
     encode = codec.chunk_encoder(FetchResponse, endpoint.version)
 
     def renamed(answer: FetchResponse) -> list[Any]:
-        """Encode a Fetch response, after converting the stored topic names to the names that the tenant sees."""
+        """Encode a Fetch response with the tenant's own topic names."""
         tenant = view.tenant
         for topic in answer.responses:
             name: str | None = topic.topic.removeprefix(tenant.prefix)

@@ -98,7 +98,10 @@ def _pages_in_own_order(scope: TenantScope, request: DescribeTopicPartitionsRequ
 
 
 def _ascending_runs(scope: TenantScope, names: list[str]) -> Iterator[list[str]]:
-    """Split a tenant's sorted topic names into slices that are also sorted by their cluster-wide (stored) names."""
+    """Split a tenant's sorted topic names into runs.
+
+    Within a run, the stored names (with their tenant prefixes) are in ascending order too.
+    """
     run: list[str] = []
     last = ""
     for name in names:

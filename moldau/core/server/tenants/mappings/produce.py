@@ -33,7 +33,10 @@ TEXT_AT_ENCODING = FieldKind(unchanged, unchanged)
 
 
 def _map_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> None:
-    """Install a Produce fast path that adds the tenant's prefix in place, for its own existing topics."""
+    """Install a Produce fast path that adds the tenant's prefix in place.
+
+    It applies only if the topics exist and belong to the tenant.
+    """
     general, prefix, by_id = endpoint.handle, view.tenant.prefix, endpoint.version >= IDS_SINCE
     # Caches the stored name of each of the tenant's topic names. A topic id maps to "". If the topics shared with the
     # tenant change, the endpoint is replaced, and this cache is discarded with it.
@@ -126,7 +129,7 @@ def _map_texts(endpoint: ApiEndpoint, view: TenantView) -> None:
     assert encode is not None
 
     def with_own_texts(answer: ProduceResponse) -> bytes:
-        """Encode a Produce response, after rewriting its error messages with the names that the tenant sees."""
+        """Encode a Produce response. Names in its error messages are first translated to the tenant's form."""
         for topic in answer.responses:
             for part in topic.partition_responses:
                 if part.error_code:

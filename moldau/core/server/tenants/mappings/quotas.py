@@ -67,7 +67,7 @@ def _describe(scope: TenantScope, request: DescribeClientQuotasRequest, serve: S
 
 
 def _unstorable(scope: TenantScope, entry: Any) -> AlterResponseEntryData | None:
-    """Return the error for a quota entry that a tenant may not set, or None if it is acceptable."""
+    """Check whether a tenant may set a quota entry. Return the error result, or None if the entry is allowed."""
     names = _names(entry)
     user = names.get(USER) or ""
     if IP in names:
