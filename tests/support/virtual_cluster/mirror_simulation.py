@@ -263,8 +263,10 @@ class MirrorWorld:
         for _ in range(ATTEMPTS_MAX // 5):
             self._repair()
             status = self.copy.status()
-            if not self._lacking() and all((part.state, part.lag) == (COPYING, 0) for part in status.partitions):
-                self.seen["caught up"] += len(status.partitions)
+            # A delayed request can delete the source's topic a second time.
+            parts = [part for part in status.partitions if self.source.leader(part.topic)]
+            if not self._lacking() and all((part.state, part.lag) == (COPYING, 0) for part in parts):
+                self.seen["caught up"] += len(parts)
                 return
             self._pause(500)
         raise Broken(f"the copy does not catch up: {status}")

@@ -123,7 +123,10 @@ class Follower(LocalReplica):
                 return _LOG_IS_MOVING
             diverging = answer.diverging_epoch
             ends = truncation_offset(self.log.leader_epochs, self.log.end_offset, diverging.epoch, diverging.end_offset)
-            self.truncate_to(ends, answer.log_start_offset)
+            if self.log.start_offset == self.log.end_offset == ends:
+                self.reset(answer.log_start_offset)  # truncating an empty log would not remove its diverged epoch
+            else:
+                self.truncate_to(ends, answer.log_start_offset)
             return None
         refusal = self._append(answer) if answer.records else None
         if refusal is None and not answer.records:

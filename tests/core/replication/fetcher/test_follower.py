@@ -152,6 +152,17 @@ def test_a_refusal_keeps_the_position() -> None:
     assert copy.follower.ask(1).fetch_offset == 0
 
 
+def test_an_emptied_log_restarts_if_the_leader_lacks_its_epoch() -> None:
+    copy = Copy()
+    copy.follower.take(data(b"".join(batches(3, epoch=4)), committed=6, start=6))
+    copy.rig.settle()
+    answer = data(committed=20, start=2)
+    answer.diverging_epoch = EpochEndOffset(3, 10)
+    copy.follower.take(answer)
+    asked = copy.follower.ask(100)
+    assert (asked.fetch_offset, asked.last_fetched_epoch) == (2, -1)
+
+
 def test_a_closed_follower_stops_listening_to_its_log() -> None:
     copy = Copy()
     copy.follower.close()
