@@ -195,7 +195,7 @@ class Rebuild:
         steps = [(step in scope.running, step in scope.replaced) for step in scope.graph.inputs]
         topics = list(map(storage.topic_id, scope.graph.input_topics)), storage.partition_counts(scope.topics)
         filled = sorted(filled_outputs(self._comparison, scope))
-        # A mirror keeps the checkpoint that a finished rebuild has deleted, so tell the rebuilds apart.
+        # A mirror keeps the checkpoint that a finished rebuild has deleted, and a later rebuild must not resume it.
         stored = self._comparison.stored
         occasion = stored.rebuilds - (stored.unfinished is not None), self._comparison.forced_epoch
         parts = [__version__, logic, current.stages, current.outputs, steps, topics, filled, occasion]

@@ -108,7 +108,7 @@ def in_sql() -> App:
 def test_a_program_waits_for_a_clean_promotion_and_then_continues(sites: Sites) -> None:
     sites.old.run(totals())
     wait_until_caught_up(sites.new.connection)
-    with pytest.raises(ConfigError, match=r"read-only copy.*`moldau mirror promote old`"):
+    with pytest.raises(ConfigError, match=r"read-only copy.*`moldau mirror promote`"):
         sites.new.run(totals(100), OnEdit.REBUILD)
     promote_mirror(sites.new.connection)
     # Another program gets the producer id that this program had at the source.

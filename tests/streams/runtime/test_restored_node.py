@@ -20,6 +20,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.console.forms import produce_form
 from moldau.streams import App, count
+from moldau.streams.runtime.edits.manifest_topic import ManifestTopic
 from moldau.streams.runtime.membership import GroupMembership
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
@@ -168,6 +169,15 @@ def test_a_restart_of_the_node_keeps_the_state_in_memory(node: Node, monkeypatch
         wait_until(lambda: 2 in node.results(), "it is counted")
         assert worker.session is first_session
         assert not errors
+
+
+def test_a_running_program_stores_its_digest_when_it_is_idle(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in "_IDLE_S", "_IDLE_DIGEST_INTERVAL_S":
+        monkeypatch.setattr(f"moldau.streams.runtime.worker.{name}", 0.2)
+    manifests = ManifestTopic("counts", node.connection, Admin(node.connection))
+    node.visit(1)
+    with node.running(counting()):
+        wait_until(lambda: manifests.read() and manifests.idle_digest, "the digest is stored")
 
 
 def titles() -> App:

@@ -35,7 +35,7 @@ def require_writable(connection: Connection, plan: ExecutionPlan) -> None:
                 if config.name == MIRROR and config.value:
                     raise ConfigError(
                         f"{plan.app} cannot run here, because its topic {result.resource_name} is a read-only copy. "
-                        f"Run it at the source, or first run `moldau mirror promote {config.value}`"
+                        "Run it at the source, or wait until an operator has run `moldau mirror promote`"
                     )
 
 
