@@ -1,4 +1,6 @@
-"""The `moldau` command: the table of subcommands, and the one place where errors become messages and exit codes.
+"""Defines the `moldau` command and its table of subcommands.
+
+This is also the only place where errors become messages and exit codes.
 
 A subcommand's module is imported only when it runs, so that `moldau version` and `moldau --help` finish within 250 ms.
 That is why the table repeats each command's one-line help.

@@ -155,7 +155,7 @@ class Connection:
         return [server for server in self.known.of(self.bootstrap) if server not in configured]
 
     def learn_brokers(self, response: MetadataResponse) -> None:
-        """Remember the brokers that a Metadata response lists, as fallbacks for the bootstrap servers."""
+        """Remember the brokers in a Metadata response. They are fallbacks for the bootstrap servers."""
         self.known.learn(self.bootstrap, response.cluster_id, ((node.host, node.port) for node in response.brokers))
 
     def check(self) -> None:

@@ -157,7 +157,10 @@ class ConnectClient(WorkerClient):
         self.ask("DELETE", f"/connectors/{_part(name)}/offsets")
 
     def repair(self, name: str, mode: str) -> str:
-        """Repair a connector whose topics have lost records, and return what it does next. Only Moldau can do this."""
+        """Repair a connector whose topics have lost records.
+
+        Return a description of what the connector does next. Only Moldau's workers support this request.
+        """
         return str(self.ask("POST", f"/connectors/{_part(name)}/repair", {"mode": mode})["message"])
 
     def plugins(self) -> list[Plugin]:
@@ -165,7 +168,7 @@ class ConnectClient(WorkerClient):
         return [Plugin(row["class"], row.get("type") or "", row.get("version") or "") for row in rows]
 
     def validate(self, config: Mapping[str, str]) -> list[SettingCheck]:
-        """Validate a connector's config, and return a result for each setting that the connector knows.
+        """Validate a connector's config, and return a result for each known setting.
 
         Raise ConfigError if `connector.class` is missing.
         """

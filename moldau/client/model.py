@@ -126,7 +126,7 @@ class MemberDescription:
 
     @property
     def anchor(self) -> str:
-        """The topic by which a stream program divides its work, from the member's client id, or an empty string.
+        """The anchor topic of a stream program, parsed from the member's client id. It is "" if there is none.
 
         The group of a stream program with several inputs assigns only one topic, the anchor. A member reads the same
         partition numbers of the other inputs.

@@ -1,4 +1,4 @@
-"""Defines the interface through which a source asks the worker about the topics that it writes to."""
+"""Defines how a source connector asks the worker about its destination topics."""
 
 from __future__ import annotations
 
@@ -37,11 +37,11 @@ class Destinations:
         return dict.fromkeys(topics, 1)
 
     def is_compacted(self, topic: str) -> bool:
-        """Return whether the topic to which `topic` is routed is known to be compacted."""
+        """Return whether the destination topic is known to be compacted. `topic` is the name before routing."""
         del topic
         return False
 
     def has_records(self, topic: str) -> bool:
-        """Return whether a record was ever written to the topic to which `topic` is routed."""
+        """Return whether a record was ever written to the destination topic. `topic` is the name before routing."""
         del topic
         return False

@@ -46,7 +46,10 @@ class FingerprintingSink(SinkConnector, ABC):
         """Store LOST as the fingerprint of these offsets. It stays until the user changes the offsets."""
 
     def needs_rebuild(self, topic: str) -> bool:
-        """Return whether the target stays wrong if it keeps what the sink wrote for a topic's lost records."""
+        """Return whether the target must be rebuilt after a topic has lost records.
+
+        A rebuild is needed if the data from the lost records would leave the target permanently wrong.
+        """
         del topic
         return False
 

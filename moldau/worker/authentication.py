@@ -189,6 +189,7 @@ class _BrokerCaller:
 
     @property
     def foreign_cluster_id(self) -> str:
+        """The cluster id as the user sees it, if the user and this server are in different tenants. Otherwise ""."""
         return self._rights.cluster_id if self._rights.is_foreign else ""
 
     def allows_cluster(self, operation: AclOperation) -> bool:

@@ -96,7 +96,7 @@ def _dead_letter_topic(connection: Connection, group: str) -> str:
 
 
 def _tenant_prefix(connection: Connection, group: str) -> str:
-    """Return the name prefix of the tenant that owns the group, or "" if there is none.
+    """Return the name prefix of the group's tenant, or "" if the group has no tenant.
 
     Only operators see such prefixes. A tenant's users see their names without a prefix.
     """

@@ -176,7 +176,7 @@ def delete(connection: Connection, output: str, names: tuple[str, ...], **flags:
 
 
 def _delete_with_note(cluster: Admin, name: str) -> None:
-    """Delete a topic. If it may be tiered, say that its remote records stay."""
+    """Delete a topic. If the topic may be tiered, tell the user that its records stay in remote storage."""
     try:
         configs = {config.name: config.value or "" for config in cluster.topic_configs(name)}
         may_be_tiered = configs.get("remote.storage.enable", "").lower() == "true"

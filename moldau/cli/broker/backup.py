@@ -156,7 +156,7 @@ def _warn_if_unaligned(manifest: BackupManifest, advice: str) -> None:
 
 
 def _note_tiered(manifest: BackupManifest, advice: str) -> None:
-    """Tell the user that the backup lacks the remote records of tiered topics, if there are such topics."""
+    """If there are tiered topics, tell the user that the backup lacks their remote records."""
     if manifest.tiered_topics:
         message(f"note: the remote records of {some_of(manifest.tiered_topics)} are not in the backup. {advice}")
 

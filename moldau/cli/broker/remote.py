@@ -315,7 +315,10 @@ def _history_rows(history: History) -> Iterator[dict[str, Any]]:
 
 
 def _owner(catalog: Catalog) -> tuple[str | None, list[str]]:
-    """Return the id of the cluster that may write to this bucket location, and any errors from reading that id."""
+    """Return the id of the owning cluster, and any errors from reading that id.
+
+    The owner is the cluster that may write to this bucket location.
+    """
     try:
         owner = catalog.owner()
     except MoldauError as error:

@@ -93,7 +93,7 @@ def _choose(catalog: Catalog, topics: list[StoredTopic], *, include_deleted: boo
 
 
 def _takeover(connection: Connection, catalog: Catalog) -> str:
-    """Return the command that makes this cluster the bucket's owner, or "" if no other cluster owns the bucket."""
+    """Return the command for taking over the bucket. Return "" if no other cluster owns the bucket."""
     owner = catalog.owner()
     return "" if owner is None or owner.cluster_id == Admin(connection).description().id else owner.takeover
 
@@ -229,7 +229,7 @@ def _effective_configs(
 
 
 def _expiry(topic: StoredTopic, configs: Mapping[str, str]) -> str:
-    """Return a description of the records that retention may delete, or "" if it would delete none."""
+    """Describe which records retention may delete. Return "" if there are none."""
     if "delete" not in configs.get("cleanup.policy", "delete"):
         return ""
     if not configs.keys() >= {"retention.ms", "retention.bytes"}:

@@ -197,7 +197,7 @@ class JoiningNode:
             ) from None
 
     def _check_cluster(self, state: JoinState) -> None:
-        """Raise CliError if --join names a different cluster than at the node's first start.
+        """Raise CliError if --join now points to a different cluster than at the node's first start.
 
         The node would otherwise connect to its original cluster, whose addresses it has stored. The check is skipped if
         the broker does not respond.

@@ -98,7 +98,7 @@ def _wrapped(text: str, indent: str = "") -> list[str]:
 
 
 def _duration(seconds: float) -> str:
-    """Format a duration in the largest unit that gives a number of at least 2, such as "90 min" or "3 h"."""
+    """Format a duration, such as "90 min" or "3 h". Use the largest unit in which the number is at least 2."""
     for unit, unit_s in (("d", 86_400), ("h", 3600), ("min", 60)):
         if seconds >= 2 * unit_s:
             return f"{round(seconds / unit_s)} {unit}"

@@ -1,4 +1,4 @@
-"""Turns the status of a mirror into the lines that `moldau mirror` prints."""
+"""Formats the status of a mirror for `moldau mirror`."""
 
 from __future__ import annotations
 

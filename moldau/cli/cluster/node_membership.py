@@ -128,7 +128,7 @@ def join(connection: Connection, node_id: int | None, controller: str, save: cli
 
 
 def existing_cluster(members: ClusterNodes) -> ExistingCluster:
-    """Return the facts about a cluster from which a joining node's settings are derived."""
+    """Describe the existing cluster. A joining node derives its settings from this description."""
     from moldau.core.server.cluster.join_settings import ExistingCluster
 
     return ExistingCluster(members.cluster_id, members.levels, members.brokers, members.controllers, members.listener)

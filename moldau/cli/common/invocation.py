@@ -1,4 +1,4 @@
-"""Works out how to invoke `moldau` in the user's shell, where its virtual environment may not be active.
+"""Works out how to invoke `moldau` in the user's shell. The virtual environment may not be active there.
 
 Hints contain commands as `moldau ...`; they are rewritten so that they can be pasted.
 """
@@ -47,7 +47,10 @@ def with_invocation(text: str) -> str:
 
 
 def activation_command() -> str:
-    """Return the shell command that makes `moldau` available in a new terminal, or "" if none is needed."""
+    """Return the shell command that makes `moldau` available in a new terminal.
+
+    Return "" if no such command is needed.
+    """
     folder = Path(sys.prefix) / "bin"
     paths = os.environ.get("PATH", os.defpath).split(os.pathsep)
     elsewhere = os.pathsep.join(path for path in paths if Path(path) != folder)

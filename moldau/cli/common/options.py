@@ -119,9 +119,9 @@ def deferred_connection_options(command: Callable[..., Any]) -> Callable[..., An
 
 
 def connection_options_without_x(command: Callable[..., Any], *, finds_platform: bool = True) -> Callable[..., Any]:
-    """Add the connection options except -X to a command, which receives a `connection`.
+    """Add all connection options except -X to a command. The command receives the argument `connection`.
 
-    This is for commands whose -X sets something else, or that add `client_overrides` themselves.
+    Use this decorator if the command gives -X another meaning, or if the command adds `client_overrides` itself.
     """
 
     @click.option("-b", "--bootstrap", envvar="MOLDAU_BOOTSTRAP", metavar="HOST:PORT", help=_BOOTSTRAP_HELP)
@@ -184,9 +184,10 @@ def connection_options_without_x(command: Callable[..., Any], *, finds_platform:
 
 
 def without_foreign_profile(connection: Connection, servers: str) -> Connection:
-    """Return the command's connection for `servers`, an address from the user's program or worker file.
+    """Return the command's connection to the address `servers`.
 
-    If the current profile is for another address, its settings are left out, so that its login is not sent there.
+    The address comes from the user's program or worker file. If the current profile is for another address, the
+    profile's settings are left out. This keeps the profile's login from being sent to the wrong cluster.
     """
     from moldau.client.config import Connection, properties_text, with_hosts
 

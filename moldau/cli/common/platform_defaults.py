@@ -1,4 +1,4 @@
-"""Lets commands connect by default to the platform, which is what `moldau up` runs in the current folder.
+"""Makes the platform the default target of commands. The platform is what `moldau up` runs in the current folder.
 
 The defaults apply only if the user has not chosen a cluster. Two rules protect the platform's login:
 
@@ -97,9 +97,9 @@ def running_platform(fallback: str, section: str = "bootstrap") -> RunningPlatfo
 
 
 def _cluster_options(file: Path) -> str:
-    """Return the command-line options for the external cluster that a platform file names.
+    """Return the command-line options for connecting to a platform file's external cluster.
 
-    Return "" if the file names no such cluster, or if the values contain variables.
+    Return "" if the file has no external cluster, or if the values contain variables.
     """
     from moldau.cli.platform.platform_file import read_document
 

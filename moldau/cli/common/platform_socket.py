@@ -1,4 +1,4 @@
-"""Finds the `moldau up` that runs in a folder, and asks it for its addresses or its status.
+"""Finds a folder's running `moldau up` process, and requests its addresses or its status.
 
 Each `up` listens on the Unix socket /tmp/moldau-up-UID/DEVICE-INODE-RANDOM. DEVICE and INODE identify the folder of the
 platform file. A request is one word on a line, and the response is JSON. Nothing is stored in the project's folder.

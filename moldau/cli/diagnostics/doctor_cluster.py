@@ -172,7 +172,9 @@ def is_local(host: str) -> bool:
 def partitions(
     topics: Any, brokers: int, running: Set[int] = frozenset(), copies: Copies = NO_COPIES
 ) -> Iterator[CheckResult]:
-    """Check that all partitions have a leader and are in sync, and that the group topics have enough replicas.
+    """Check the health of partitions, and the replication of the group topics.
+
+    Every partition must have a leader and be in sync. The group topics must have enough replicas.
 
     `topics` has confluent-kafka's TopicMetadata by topic name.
     """
@@ -322,7 +324,10 @@ def voters(replicas: Sequence[QuorumNodeInfo]) -> Iterator[CheckResult]:
 
 
 def dead_letters(connection: Connection) -> Iterator[CheckResult]:
-    """Yield a failed check if a share group that the user may describe cannot write its dead letters."""
+    """Yield a failed check if a share group cannot write its dead letters.
+
+    A group is checked only if the user may describe it.
+    """
     try:
         with BrokerPool(connection.with_timeout_at_most(PROBE_TIMEOUT_S)) as brokers:
             groups = [find_share_group(brokers, group.name) for group in share_groups(brokers)]

@@ -175,7 +175,10 @@ def disk(data_dir: Path) -> Iterator[CheckResult]:
 
 
 def writable(place: Path, data_dir: Path) -> CheckResult:
-    """Check that this user can write to `place`, which is the data directory or its nearest existing parent."""
+    """Check that this user can write to the directory `place`.
+
+    `place` is the data directory. If the data directory does not exist, `place` is its nearest existing parent.
+    """
     what = str(data_dir) if place == data_dir.absolute() else f"{data_dir} (does not exist yet)"
     problem = None if os.access(place, os.W_OK | os.X_OK) else CheckStatus.WARN
     return check_result(

@@ -21,7 +21,7 @@ HINT = (
 
 
 def static_settings(connection: Connection, node_ids: Collection[int]) -> Iterator[CheckResult]:
-    """Check that the brokers have the same settings, and that every broker with the controller role is a voter.
+    """Check that the brokers have the same settings. Also check that each broker with the controller role is a voter.
 
     Yield nothing for a single broker. Skip the check if the brokers' configs cannot be read.
     """
@@ -62,7 +62,7 @@ def controllers_without_vote(static: Mapping[int, Mapping[str, str]], voters: Co
 
 
 def settings_results(static: Mapping[int, Mapping[str, str]], hiding: Collection[int] = ()) -> list[CheckResult]:
-    """Return a warning for each setting that differs, and for each listener that some brokers lack.
+    """Return warnings about settings and listeners that differ between brokers.
 
     `static` has the settings by node id. `hiding` lists the nodes that do not reveal their per-listener settings.
     """

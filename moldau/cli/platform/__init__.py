@@ -1,1 +1,4 @@
-"""`moldau up`, which runs all parts of a platform from one file, and `moldau init`, which writes such a project."""
+"""Implements `moldau up` and `moldau init`.
+
+`up` runs all processes of a platform from one file. `init` writes a project with such a file.
+"""

@@ -10,7 +10,7 @@ _CONSUMING = (NodeState.RUNNING, NodeState.STARTING, NodeState.REBALANCING)
 
 
 def pending_nodes(before: PipelineGraph, now: PipelineGraph, own: Collection[str]) -> list[PipelineNode]:
-    """Return the pipeline nodes that a shutdown should wait for, based on two successive samples.
+    """Return the pipeline nodes that a shutdown should wait for. `before` and `now` are successive samples.
 
     Only the platform's nodes, whose ids are in `own`, are considered. A node is left out if it will not catch up: it
     has failed, it is paused, or an outside producer keeps writing its input.

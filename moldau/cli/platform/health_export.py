@@ -31,10 +31,10 @@ def pause_s(timeout_ms: int, sample_s: float) -> float:
 
 
 class HealthExporter:
-    """Logs changes of health with `note`, and serves the latest sample as metrics.
+    """Logs changes of health, and serves the latest sample as metrics. The callback `note` does the logging.
 
-    The metrics include error texts only if `with_errors` is set, because an error may quote a record and the metrics
-    need no login.
+    The metrics include error texts only if `with_errors` is set. An error may quote a record, and anyone can read the
+    metrics without a login.
     """
 
     def __init__(self, note: Callable[[str], None], *, with_errors: bool) -> None:

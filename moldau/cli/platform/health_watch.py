@@ -1,4 +1,4 @@
-"""Watches the health of the servers, programs and services that `moldau up` runs."""
+"""Watches the health of the servers, programs and services started by `moldau up`."""
 
 from __future__ import annotations
 

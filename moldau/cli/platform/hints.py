@@ -1,4 +1,4 @@
-"""Rewrites hints for `moldau up`, so that they name keys of the platform file instead of command-line flags."""
+"""Rewrites hints for `moldau up`: command-line flags are replaced by keys of the platform file."""
 
 from __future__ import annotations
 

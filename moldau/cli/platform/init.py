@@ -65,7 +65,7 @@ def _project_files(kind: str) -> dict[str, bytes]:
 
 
 def _print_next_steps(kind: str, directory: Path) -> None:
-    """Print the commands that install missing extras, and that run and test the new project."""
+    """Print the user's next commands: install missing extras, run the new project, and test it."""
     moves = directory.resolve() != Path.cwd()
     moldau, python = command_prefix(anywhere=moves), python_command(anywhere=moves)
     missing = not_installed(PROJECT_EXTRAS[kind])

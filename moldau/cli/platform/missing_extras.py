@@ -1,4 +1,4 @@
-"""Finds all package extras that a platform needs but that are not installed.
+"""Finds all missing package extras of a platform at once.
 
 Each service of the platform reports only its first missing package. Without this module, the user would discover them
 one at a time.
@@ -43,7 +43,7 @@ def not_installed(extras: Iterable[str]) -> list[str]:
 
 
 def extras_hint(specs: Iterable[PartSpec], problems: Sequence[str]) -> str | None:
-    """Return a hint with the command that installs all missing extras, or None if no package is missing."""
+    """Return a hint on how to install all missing extras. Return None if no package is missing."""
     text = "\n".join(problems)
     if "pip install" not in text and "No module named" not in text:
         return None

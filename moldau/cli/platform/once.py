@@ -45,7 +45,7 @@ async def run_once(supervisor: PlatformSupervisor) -> None:
 
 
 def in_flow_order(programs: Mapping[str, CheckResult]) -> list[str]:
-    """Return the programs' names, ordered so that each follows the programs that write its input.
+    """Return the programs' names in the order of the data flow: a topic's writers come before its readers.
 
     If every remaining program waits for another, as in a cycle, the first in the platform file goes next.
     """
@@ -96,8 +96,8 @@ async def _run_programs(supervisor: PlatformSupervisor) -> None:
 async def _run_subscriptions(supervisor: PlatformSupervisor) -> None:
     """Run the subscriptions until they have handled all events, or once.runs.max is reached.
 
-    Handlers may append events, so a subscription runs again if events were added to its store during or after its last
-    run.
+    Handlers may append events. A subscription therefore runs again if its store has grown since the start of the
+    subscription's last run.
     """
     parts = supervisor.of_kind(PartKind.SUBSCRIPTIONS)
     if not parts:

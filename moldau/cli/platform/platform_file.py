@@ -1,7 +1,7 @@
 """Reads a platform file, resolves references such as `${env:NAME}`, and applies `--set` and `--without`.
 
-The file has one section for each part, such as the broker or a stream program, that `moldau up` runs. This module
-checks only the file's structure. Each part checks its own section, in its own process.
+`moldau up` runs several parts, such as the broker or a stream program. The file has one section for each part. This
+module checks only the file's structure. Each part checks its own section, in its own process.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ _PROVIDERS = {"env": "EnvVarConfigProvider", "file": "FileConfigProvider", "dire
 
 
 class InvalidPlatform(ConfigError):
-    """A key of the file is invalid, or names something that cannot be used."""
+    """A key of the platform file is invalid, or refers to something unusable."""
 
     def __init__(self, file: str, key: str, reason: str) -> None:
         super().__init__(f"{file}: {key}: {reason}")
@@ -357,9 +357,9 @@ def _shell_syntax(command: str) -> str:
 
 
 def _client(name: str, tables: Mapping[str, Any]) -> tuple[dict[str, str], str]:
-    """Return the settings of the section [client], and the path of the properties file that its `config` names.
+    """Return the settings of the [client] section, and the path of its properties file.
 
-    The section's other keys override the settings in that file.
+    The path comes from the key `config`. The section's other keys override the settings in that file.
     """
     inline = texts(_table(name, "client", tables.get("client", {})), f"{name}: client")
     try:

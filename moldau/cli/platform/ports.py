@@ -1,4 +1,4 @@
-"""Chooses the ports of all servers of a platform in advance, so that they can be told each other's addresses."""
+"""Chooses the ports of a platform's servers in advance. Each server can then be given the addresses of the others."""
 
 from __future__ import annotations
 

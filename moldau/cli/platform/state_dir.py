@@ -44,7 +44,7 @@ def append_log(path: Path, lines: Sequence[str], max_bytes: int) -> None:
 
 
 class StateDirectory:
-    """A context manager that creates and locks the state directory, or raises CliError if it cannot."""
+    """A context manager that creates and locks the state directory. A failure raises CliError."""
 
     def __init__(self, path: Path, log_file_bytes: int) -> None:
         self.path = path

@@ -80,7 +80,7 @@ async def status_report(supervisor: PlatformSupervisor) -> dict[str, Any]:
 
 
 def _process_summary(part: SupervisedPart) -> PartSummary:
-    """Return the status row of a supervised process, without the status that the process itself reports."""
+    """Return the status row of a supervised process. The process's own status report is not included."""
     # Do not show a worker as starting while it waits for its connectors, because each connector has its own row.
     is_starting = part.state is PartState.RUNNING and part.waits_for and part.spec.kind is not PartKind.CONNECT
     state = PartState.STARTING if is_starting else part.state

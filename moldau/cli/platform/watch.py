@@ -128,7 +128,7 @@ class PlatformWatcher:
 
 
 def _version(path: str) -> _Version:
-    """Return a value that changes whenever the file does, or None if the file is missing."""
+    """Return a value for detecting changes to a file, or None if the file is missing."""
     try:
         status = os.stat(path)
     except OSError:

@@ -175,7 +175,10 @@ class _Wiring:
         return ",".join(f"{listener.scheme}://{join_address(listener.host, listener.port)}" for listener in listeners)
 
     def _broker_config_file(self, values: Mapping[str, str]) -> dict[str, str]:
-        """Return the settings in the files that the key `config` of [broker] names."""
+        """Read the broker's properties files, and return their settings.
+
+        `values` is the [broker] section of the platform file. The paths of the files are in `values["config"]`.
+        """
         if "config" not in values:
             return {}
         from moldau.core.server.config.sources import read_file

@@ -1,4 +1,4 @@
-"""Finds the process that holds a data directory's lock, and the addresses that it listens on."""
+"""Finds the process that has locked a data directory, and its listening addresses."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ _LISTENING = "0A"  # TCP_LISTEN in /proc/net/tcp
 
 
 def listening_holder(data_dir: Path, proc: Path = Path("/proc")) -> list[str]:
-    """Return the HOST:PORT addresses of the process that has locked the directory, or [] if they are unknown."""
+    """Return the listening addresses (HOST:PORT) of the process that has locked the directory.
+
+    Return [] if the addresses are unknown.
+    """
     lock = data_dir / LOCK_NAME
     if not os.path.exists(proc):
         return _listeners_from_lsof(lock)

@@ -86,7 +86,10 @@ def as_json(message: ConsumedMessage) -> dict[str, Any]:
 
 
 def _piece(token: str) -> bytes | RecordFormatter:
-    """Convert a token of a format string to literal bytes, or to a function that formats a record's field."""
+    """Compile one token of a format string.
+
+    Literal text becomes bytes. A field becomes a function that formats this field of a record.
+    """
     lead, code = token[0], token[1:]
     if lead not in "%\\":
         return token.encode()

@@ -12,7 +12,7 @@ from typing import IO, Any
 
 
 def is_regular_file(output: IO[Any]) -> bool:
-    """Return whether the output is a regular file, which has no reader that could stop or be slow."""
+    """Return whether the output is a regular file. Unlike a pipe, a file has no reader that could stop or be slow."""
     with suppress(OSError):  # an in-memory stream has no file descriptor
         return stat.S_ISREG(os.fstat(output.fileno()).st_mode)
     return False

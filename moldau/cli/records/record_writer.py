@@ -181,9 +181,9 @@ class InputLineParser:
             raise InvalidLine("is not a record", _RECORD) from None
 
     def _with_origin(self, source: object, key: bytes | None, value: bytes | None, headers: _Headers) -> _Headers:
-        """Return the headers, updated to name the topic from which the key and value were copied.
+        """Return the headers, with the original topic of the copied key and value added.
 
-        If this command encodes the key or value with a schema, that data is no longer a copy. The header that names its
+        If this command encodes the key or value with a schema, that data is no longer a copy. The header with its
         original topic is then removed.
         """
         if self._has_key_schema:
@@ -320,7 +320,7 @@ class CliProducer:
             self._reconfigure(settings)
 
     def _reconfigure(self, settings: Mapping[str, Any]) -> None:
-        """Flush the producer, and replace it with one that also has these settings."""
+        """Flush the producer and replace it. The new producer also gets `settings`."""
         self._settings |= settings
         self.flush()
         self._producer = self._connection.producer(self._settings)

@@ -385,7 +385,7 @@ def _used_of(description: TenantDescription, limit: Limit) -> str:
 
 
 def _readers(connection: Connection, owner: TenantDescription) -> list[dict[str, str]] | None:
-    """Return which of a tenant's topics are shared with whom, or None if the user may not list tenants."""
+    """Return a tenant's shared topics and their readers. Return None if the user may not list tenants."""
     try:
         everyone = tenants.list_tenants(connection)
     except KafkaError as error:

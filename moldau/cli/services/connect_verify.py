@@ -155,7 +155,7 @@ def _lines(report: Report) -> Iterator[str]:
 
 
 def _notes(checked: TableReport) -> Iterator[str]:
-    """Yield notes about the parts of a table that are missing, were skipped or were converted."""
+    """Yield notes about the missing, skipped and converted parts of a table."""
     name = checked.target or ", ".join(checked.sources)
     for problem in checked.problems:
         yield f"{name}: not compared: {problem}" if name else f"not compared: {problem}"

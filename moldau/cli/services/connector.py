@@ -131,7 +131,7 @@ def create(client: ConnectClient, files: tuple[str, ...], replace: bool, stopped
 
 
 def _validate(client: ConnectClient, configs: list[dict[str, str]]) -> None:
-    """Raise CliError if the worker finds any connector invalid, so that a pipeline is not half created."""
+    """Raise CliError if the worker finds any connector invalid. This check prevents a half-created pipeline."""
     checks = ((config, check) for config in configs for check in client.validate(config))
     wrong = [f"connector {config['name']}: {check.name}: {why}" for config, check in checks for why in check.errors]
     if wrong:

@@ -56,7 +56,7 @@ def find_store(name: str, connection: Connection | None = None) -> Store:
 
 
 def _warn_of_replaced_address(name: str, store: Store, used: Connection) -> None:
-    """Warn if the command uses a different cluster than the one that the store's code names."""
+    """Warn if the command and the event store's code specify different clusters."""
     in_code = getattr(store.parts.log, "connection", used).bootstrap
     if not is_same_cluster(in_code, f"{used.bootstrap},{DEFAULT_BOOTSTRAP}"):
         message(

@@ -17,13 +17,14 @@ if TYPE_CHECKING:
 
 
 def program_connection(chosen: Connection, servers: str | None, settings: Mapping[str, str]) -> Connection | None:
-    """Return a stream program's connection to this folder's platform, or None if it should not use the platform.
+    """Return a stream program's connection to this folder's platform.
 
-    The result is None if the platform is not running, or if the user has chosen a cluster.
+    Return None if the program should not use the platform, for example if the platform is not running or the user has
+    chosen a cluster.
 
-    `servers` and `settings` come from the program's code. A program that is listed in the platform file ignores
-    `servers`, because `moldau up` stores its state in the platform's cluster. Any other program uses the address in its
-    code, if it has one.
+    `servers` and `settings` come from the program's code. If the program is listed in the platform file, `servers` is
+    ignored, because `moldau up` stores the program's state in the platform's cluster. For any other program, an address
+    in the code takes precedence.
     """
     platform = running_platform(servers or chosen.bootstrap)
     if platform is None:

@@ -62,7 +62,7 @@ def acls(connection: Connection, wanted: AclFilter | None = None) -> list[AclBin
 
 
 def acl_row(acl: AclBinding) -> dict[str, str]:
-    """Return an ACL as a table row, in the terms that `moldau acl create` uses."""
+    """Return an ACL as a table row. The row uses the same terms as `moldau acl create`."""
     return {
         "permission": word(AclPermissionType(acl.permission)),
         "principal": acl.principal,

@@ -400,7 +400,10 @@ class Admin:
             return group_admin.find_share_group(brokers, name)
 
     def group_configs(self, name: str) -> dict[str, str]:
-        """Return the configs that are set for a group, which need not exist. Raise KafkaError if that is rejected."""
+        """Return the configs that are set for a group.
+
+        The group need not exist. Raise KafkaError if the request is rejected.
+        """
         with BrokerPool(self._connection) as brokers:
             return {entry.name: entry.value or "" for entry in describe_group_configs(brokers, name) if entry.own}
 
@@ -538,7 +541,7 @@ class Admin:
 
 @contextmanager
 def _changing(operation: str, topic: str, *texts: str) -> Iterator[None]:
-    """Validate the arguments of a change to a topic, and translate the errors that the change raises.
+    """Wrap a change to a topic: validate its arguments first, and translate its errors afterwards.
 
     librdkafka would silently truncate text at NUL, and it raises ValueError for counts that are out of range.
     """

@@ -102,7 +102,7 @@ class BrokerConfigSources(NamedTuple):
 
 
 def hides_listener_configs(listed: Collection[str]) -> bool:
-    """Return whether a broker is an earlier Moldau release that does not report `listener.name.*`.
+    """Return whether a broker hides its `listener.name.*` configs, as earlier Moldau releases do.
 
     The release is recognized from `listed`, the names of the configs that the broker reports.
     """

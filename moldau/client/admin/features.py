@@ -21,7 +21,7 @@ UPGRADE, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE = 1, 2, 3
 
 @dataclass(frozen=True, slots=True)
 class FeatureInfo:
-    """A feature's finalized level (0 if disabled), and the range that the responding broker supports."""
+    """A feature's finalized level (0 if disabled), and the range of levels supported by the responding broker."""
 
     name: str
     level: int

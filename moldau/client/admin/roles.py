@@ -22,8 +22,7 @@ from moldau.security.tenants.tenant import USER_SEPARATOR
 class GrantedRole(NamedTuple):
     """A role that a principal has been granted.
 
-    `values` has the resource names by key, such as `topics`. `missing` has the ACLs that the role needs but that
-    someone has deleted.
+    `values` has the resource names by key, such as `topics`. `missing` has the role's ACLs that someone has deleted.
     """
 
     principal: str
@@ -64,7 +63,7 @@ def list_roles(connection: Connection, principal: str | None = None) -> list[Gra
 
 
 def _tenant_of(connection: Connection, principal: str) -> str:
-    """Return the principal's tenant if the caller is outside that tenant, or else an empty string."""
+    """Return the principal's tenant. Return "" if there is none, or if the caller belongs to the same tenant."""
     name, separator, _ = principal.partition(":")[2].partition(USER_SEPARATOR)
     try:
         return name if separator and name in tenant_names(connection) else ""

@@ -1,4 +1,4 @@
-"""Lists what a tenant owns, and deletes the tenant with all of it.
+"""Lists a tenant's resources, and deletes the tenant together with them.
 
 1. The tenant is suspended and marked as deleting. The brokers then abort its transactions, and delete its groups and
    transactional ids.

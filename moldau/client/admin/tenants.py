@@ -234,7 +234,7 @@ def share_topic(connection: Connection, owner: str, topic: str, reader: str, ali
 
 
 def unshare_topic(connection: Connection, owner: str, topic: str, reader: str) -> str:
-    """Stop sharing a topic with the tenant `reader`, and return the name under which that tenant saw it."""
+    """Stop sharing a topic with the tenant `reader`. Return the topic's former name in that tenant."""
     alias = describe_tenant(connection, reader).tenant.aliases.get(Tenant(name=owner).stored_name(topic))
     if alias is None:
         raise NotFound(f"tenant {owner} does not share {topic} with {reader}")

@@ -1,4 +1,4 @@
-"""Adjusts the configs of Moldau's own topics to the minimums and maximums that a tenant allows.
+"""Adjusts the configs of Moldau's own topics to a tenant's minimum and maximum values.
 
 The allowed minimum or maximum is parsed from the controller's error message, because reading the tenant's limits
 directly would require a cluster-level permission. Do not use this module for topics whose records must never expire,
@@ -19,7 +19,8 @@ logger = logging.getLogger("moldau.client")
 def within_bound(topic: str, configs: Mapping[str, str], rejection: str) -> dict[str, str] | None:
     """Return `configs` with the rejected value replaced by the tenant's bound.
 
-    `rejection` is the controller's error message. Return None if it names no bound that would change `configs`.
+    `rejection` is the controller's error message. Return None if the message contains no bound, or if the bound would
+    not change `configs`.
 
     The bound may shorten the topic's retention. The caller must then either work without the expired records, or detect
     that they are missing.

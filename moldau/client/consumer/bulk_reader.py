@@ -275,7 +275,9 @@ class BulkReader:
         return offsets
 
     def epoch_ends(self, epochs: Mapping[PartitionKey, int]) -> dict[PartitionKey, tuple[int, int]]:
-        """Return each partition's highest leader epoch up to the given one, and the offset at which that epoch ends.
+        """Look up where the given leader epochs end, and return (epoch, end offset) for each partition.
+
+        The returned epoch is the partition's highest epoch that does not exceed the requested epoch.
 
         Call this directly after `offsets` for the same partitions, which finds their leaders. The result is (-1, -1)
         for an epoch that is newer than the leader's. Raise Unreachable or KafkaError if a lookup fails.

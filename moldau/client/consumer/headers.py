@@ -1,4 +1,6 @@
-"""Reads the headers of a confluent-kafka message, even if a name is not UTF-8 (C and Go clients can write that).
+"""Reads the headers of a confluent-kafka message, even if a header name is not UTF-8.
+
+C and Go clients can write such names.
 
 For such a name, `Message.headers` raises SystemError. A second call returns pairs that have a NULL pointer in place of
 the name, and accessing that name crashes Python. Always read headers through this module.

@@ -135,8 +135,8 @@ def _offsets_in(batch: RecordBatch, start: int, end: int) -> range | list[int]:
 class RecordCounter:
     """Counts the records from given offsets to the ends of their partitions. It is not thread-safe.
 
-    Each call continues where the previous call stopped fetching. With `waits`, a large lag is counted only if two
-    consecutive calls ask for the same offset, which means that the consumer is not advancing.
+    Each call continues where the previous call stopped fetching. If `waits` is set, a large lag is counted only when
+    the consumer is not advancing. That is the case when two consecutive calls ask for the same offset.
 
     The constructor raises ConfigError if the configured limit on fetched bytes is invalid.
     """

@@ -79,8 +79,8 @@ _TOPIC_ERRORS = frozenset(
 class Applier:
     """Validates and applies planned changes.
 
-    The `ledger` records which items `moldau apply` has created. `--prune` deletes only items that are recorded there,
-    so items that are created without a ledger can never be pruned.
+    The ledger is the list of the items created by `moldau apply`. `--prune` deletes only items in that list. If no
+    `ledger` is given, the created items can never be pruned.
     """
 
     def __init__(
@@ -260,7 +260,9 @@ def _steps(changes: Sequence[PlannedChange]) -> list[list[PlannedChange]]:
 
 
 def password(source: PasswordSource, *, dry: bool = False) -> str:
-    """Read a password from its source, or generate it into a file that only the owner can read.
+    """Read a password from its source, or generate one.
+
+    A generated password is saved in a file that only the owner can read.
 
     Raise InvalidDeclaration if the password is not available. With `dry`, no file is generated.
     """

@@ -95,7 +95,7 @@ def current_state(
 
 
 def group_settings(connection: Connection, keys: Iterable[ItemKey] | None = None) -> dict[ItemKey, ItemValue]:
-    """Return the configs of the groups that `keys` name, or of all groups.
+    """Return the configs of the groups in `keys`. Without `keys`, return the configs of all groups.
 
     Listing all groups needs DESCRIBE_CONFIGS on the cluster.
     """

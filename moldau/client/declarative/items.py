@@ -1,4 +1,4 @@
-"""Defines the items that the files of `moldau apply` declare. Each is compared with the cluster separately.
+"""Defines the items declared in the files of `moldau apply`. Each item is compared with the cluster separately.
 
 key                                     value
 tenant red                              TenantState(id, deleting)

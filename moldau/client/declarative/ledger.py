@@ -46,7 +46,7 @@ SHARED = (
 
 
 def topic_of(name: str) -> str:
-    """Return the ledger topic for the set of files `name`.
+    """Return the ledger topic of a set of files. `name` is the name of the set.
 
     If `name` is too long or has unsuitable characters, it is altered, and a hash is appended to keep the topic name
     unique.
@@ -94,7 +94,10 @@ class Ledger:
         return NAME if has_records else dedicated
 
     def _right(self, operations: str, optional: str) -> RequiredAcl:
-        """Return the ACL that `operations` need on the ledger topic, with a warning if the topic is shared."""
+        """Return the ACL required for the given operations on the ledger topic.
+
+        The result includes a warning if the topic is shared.
+        """
         return RequiredAcl(
             operations, TOPIC, self.topic, optional=optional, warning=SHARED if self.topic == NAME else ""
         )

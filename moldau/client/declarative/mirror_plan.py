@@ -34,7 +34,10 @@ def held_by_mirrors(
 
 
 def conflict_notes(wanted: Mapping[ItemKey, ItemValue], current: Mapping[ItemKey, ItemValue]) -> list[str]:
-    """Return a note for each mirror that selects topics which are about to be created here."""
+    """Return a note for each mirror that conflicts with the plan.
+
+    A mirror conflicts if it selects a topic that is about to be created in this cluster.
+    """
     notes = []
     new_topics = [key.name for key in wanted if key.kind == TOPIC and key not in current]
     for name, mirror in _active_mirrors({**wanted, **current}).items():

@@ -27,7 +27,7 @@ class TenantOwners:
         return {tenant.name: tenant.id for tenant in visible_tenants(self._connection, required=False)}
 
     def ids_of(self, key: ItemKey) -> str:
-        """Return the ids of the tenants that an item belongs to, separated by commas. The ledger stores this text."""
+        """Return the ids of an item's tenants, separated by commas. This text is stored in the ledger."""
         return ",".join(sorted({self._ids[name] for name in _tenant_names(key) if name in self._ids}))
 
     def still_exist(self, ids: str) -> bool:

@@ -1,4 +1,4 @@
-"""Checks a plan's topics against the limits that their tenants will have after the plan is applied.
+"""Checks a plan's topics against their tenants' limits, including limits changed by the plan itself.
 
 The controller validates one topic at a time, against the current limits. It cannot see that several topics exceed a
 limit together. It also does not know that the plan first creates a tenant or changes the limits.
@@ -23,7 +23,7 @@ Items = Mapping[ItemKey, ItemValue]
 
 
 def limit_problems(changed: Items, current: Items, pruned: Collection[ItemKey]) -> list[str]:
-    """Return an error for each partition limit or topic bound of a tenant that a plan violates.
+    """Check a plan against the tenants' partition limits and topic bounds. Return an error for each violation.
 
     `changed` has the plan's new and changed items.
     """
@@ -38,7 +38,7 @@ def limit_problems(changed: Items, current: Items, pruned: Collection[ItemKey]) 
 
 
 def reached_limit(rejection: str) -> ItemKey | None:
-    """Return the key of the tenant limit that a broker's error message names, or None."""
+    """Return the key of the tenant limit mentioned in a broker's error message, or None."""
     limit = limit_in(rejection)
     return None if limit is None else ItemKey(TENANT_SETTING, limit.tenant, limit.setting)
 

@@ -40,7 +40,10 @@ def authorization_error(error: KafkaError | None, operation: str, kind: str, nam
 
 @contextmanager
 def explain_authorization(operation: str, kind: str, name: str = "") -> Iterator[None]:
-    """Add the missing permission to any authorization error for the resource type `kind` that the block raises."""
+    """Add the missing permission to authorization errors raised inside the `with` block.
+
+    Only errors for the resource type `kind` are changed.
+    """
     try:
         yield
     except KafkaException as error:

@@ -1,4 +1,4 @@
-"""Distinguishes replicas that the balancer is still copying from replicas that have fallen out of sync."""
+"""Tells the balancer's unfinished copies apart from replicas that have fallen out of sync."""
 
 from __future__ import annotations
 

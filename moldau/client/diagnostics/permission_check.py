@@ -117,7 +117,10 @@ def missing_permissions(connection: Connection, rights: Sequence[RequiredAcl]) -
 
 
 def _missing_on_topic(connection: Connection, brokers: BrokerPool, right: RequiredAcl) -> RequiredAcl | None:
-    """Return `right` reduced to the operations that the user lacks on its topic, or None if none are missing."""
+    """Check which operations of a required topic ACL are denied to the user.
+
+    Return a copy of `right` with only these operations, or None if all are allowed.
+    """
     (topic,) = topic_metadata(brokers, [right.name]).topics
     if topic.error_code not in (ErrorCode.NONE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, CODES[TOPIC]):
         return None

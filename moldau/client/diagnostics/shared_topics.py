@@ -1,4 +1,4 @@
-"""Explains authorization errors on topics that another tenant shares, which are always read-only."""
+"""Explains authorization errors on topics shared by another tenant. Such topics are always read-only."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Finds the tenant limit that may have caused an error, so that a program can name it in its log.
+"""Finds the tenant limit that may have caused an error. A program can then log that limit.
 
 librdkafka and aiokafka report only the error code of a rejected Produce request, and some responses have no field for a
 message. A tenant's users cannot read the broker's log either. This module therefore compares the tenant's usage with
@@ -89,8 +89,8 @@ def _reached(tenant: TenantDescription, suspects: Sequence[str], *, by_rejection
     """Return a message for each limit in `suspects` that the tenant has reached.
 
     A limit can reject requests even though the usage is below it. For example, the reported usage may be out of date,
-    or a new topic may need more partitions than remain. With `by_rejections`, the limits that have rejected requests
-    are therefore reported if no limit is reached.
+    or a new topic may need more partitions than remain. `by_rejections` enables a fallback for this case: if no limit
+    is reached, report the limits that have rejected requests.
     """
     full, rejecting = [], []
     for setting in suspects:

@@ -213,7 +213,7 @@ def read_events(batch: RecordBatch, keys: Container[bytes] | None = None) -> Ite
 def _around_version(headers: bytes, type: str, version: int) -> tuple[bytes, bytes]:
     """Split encoded headers into the bytes before and after the version's value.
 
-    Both parts are empty if the headers are not in the order that `encode_events` writes.
+    Both parts are empty if the headers are not in the order used by `encode_events`.
     """
     before = headers[:1] + _type_header(type) + _VERSION
     start = before + _octets(b"%d" % version)

@@ -49,7 +49,7 @@ class ProducerPool:
         self._closed = False
 
     async def run(self, transaction: Callable[[TransactionalProducer], Awaitable[T]]) -> T:
-        """Call `transaction` with a producer that nobody else is using, and abort the transaction if the call raises.
+        """Call the function `transaction` with an idle producer. Abort the transaction if the function raises.
 
         A started transaction runs to its end even if the caller is cancelled, because a transaction that is left open
         blocks other clients.

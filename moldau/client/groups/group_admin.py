@@ -337,7 +337,7 @@ def _with_share_configs(link: BrokerConnection, groups: Mapping[str, GroupDescri
 
 
 def _with_share_offsets(link: BrokerConnection, groups: Mapping[str, GroupDescription]) -> Iterator[GroupDescription]:
-    """Yield the share groups with their start offsets and lags added, or with the reason why that failed."""
+    """Yield the share groups with their start offsets and lags. If a lookup fails, the group has the reason instead."""
     request = DescribeShareGroupOffsetsRequest([DescribeShareGroupOffsetsRequestGroup(name, None) for name in groups])
     try:
         response = link.ask(request, DescribeShareGroupOffsetsResponse)

@@ -249,9 +249,9 @@ def unread_records(
     ends: Mapping[PartitionKey, int],
     share_group: GroupDescription | None = None,
 ) -> dict[PartitionKey, RecordCount]:
-    """Count the records after a group's committed offsets, in the partitions that `ends` has.
+    """Count the records after a group's committed offsets. Only the partitions in `ends` are counted.
 
-    For a `share_group`, only unfinished records count. If Moldau's own client does not support the login method, the
+    For a share group, only unfinished records count. If Moldau's own client does not support the login method, the
     counts are upper bounds. Raise Unreachable, LoginFailed, KafkaError or ConfigError on failure.
     """
     counts = {key: RecordCount(0) for key in committed if key in ends}

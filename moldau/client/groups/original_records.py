@@ -1,4 +1,4 @@
-"""Reads the original record that a dead letter refers to, and verifies that it has not been replaced."""
+"""Reads the original record of a dead letter, and verifies that the record has not been replaced."""
 
 from __future__ import annotations
 

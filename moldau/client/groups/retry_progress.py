@@ -32,7 +32,8 @@ class RetryProgress(NamedTuple):
     def parse(cls, offset: int, metadata: str) -> RetryProgress:
         """Parse the progress from a committed offset and its metadata.
 
-        An offset that another program committed, such as `moldau group reset`, has no topic id and no epochs.
+        Another program, such as `moldau group reset`, may have committed the offset. The result then has no topic id
+        and no epochs.
         """
         if (match := _METADATA.fullmatch(metadata)) is None:
             return cls(offset)

@@ -89,7 +89,7 @@ def _wait_for_quiet_source(control: MirrorControl, quiet_s: float) -> dict[tuple
 
 
 def _wait_until_complete(control: MirrorControl) -> dict[tuple[str, int], int]:
-    """Wait until the copy has everything that the source has now, and return the end offsets."""
+    """Wait until the mirror has copied all current records of the source. Return the end offsets."""
     check = control.unique_text()
     control.alter({"check": check})
 

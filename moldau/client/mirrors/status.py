@@ -70,7 +70,7 @@ class MirrorStatus:
 
     @property
     def notes(self) -> list[str]:
-        """The distinct messages that an operator should read, but that do not block a promotion."""
+        """The distinct messages for the operator. They do not block a promotion."""
         return list(dict.fromkeys(problem.text for job in self.jobs for problem in job.problems if problem.is_note))
 
     @property

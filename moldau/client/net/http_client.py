@@ -101,7 +101,7 @@ def add_trust(context: ssl.SSLContext, ca_file: str | None, ca_pem: str | None) 
 
 
 def trust_files(ca_file: str | None, ca_pem: str | None = None) -> list[str]:
-    """Return the files that these CAs come from, so that they can be watched for changes."""
+    """Return the files of these CA certificates, so that the caller can watch the files for changes."""
     return tls_files({"ssl.ca.location": ca_file or "", "ssl.ca.pem": ca_pem or ""})
 
 

@@ -56,7 +56,7 @@ def follow_inline_pem(
 
 
 def tls_files(settings: Mapping[str, str]) -> list[str]:
-    """Return the files and directories from which a client with these settings gets its certificates and keys."""
+    """Return the files and directories that hold a client's certificates and keys."""
     paths = [settings.get(name, "") for name in _PATH_SETTINGS]
     paths += (origin.path for origin in _origins_of(settings).values())
     return [path for path in dict.fromkeys(paths) if path not in ("", SYSTEM_CAS)]

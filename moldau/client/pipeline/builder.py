@@ -324,7 +324,7 @@ class _GraphBuilder:
             self._writes(node, prefixed if separator and prefixed in self._topics else topic, None, dead_letter=True)
 
     def _group_reads(self, node: PipelineNode, group: GroupDescription) -> PipelineNode:
-        """Add the edges of a node that is known only by its group, and return the node with its lag and rate."""
+        """Add a node's edges when only its group is known. Return the node with its lag and rate."""
         if group.kind == SHARE:
             self._dead_letters(node, group)
             progress = replace(node.progress, rejections={**node.progress.rejections, **share_rejections(group)})

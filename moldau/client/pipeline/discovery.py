@@ -72,7 +72,7 @@ def topics_of(group: GroupDescription) -> list[str]:
 
 
 def _library(group: GroupDescription) -> str:
-    """Return the name of the stream library that a group's members use, or an empty string."""
+    """Return the name of the stream library used by a group's members, or an empty string."""
     if group.kind == STREAMS or group.assignor == "stream":
         return KAFKA_STREAMS
     if any("-StreamThread-" in member.client_id for member in group.members):

@@ -67,7 +67,7 @@ def share_rejections(group: GroupDescription) -> dict[tuple[str, str], int]:
 
 
 def connector_progress(activity: ConnectorActivity) -> PartProgress:
-    """Convert the reports of a connector's tasks to the measurements from which its health is derived.
+    """Convert the reports of a connector's tasks to progress measurements. These determine the connector's health.
 
     A source connector has no lag, so only its tasks know whether input is waiting.
     """

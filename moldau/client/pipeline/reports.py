@@ -83,7 +83,9 @@ class TopologyStep(msgspec.Struct, frozen=True):
 
 
 class ColumnOrigin(msgspec.Struct, omit_defaults=True):
-    """The parts of input records that a column is computed from: `fields` of the values, and perhaps the key.
+    """Says which parts of the input records a column is computed from.
+
+    The parts are fields of the record's value, listed in `fields`, and perhaps the record's key.
 
     `is_nested` means that one of the fields may contain other fields. `is_unknown` means that the column may come from
     any part of a record, including its headers.
@@ -205,7 +207,7 @@ class ProgramReport(msgspec.Struct, frozen=True):
 
 
 def earliest_watermarks(reports: Sequence[ProgramReport]) -> list[TopologyStep]:
-    """Return a program's steps, each with the earliest watermark that any of the instances reports."""
+    """Return a program's steps. Each step has its earliest watermark across the program's instances."""
     steps = next((report.steps for report in reports if report.steps), [])
     alike = [report.steps for report in reports if len(report.steps) == len(steps)]
     times = ([step.watermark for step in same if step.watermark is not None] for same in zip(*alike, strict=True))

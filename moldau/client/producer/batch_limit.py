@@ -21,7 +21,7 @@ _HEADER_BYTES = 128  # room for the batch header and the compression framing
 
 
 def batch_settings(cluster: Admin, topics: Iterable[str], rejecting: Collection[str] = ()) -> dict[str, int]:
-    """Return the `batch.size` setting for a producer that writes to `topics`, or nothing if the default fits.
+    """Return the `batch.size` setting for a producer that writes to `topics`. The result is empty if the default fits.
 
     A topic's limit may be unreadable, because the topic is missing or the user may not describe its configs. The
     default limit is then assumed. If such a topic is in `rejecting`, it has already rejected a batch as too large, and

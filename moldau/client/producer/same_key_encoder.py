@@ -38,7 +38,7 @@ class _Pieces(dict[int, bytes]):
         self._place_size = place_size
 
     def __missing__(self, size: int) -> bytes:
-        """Build and cache the bytes of a Kafka record that are the same for all values of `size` bytes."""
+        """Build and cache the constant bytes of a record, for one value length. `size` is that length in bytes."""
         if len(self) >= _CACHED_LENGTHS_MAX:
             self.clear()
         piece = self._key + zigzag(size)

@@ -101,8 +101,8 @@ class ClusterLayout:
     ) -> list[Broker]:
         """Describe the brokers for the planner, with their disk usage adjusted for running reassignments.
 
-        The brokers in `without` get the state LEAVING. Any other broker that is down gets the state that is passed as
-        `absent`.
+        `without` has the ids of the brokers that get the state LEAVING. `absent` is the state for any other broker that
+        is down.
         """
         arriving: Counter[int] = Counter()
         releasing: Counter[int] = Counter()

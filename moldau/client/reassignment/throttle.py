@@ -92,7 +92,10 @@ def _partition(entry: str) -> int:
 
 
 def replica_lists(brokers: BrokerPool, topics: Iterable[str] | None = None) -> ReplicaLists:
-    """Read the throttled replica lists of `topics`, or of all topics whose configs the user may describe."""
+    """Read the topics' lists of throttled replicas.
+
+    If `topics` is None, read all topics whose configs the user may describe.
+    """
     if topics is None:
         topics = [name for name, topic in all_topics(brokers).items() if "DESCRIBE_CONFIGS" in topic.may]
     lists: ReplicaLists = {}

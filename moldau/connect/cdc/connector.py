@@ -367,7 +367,10 @@ class CaptureSource(SourceConnector):
 
     @property
     def masks_checksum(self) -> int:
-        """A checksum of the settings that mask or truncate columns, without their salts, or 0 if there are none."""
+        """A checksum of the settings for masking and truncating columns.
+
+        Salts are not included. The checksum is 0 if there are no such settings.
+        """
         names = sorted(filter(is_mask_setting, self._given))
         return zlib.crc32("".join(f"{name.partition('.salt.')[0]}={self._given[name]};" for name in names).encode())
 

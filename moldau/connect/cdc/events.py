@@ -227,9 +227,10 @@ class TableEvents:
         return [structs.replace(record, headers=(*others, CARRIER, mark.header))]
 
     def _texts_header(self, row: InexactRow) -> tuple[tuple[str, bytes], ...]:
-        """Return a header with the exact text of the values that lose information in the record, or an empty tuple.
+        """Return a header with the exact text of a row's inexact values.
 
-        Key columns and masked columns are left out.
+        A value is inexact if it loses information in the record. Key columns and masked columns are left out. Return an
+        empty tuple if no value remains.
         """
         # Leave out key columns, so that a sink stores the key as it appears in the record. A later delete looks for the
         # key in that form.

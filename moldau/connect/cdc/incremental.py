@@ -179,8 +179,7 @@ class IncrementalSnapshot:
     ) -> None:
         """Read a table again if the settings now include a column that was excluded in the last run.
 
-        `earlier` is a function that returns the column names that a table had when the connector last stored its
-        offset.
+        The function `earlier` returns a table's column names as of the connector's last stored offset.
         """
         if self._former_column_lists in (None, self._column_lists):
             return
@@ -257,7 +256,7 @@ class IncrementalSnapshot:
         return tables
 
     def _drop(self, is_dropped: Callable[[TableScan], bool]) -> None:
-        """Remove the scans that `is_dropped` selects from the queue, including a scan that is running."""
+        """Remove each queued or running scan for which `is_dropped(scan)` is true."""
         scans = self._state.scans
         if scans and is_dropped(scans[0]):
             if not scans[0].is_carrier:
@@ -284,10 +283,10 @@ class IncrementalSnapshot:
             self.discard_chunk()
 
     def changed(self, identity: Hashable, merge: Callable[[Any], Any] | None = None) -> None:
-        """Drop a row from the chunk that has not been sent yet, because the stream has delivered a change of that row.
+        """Drop a row from the unsent chunk, because the stream has delivered a change of that row.
 
-        Call this only for changes of the table `watched`. If the change lacks some values, pass `merge`. The row then
-        stays in the chunk, and `merge` updates it.
+        Call this only for changes of the table in `self.watched`. If the change lacks some values, pass a function as
+        `merge`. The row then stays in the chunk, and the function updates the row.
         """
         if self._chunk is not None and identity in self._chunk.rows:
             if merge is None:

@@ -1,4 +1,4 @@
-"""Stops the task if a setting that names a column no longer matches that column after a migration.
+"""Stops the task if a migration makes a column name in the settings obsolete.
 
 Masks, exclusions and `message.key.columns` select columns by name. After a column or its table is renamed, such a
 setting may no longer match. Hidden values would then be published, or different rows would get the same key.

@@ -39,9 +39,10 @@ class PacedRereads:
         return {self._field: pack(sorted(self.waiting))} if self.waiting else {}
 
     def take_due(self, *, at_once: bool = False) -> list[TableId]:
-        """Remove and return the waiting tables whose pause is over, or all waiting tables with `at_once`.
+        """Remove and return the waiting tables whose pause is over.
 
-        The caller must queue their snapshots before it stores the next position.
+        If `at_once` is set, take all waiting tables. The caller must queue their snapshots before it stores the next
+        position.
         """
         if not (self.waiting or self._reading):
             return []

@@ -71,4 +71,7 @@ class Events(Protocol):
         """Return a truncate event for the table, or no record if `skipped.operations` has truncates."""
 
     def carrier(self, source: Source, mark: SnapshotMark) -> list[SourceRecord]:
-        """Return a record that brings `mark` to the sinks of an empty table, or none if its columns are unknown."""
+        """Return a record whose only purpose is to carry an empty table's snapshot header to the sinks.
+
+        The list is empty if the table's columns are unknown.
+        """

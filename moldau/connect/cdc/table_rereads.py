@@ -1,4 +1,4 @@
-"""Tracks each table's renamed columns and latest snapshot, and supplies the `moldau.` headers that report them.
+"""Tracks each table's renamed columns and latest snapshot. Reports them to sinks in record headers.
 
 When a table is read again, its records get a *mark*: a header with the snapshot's id and state. The last mark also has
 the number of rows. A SQL sink writes a *copy* of the table. The marks let the sink delete rows that were not in the
@@ -59,6 +59,7 @@ class TableHeaders:
     __slots__ = ("deletes", "reads", "rows")
 
     def __init__(self, headers: Headers, of_deletes: Headers) -> None:
+        """Set the initial headers of a captured table's records. `of_deletes` has extra headers for deletes."""
         self.rows = self.reads = headers
         self.deletes = (*headers, *of_deletes)
 
@@ -124,7 +125,7 @@ class TableHistory:
 
     @property
     def position(self) -> Position:
-        """The tables' history, as entries that the connector adds to each position that it stores."""
+        """The tables' history. The connector adds these entries to each source offset."""
         if self._position is None:
             entries = {_HISTORY: pack(list(self._entries.values()))} if self._entries else {}
             self._position = {**entries, _IS_TAKEN_OVER: True} if self._is_taken_over else entries
@@ -204,10 +205,10 @@ class TableHistory:
         return None
 
     def had_namesake(self, table: TableId) -> bool:
-        """Return whether a new table's topic already has records, which means that an earlier table had its name.
+        """Return whether an earlier table had the same name as this new table.
 
-        If so, also record that the sinks' tables may have unknown columns. The result is False if another captured
-        table shares the topic.
+        The evidence is that the table's topic already has records. In that case, also note that the sinks' tables may
+        have unknown columns. The result is False if another captured table shares the topic.
         """
         connector = self._connector
         if self._shared_with(table) or not connector.destinations.has_records(connector.topic(*table)):
@@ -316,7 +317,7 @@ class TableHistory:
     def begin(
         self, events: Events, source: Source, *, is_new: bool, is_filtered: bool = False, in_chunks: bool = False
     ) -> list[SourceRecord]:
-        """Record that a snapshot starts at a table's first row, and return the records that must precede its rows.
+        """Note that a snapshot starts at a table's first row. Return the records that must precede the rows.
 
         Args:
             events: The table's record builder.
@@ -385,7 +386,7 @@ class TableHistory:
         return records
 
     def needs_no_carrier(self, table: TableId) -> None:
-        """Record that a table needs no extra record to report its finished snapshot or its new columns."""
+        """Note that no extra record is needed to report a table's finished snapshot or new columns."""
         entry = self._entries[table]
         entry.lacks_carrier = entry.lacks_row = False
         self._changed(entry)
@@ -496,7 +497,7 @@ class TableHistory:
             self._lacking.pop(entry.table, None)
 
     def _may_remove_rows(self, table: TableId, event: str) -> bool:
-        """Return whether sinks may be told to remove the rows that a table no longer has. Warn if they may not."""
+        """Return whether sinks may be told to remove a table's obsolete rows. If not, log a warning."""
         if kept := self._connector.kept_operations:
             self._warn_of_kept_rows(table, f"{event}, but skipped.operations has {kept[0]}")
         elif other := self._shared_with(table):

@@ -88,7 +88,9 @@ class AssignedTasks:
         return statuses
 
     def new_topics(self) -> Iterator[TopicRecord]:
-        """Yield a record for each topic that a task has used and that the status topic does not list yet.
+        """Yield a status record for each newly used topic of a task.
+
+        A topic is new if the status topic does not list it yet.
 
         A topic that is already listed is removed from `task.topics`. This matters when a user resets the connector's
         list of active topics: the topic then reappears only if a task uses it again.

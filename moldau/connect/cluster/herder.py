@@ -135,7 +135,10 @@ class ClusterHerder:
         offset_admin.alter_offsets(self._stopped_config(name), self._settings, self._context.connection, changes)
 
     def repair(self, name: str, mode: RepairMode) -> str:
-        """Repair a stopped connector whose topics have lost records, and return what it does next."""
+        """Repair a stopped connector whose topics have lost records.
+
+        Return a description of what the connector does next.
+        """
         return repair(self._stopped_config(name), self._settings, self._context.connection, mode)
 
     def _stopped_config(self, name: str) -> ConnectorConfig:
@@ -206,7 +209,7 @@ class ClusterHerder:
             raise StorageUnavailable(f"the cluster's connectors cannot be read: {error}") from None
 
     def _view(self, stored: StoredConnector, state: ConfigState, statuses: StatusState) -> ConnectorView:
-        """Combine a connector's configuration and statuses into the view that the REST API shows."""
+        """Combine a connector's configuration and statuses into a view for the REST API."""
         leader = self._membership.leader
         status = statuses.written_by(connector_key(stored.name), leader)
         is_current = status is not None and status.moldau.offset == stored.config_offset

@@ -1,11 +1,13 @@
-"""Encodes the records of the status topic in Kafka Connect's format, and replays them into a state, without any I/O.
+"""Encodes the records of the status topic, and rebuilds the current state from them.
+
+The records have Kafka Connect's format. This module does no I/O.
 
     status-connector-NAME               {"state", "trace", "worker_id", "generation", "version", "moldau": {...}}
     status-task-NAME-INDEX              the same
     status-topic-TOPIC:connector-NAME   {"topic": {"name", "connector", "task", "discoverTimestamp"}}
 
-The field `moldau` names the writer, and Kafka Connect ignores it. A task's status is the last record from its assigned
-worker, so a late record from an earlier owner cannot hide it.
+The field `moldau` identifies the writer, and Kafka Connect ignores this field. A task's status is the last record from
+its assigned worker. A late record from an earlier owner therefore cannot hide the status.
 """
 
 from __future__ import annotations
@@ -100,7 +102,7 @@ class StatusState:
         return [key.removeprefix(_CONNECTOR) for key in list(self._statuses) if key.startswith(_CONNECTOR)]
 
     def file_owner(self, name: str, members: Collection[str]) -> str | None:
-        """Return the id of a live worker that runs connector `name` from a file, or None."""
+        """Return the id of a live worker that runs this connector from a file, or None."""
         statuses = self._statuses.get(connector_key(name), {}).values()
         return next(
             (status.worker_id for status in statuses if status.moldau.is_file and status.is_held(members)), None

@@ -57,9 +57,10 @@ class StatusWriter:
         self._is_failing = False
 
     def publish(self, state: StatusState, owned: Mapping[str, Status], ending: Iterable[str] = ()) -> None:
-        """Write the `owned` statuses, and write UNASSIGNED for keys that this worker no longer owns.
+        """Write this worker's statuses to the status topic.
 
-        The keys in `ending` belong to tasks that may still be stopping, so they do not become UNASSIGNED yet.
+        `owned` has the statuses by record key. If this worker no longer owns a key, the status UNASSIGNED is written.
+        The keys in `ending` are an exception, because their tasks may still be stopping.
         """
         now_s = time.monotonic()
         self._sent_s = {key: sent_s for key, sent_s in self._sent_s.items() if now_s - sent_s < _REPEAT_S}

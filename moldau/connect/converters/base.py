@@ -23,7 +23,7 @@ class UnsupportedSchema(ConfigError):
 
 
 class FormatLimit(Flag):
-    """The kinds of values that are valid in a schema but that a format cannot represent."""
+    """The kinds of values that a format cannot represent, although a schema allows them."""
 
     NONE = 0
     NULLS_IN_COLLECTIONS = auto()  # a list or map that is null or contains a null

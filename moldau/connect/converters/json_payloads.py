@@ -1,4 +1,4 @@
-"""Converts values to and from the JSON payloads that Kafka Connect writes. Logical types have these forms:
+"""Converts values to and from Kafka Connect's JSON payloads. Logical types have these forms:
 
     decimal    base64 of the unscaled number, or a JSON number with decimal.format=NUMERIC
     timestamp  milliseconds since 1970      date  days since 1970      time  milliseconds since midnight

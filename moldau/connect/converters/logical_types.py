@@ -108,7 +108,7 @@ def shortest_float(value: float) -> float:
 
 
 def mysql_float(value: float) -> float:
-    """Round a 32-bit float to the six digits that MySQL prints, or to more if six would change its value."""
+    """Round a 32-bit float to six digits, as MySQL prints it. Use more digits if six would change the value."""
     stored = _FLOAT32.pack(value)
     for digits in (6, 7, 8):
         short = float(f"{value:.{digits}g}")

@@ -43,7 +43,7 @@ def _ready_classes(schema: Schema) -> tuple[type, ...]:
 
 
 def _conversion(schema: Schema, logical_text: bool) -> Reader:
-    """Return the function that converts a value which does not have the schema's type yet."""
+    """Return a function that converts a value of another type to the schema's type."""
     match schema.type:
         case "struct":
             fields = [(name, _ready_classes(f), _conversion(f, logical_text)) for name, f in schema.fields.items()]

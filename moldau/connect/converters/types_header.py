@@ -72,7 +72,7 @@ def _packed(schema: Schema) -> Any:
 
 
 def _packed_type(schema: Schema) -> Any:
-    """Return a schema as the name of a known type, together with any attributes that differ from that type."""
+    """Encode a schema as the name of a known type. Attributes that differ from that type are added."""
     label = _LABELS_BY_NAME.get(schema.name or "")
     if label is None or _NAMED[label].type != schema.type:
         label = schema.type

@@ -84,7 +84,7 @@ class FileGenerations:
             self._births[generation] = birth_us
 
     def has_reused_inode(self, generation: str, file: int | str) -> bool:
-        """Return whether `file` is a new file that reuses the inode from which `generation` was read.
+        """Return whether a new file reuses the inode of an earlier file. `generation` identifies the earlier file.
 
         This compares creation times. Return False if the file's creation time is not available.
         """
@@ -125,7 +125,7 @@ class FileGenerations:
         return position is not None and self.matches(generation, position, handle)
 
     def held_by(self, generations: Iterable[str], handle: int) -> list[str]:
-        """Return the `generations` (file contents that were read earlier) that match an open file.
+        """Return the generations that match an open file. A generation identifies file content that was read earlier.
 
         Each generation's last line is looked up in the file. The lookups are sorted by offset, so that one pass through
         a gzip file is enough for them.

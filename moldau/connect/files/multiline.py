@@ -83,7 +83,7 @@ class Assembler(ABC):
         return list(map(self._release, late))
 
     def before(self, piece: LineBlock) -> list[LineBlock]:
-        """Release the held events that must be sent before `piece`, which is part of an overlong line."""
+        """Release the held events that must be sent before this piece of an overlong line."""
         return [self._release(piece.generation)] if piece.generation in self._held else []
 
     def _release(self, generation: str) -> LineBlock:
@@ -130,7 +130,7 @@ class MultilineAssembler(Assembler):
         return [*complete, done] if size else complete
 
     def before(self, piece: LineBlock) -> list[LineBlock]:
-        """Release the held events that must be sent before `piece`, which is part of an overlong line.
+        """Release the held events that must be sent before this piece of an overlong line.
 
         These include the last events of rotated files that have been read to their end.
         """

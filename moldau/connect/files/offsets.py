@@ -1,4 +1,4 @@
-"""Converts between the file source's read positions and the source offsets that the worker stores.
+"""Converts between the file source's read positions and its stored source offsets.
 
 There is one offset for each generation, which is one file's content from its first byte on:
 

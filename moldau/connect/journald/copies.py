@@ -76,7 +76,7 @@ class RuntimeMarks:
     """
 
     def __init__(self, stored: str = "") -> None:
-        """Parse the stored marks that tell which journald entries were already read from the runtime journal."""
+        """Parse the stored marks. They say which entries were already read from journald's runtime journal."""
         self._marks: dict[str, _Mark] = {}
         for text in filter(None, stored.split(",")):
             name, boot, monotonic, entry_hash, *_ = *text.split(":"), ""

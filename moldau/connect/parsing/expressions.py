@@ -6,8 +6,10 @@ may be compiled once for each.
 - The Python version is tried on a record's first line, and on all lines only as a last resort.
 - The Onigmo version may match anywhere in the whole record.
 
-If both match, the Python result is normally used. For a record of several lines, the Onigmo result is used in two
-cases: the pattern has `(?m)`, or the results differ only in that Onigmo's fields continue on later lines.
+If both match, the Python result is normally used. The Onigmo result is preferred for a multiline record in two cases:
+
+- The pattern has the flag `(?m)`.
+- The Onigmo result only adds later lines to the fields. For example, its message field also has the stack trace.
 """
 
 from __future__ import annotations

@@ -70,8 +70,10 @@ class Chain:
     def __init__(self, steps: Sequence[Step], counts: Counter[str] | None = None) -> None:
         self.steps = steps
         self.counts: Counter[str] = Counter() if counts is None else counts
-        self.masked_keys: set[str] = set()  # the masked forms of a log source's keys in the last batch
-        self.redacted_keys: dict[str, str] = {}  # maps keys that a step has redacted to their redacted form
+        # A log source uses the name of the file or sender as the record key. If a step masks that name in the record's
+        # value, the key is masked too. This set has the resulting keys of the last batch.
+        self.masked_keys: set[str] = set()
+        self.redacted_keys: dict[str, str] = {}  # other record keys redacted in the last batch: old key -> new key
         # Wraps each call of a user's transform, so that oversized results can be split. It is set only while a batch
         # has long values.
         self.call_user_code: Callable[[Apply, Record], Outcome] | None = None

@@ -68,7 +68,7 @@ class PartSpec(msgspec.Struct, frozen=True):
 
 
 class CheckResult(msgspec.Struct, frozen=True):
-    """What a part (a child process of `moldau up`) reports after checking its section of the platform file.
+    """The result of checking one section of the platform file. It is sent by a part (a child process of `moldau up`).
 
     Each of the `problems` starts with the offending key. `inputs` and `outputs` are the topics that are known before
     the part runs.

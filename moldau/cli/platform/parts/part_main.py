@@ -46,7 +46,7 @@ def main() -> int:
 
 
 def _imported_files() -> list[str]:
-    """Return the files of the imported modules that are below the current directory and are not installed packages."""
+    """Return the files of the imported modules below the current directory. Installed packages are left out."""
     here = os.path.join(os.getcwd(), "")
     installed = [sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib")]
     ours = os.path.dirname(sys.modules["moldau"].__file__ or "")

@@ -12,7 +12,10 @@ _OBJECT = re.compile(r"([\w.]+):[^\W\d].*")  # MODULE:NAME, as uvicorn and gunic
 
 
 def service_files(command: Sequence[str], folder: Path) -> set[Path]:
-    """Return the scripts and modules that `command` names, and the files below `folder` that they import."""
+    """Return a service's source files.
+
+    These are the scripts and modules mentioned in `command`, and their imports below `folder`.
+    """
     pending = [folder / word for word in command if word.endswith(".py") and (folder / word).is_file()]
     roots = {folder, *(script.parent for script in pending if script.is_relative_to(folder))}
     modules = [f"{word}.__main__" for flag, word in pairwise(command) if flag == "-m"]
@@ -36,7 +39,7 @@ def _module_files(root: Path, module: str) -> Iterator[Path]:
 
 
 def _imports(file: Path) -> Iterator[tuple[str, int]]:
-    """Yield each name that a Python file imports, with the number of its leading dots."""
+    """Yield each import of a Python file, as the imported name and the number of its leading dots."""
     try:
         tree = ast.parse(file.read_bytes())
     except (OSError, SyntaxError, ValueError):  # skip a broken file; the service fails on it when it runs

@@ -24,7 +24,7 @@ _OTHER_HOST = re.compile(rf"--host[= ](?!{_LOCAL}(?!\S))")
 
 
 def guess_listener(command: Sequence[str], environment: Mapping[str, str]) -> str:
-    """Return the local address that the command or its variable PORT names, or an empty string."""
+    """Guess a service's local address from its command or the variable PORT. Return "" if neither has one."""
     line = " ".join(command)
     option = _PORT_OPTION.search(line)
     port = option[1] if option else environment.get("PORT", "")

@@ -369,10 +369,11 @@ class Capture:
         return True
 
     def _batch(self, is_urgent: bool) -> SourceBatch | None:
-        """Take the collected records and return them with the current position, or None if there is nothing to store.
+        """Remove the collected records, and return them as a batch with the current position.
 
-        If there are no records but the position has changed, an empty batch is returned from time to time to store it.
-        `is_urgent` returns that batch at once.
+        Return None if there is nothing to store. The position can also change without any records. An empty batch is
+        then returned from time to time, so that the position is stored. If `is_urgent` is set, that batch is returned
+        at once.
         """
         self._records += self._incremental.complete(self._records, is_suspended=self._snapshot is not None)
         if not (self._records or is_urgent or time.monotonic() >= self._offset_due_s):

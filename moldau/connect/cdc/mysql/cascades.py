@@ -1,6 +1,6 @@
-"""Reads a table again if a change in another table may have changed its rows without binlog events.
+"""Reads a table again if its rows may have changed as a side effect, without binlog events.
 
-Before MySQL 9.6, the binlog lacks the rows that a foreign key's `CASCADE` or `SET NULL` changes. If a session logs
+Before MySQL 9.6, the binlog lacks the changes made by a foreign key's `CASCADE` or `SET NULL`. If a session logs
 statements instead of rows, the binlog also lacks the changes made through views, triggers and functions.
 
 The names of the tables that wait to be read are stored in the offset. Foreign keys are looked up in the current
@@ -36,7 +36,7 @@ _WITHOUT_HIDDEN_CHANGES = 0x02 | 0x10
 
 
 class Parent:
-    """Finds the child tables that a change in a parent table may affect through foreign key actions.
+    """Finds the child tables affected by a change in a parent table, through foreign key actions.
 
     An instance is valid for one definition of the parent. `table` is None if the parent's rows cannot be decoded.
     """
@@ -130,7 +130,9 @@ class Cascades:
         waiting.update(table for table in tables if table not in waiting and self._settings.captures(table))
 
     def changed_somehow(self, parent: TableId) -> None:
-        """Schedule a read of all child tables that any update or delete in `parent` could have changed."""
+        """Handle an unknown update or delete in a parent table: schedule a read of every child table that may be
+        affected.
+        """
         keys = self.keys
         if references := keys.referring_to(parent):
             columns = frozenset(column for key in references for column in key.referenced)

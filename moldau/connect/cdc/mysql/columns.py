@@ -96,7 +96,7 @@ def member_text(member: bytes | str) -> str:
 
 
 def text_parser(column: Column) -> Callable[[Any], Any] | None:
-    """Return the function that parses a column's text in a query result, or None if no parsing is needed."""
+    """Return a parser for a column's text in a query result. Return None if the text needs no parsing."""
     if column.members and column.charset in (None, "binary"):
         return member_text
     return int if column.type in INTEGERS else _PARSERS.get(column.type)

@@ -91,9 +91,10 @@ class Trail:
         return self._mark(*self._transactions[-1]) if self._transactions else None
 
     def last_written(self, place: Place) -> TransactionMark | None:
-        """Return the fingerprint of the transaction that contains `place`, or else of the last transaction before it.
+        """Return the fingerprint of the transaction at a binlog position.
 
-        Return None if that transaction was not read recently.
+        If the position is between transactions, use the previous transaction. Return None if the transaction was not
+        read recently.
         """
         for file, start, change in reversed(self._transactions):
             if order_of(file, start.start - bool(place.event)) < place.order:

@@ -33,7 +33,7 @@ class ForeignKey(NamedTuple):
 
 
 class ForeignKeys:
-    """A graph of foreign keys that tells which tables a change of a parent table can reach.
+    """A graph of foreign keys, for finding the tables affected by a change in a parent table.
 
     `hidden` lists the parent tables that the connector's user may not see. Their foreign keys are unknown.
     """

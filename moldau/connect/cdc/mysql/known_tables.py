@@ -104,7 +104,7 @@ class KnownTables:
 
     @property
     def position(self) -> Position:
-        """The encoded table definitions, which the connector adds to each source offset that it stores."""
+        """The encoded table definitions. The connector adds them to each source offset."""
         if self._packed is None:
             self._packed = self._pack()
         return {_STATE: self._packed}
@@ -129,9 +129,10 @@ class KnownTables:
 
 
 def _essential(known: KnownTable) -> KnownTable | None:
-    """Shrink a table's definition to the facts that a new snapshot cannot recover, or return None if it has none.
+    """Shrink a table's definition to its essential facts. Return None if there are none.
 
-    These facts are its UUID and INET columns, its dropped columns, and whether the table was dropped.
+    A fact is essential if a new snapshot cannot recover it. These facts are the table's UUID and INET columns, its
+    dropped columns, and whether the table was dropped.
     """
     addresses = {name: kind for name, kind in known.columns.items() if kind.name in ADDRESSES}
     if not (addresses or known.is_gone or known.dropped):

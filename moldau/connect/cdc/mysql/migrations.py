@@ -229,7 +229,7 @@ class Migrations:
             self.known.note_temporary(table)
 
     def _without_temporary(self, effect: ddl.Effect) -> list[ddl.Effect]:
-        """Return the effects to apply for a statement that may have been meant for a temporary table.
+        """Return the effects of a DDL statement whose target may be a temporary table.
 
         If a temporary table has the name of a real table, the binlog does not say which of them a statement changed.
         The effect is then replaced by a request to read the real table again.
@@ -341,7 +341,7 @@ class Migrations:
     def _emptied(
         self, effect: ddl.Created | ddl.Truncated, causes: dict[TableId, str], context: Context
     ) -> list[SourceRecord]:
-        """Return the records that tell sinks that a truncated or recreated table is empty."""
+        """Return the records for a truncated or recreated table. They tell sinks that the table is empty."""
         settings, name = self._settings, effect.table
         is_truncated = isinstance(effect, ddl.Truncated)
         cause = "it was truncated" if is_truncated else "it was created again"

@@ -71,7 +71,7 @@ class ServerHistory:
         self._fingerprint = Fingerprint(created_s, last, self._server.uuid, self._server.unlogged_gtids())
 
     def follow(self, binlog: Binlog) -> None:
-        """Use the events that this binlog reader sees to compute the fingerprints of later positions."""
+        """Compute the fingerprints of later positions from the events of this binlog reader."""
         self._trail = binlog.trail
 
     def position(self, place: Place) -> Position:

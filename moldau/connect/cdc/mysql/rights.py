@@ -110,7 +110,10 @@ class Rights:
         ]
 
     def _current(self, tables: Sequence[TableId]) -> _Readable | None:
-        """Return which captured databases, tables and columns are readable, or None if everything is."""
+        """Return the readable databases, tables and columns among the captured ones.
+
+        None means that all are readable.
+        """
         server = self._server
         if server.may_read(TableId(_ABSENT, _ABSENT)):
             return None
@@ -150,7 +153,7 @@ def named_tables(settings: BinlogSettings) -> list[TableId]:
 
 
 def _plain_names(listed: str | None) -> list[list[str]]:
-    """Return the entries of a comma-separated list that are not patterns, each split at its dots."""
+    """Return the literal names in a comma-separated list, and skip the patterns. Each name is split at its dots."""
     names = filter(_PLAIN_NAME.fullmatch, map(str.strip, (listed or "").split(",")))
     return [name.replace("\\", "").split(".") for name in names]
 

@@ -101,7 +101,7 @@ class Server:
 
     @property
     def grant(self) -> str:
-        """The GRANT statement that gives the user all privileges that the connector needs."""
+        """The GRANT statement for all privileges required by the connector."""
         locks = "" if self.is_mariadb else " RELOAD, LOCK TABLES,"
         return f"GRANT SELECT,{locks} REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO {self.account};"
 

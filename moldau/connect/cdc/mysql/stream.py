@@ -181,7 +181,10 @@ class Stream:
         return Unreadable(f"{why}. The table is read again once this change is skipped")
 
     def _pass(self, event: Event) -> None:
-        """Advance the position past an event that is outside any transaction, or that ends a transaction."""
+        """Advance the binlog position past an event.
+
+        The event must end a transaction, or be outside any transaction.
+        """
         if event.end:
             self.reached = max(self.reached, order_of(self.binlog.file, event.end))
             is_skipping = self._resumed is not None and (self.place.event or event.kind != HEARTBEAT)

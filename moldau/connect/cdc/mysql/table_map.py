@@ -49,7 +49,7 @@ _SIGNS, _CHARSETS, _NAMES, _SETS, _ENUMS, _SHAPES, _KEY, _PREFIX_KEY, _MEMBER_CH
 
 
 def table_id(body: bytes) -> tuple[TableId, int]:
-    """Return the table's name from a TABLE_MAP event, and the offset at which the rest of the event begins."""
+    """Parse the table's name from a TABLE_MAP event. Return the name and the offset of the event's remaining bytes."""
     name_at = 10 + body[8]
     end = name_at + 1 + body[name_at]
     return TableId(body[9 : name_at - 1].decode(), body[name_at + 1 : end].decode()), end + 1
@@ -200,8 +200,8 @@ class TableMap:
 def _declared_types(names: list[str], current: Table | None, earlier: KnownTable | None) -> dict[str, str]:
     """Return the declared type name of each column.
 
-    Use `earlier`, the definition from the binlog's DDL, if it is complete. Otherwise prefer the catalog's definition,
-    `current`, and use `earlier` only for columns that the catalog lacks.
+    `earlier` is the table's definition according to the binlog's DDL. It is used if it is complete. Otherwise the
+    catalog's definition (`current`) takes precedence, and `earlier` supplies only the missing columns.
     """
     stored = {name: kind.name for name, kind in earlier.columns.items()} if earlier else {}
     columns = current.columns if current else ()

@@ -235,8 +235,8 @@ class Capture:
     def _is_at_end(self) -> bool:
         """Return whether a run with `--once` is finished.
 
-        All snapshots must be complete. A run that streams changes must also have reached the LSN at which the log ended
-        when the run started.
+        All snapshots must be complete. If the run streams changes, it must also have reached the end of the log. That
+        end is the LSN noted at the start of the run.
         """
         decoder = self._decoder
         if not self._streams:

@@ -103,7 +103,7 @@ class TableFacts(NamedTuple):
 
 
 class StoredTable(NamedTuple):
-    """A table that a snapshot reads, limited to the columns and rows that the publication includes."""
+    """A table to be read by a snapshot. Only its published columns and rows are read."""
 
     relation: Relation
     facts: TableFacts
@@ -148,7 +148,7 @@ def await_visible(connection: Connection, xid: int) -> bool:
 
 
 def sent_condition(connection: Connection) -> str:
-    """Return a SQL condition on pg_attribute that selects the columns which logical replication sends.
+    """Return a SQL condition on pg_attribute that selects the columns sent by logical replication.
 
     The query must pass the publication's name as the parameter `publication`.
     """

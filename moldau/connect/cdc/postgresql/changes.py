@@ -468,7 +468,7 @@ class ChangeDecoder:
             self.hidden_keys.waiting.add(table.id)
 
     def _skip_keyless_delete(self, table: CapturedTable) -> list[SourceRecord]:
-        """Skip a delete that was logged without its key, or raise ConfigError if the failure mode says so.
+        """Skip a delete that was logged without its key. Depending on the failure mode, raise ConfigError instead.
 
         If the table's replica identity has been corrected since, the table is read again instead.
         """

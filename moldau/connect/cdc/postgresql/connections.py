@@ -1,4 +1,4 @@
-"""Opens the connector's PostgreSQL sessions, configured so that values have the text form that the parsers expect."""
+"""Opens the connector's PostgreSQL sessions. Their settings give values the text format expected by the parsers."""
 
 from __future__ import annotations
 

@@ -83,7 +83,7 @@ class GeneratedColumns:
         self._fetched = {}
 
     def _changed_keys(self, messages: Iterable[bytes], xid: int) -> tuple[list[Key], list[int]]:
-        """Return the keys that the messages insert or update in this table, and the ids of their transactions.
+        """Scan replication messages for inserts and updates of this table. Return their row keys and transaction ids.
 
         Stop at the table's next RELATION message, because its columns may change there.
         """
@@ -122,10 +122,10 @@ class GeneratedColumns:
     def widened(
         self, old: RawRow | None, new: RawRow | None, values: RawRow | None
     ) -> tuple[RawRow | None, RawRow | None]:
-        """Return a change's old and new row with the generated `values` inserted.
+        """Insert the values of generated columns into a change. Return the old row and the new row.
 
-        The old row gets these values too if the columns that they are computed from have not changed. Otherwise it gets
-        NULLs.
+        The new row always gets the values. The old row gets them only if their input columns have not changed.
+        Otherwise the old row gets NULLs.
         """
         is_same = old is not None and new is not None and all(old[at] == new[at] for at in self._inputs)
         return (

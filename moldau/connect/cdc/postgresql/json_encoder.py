@@ -1,4 +1,4 @@
-"""Generates functions that turn a row's text directly into the bytes that JsonConverter would write.
+"""Generates functions that encode a row's text directly as JSON. The output is the same as JsonConverter's.
 
 This fast path needs JsonConverter for keys and values, no transforms and no transaction metadata.
 
@@ -193,8 +193,8 @@ class TableEncoder:
     def run(self) -> RunEncoder:
         """The generated function that encodes consecutive changes of this table.
 
-        It appends a record for each message from the index `begin` on, and returns the index of the first message that
-        it cannot encode.
+        The function appends a record for each message, starting at the index given as `begin`. It stops at the first
+        message that it cannot encode, and returns that message's index.
         """
         key, new = self._key, self._new
         # There is no check for UNCHANGED, the placeholder for a large value that an update omits. It occurs only in
@@ -210,7 +210,10 @@ class TableEncoder:
 
 
 def _writer(field: Field, kind: ColumnType, converter: JsonConverter) -> Callable[[bytes], bytes]:
-    """Return a function that encodes a column's text as JSON, or raises ValueError if it needs the slow path."""
+    """Return a function that encodes a column's text as JSON.
+
+    The function raises ValueError for a value that needs the slow path.
+    """
     mask, payload, exact_prefix = field.mask, converter.payload, kind.exact_prefix
 
     def parse(text: bytes) -> Any:

@@ -126,7 +126,7 @@ class History:
         return False
 
     def _stored_evidence(self, place: StreamPlace, position: Position, log: ServerLog) -> Evidence:
-        """Return the facts about the server's log that the offset stores, except those that no longer apply.
+        """Read the facts about the server's log from a stored offset. Facts that no longer apply are left out.
 
         Offsets of Debezium and of older releases store no such facts, and are assumed to belong to this server.
         """
@@ -213,7 +213,9 @@ class History:
         self.mark()
 
     def mark(self) -> None:
-        """Write a logical message into the log, so that a later restore to before this moment can be detected.
+        """Write a logical message into the server's log.
+
+        The message lets the connector detect a restore to an earlier time.
 
         Call this before a snapshot reads rows. It does nothing on a standby or before PostgreSQL 14.
         """
@@ -272,7 +274,7 @@ def _current_timeline(log: ServerLog) -> Timeline | None:
 
 
 def _why_diverged(log: ServerLog, evidence: Evidence, place: StreamPlace) -> str | None:
-    """Return why the server's cluster, timeline or log end does not fit the stored offset, or None if they fit.
+    """Compare the server's cluster, timeline and log end with the stored offset. Describe the mismatch, or return None.
 
     After a failover, the offset may be in a part of the old timeline that the new primary never received. That is
     harmless if no record was captured from that part. `place` is then moved back to the start of the new timeline.

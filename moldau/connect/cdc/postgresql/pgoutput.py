@@ -127,7 +127,7 @@ def tuple_reader(width: int) -> Callable[[bytes, int], tuple[list[Any], int]]:
 
 
 def status_update(confirmed: int, now_us: int, *, wants_reply: bool) -> bytes:
-    """Encode a standby status update, which tells the server that the log up to `confirmed` is processed."""
+    """Encode a standby status update. It tells the server that the log is processed up to the given LSN."""
     return _STATUS.pack(b"r", confirmed, confirmed, confirmed, now_us - EPOCH_US, wants_reply)
 
 

@@ -39,7 +39,7 @@ class RowOrder:
 
     @classmethod
     def resumed(cls, table: StoredTable, cursor: Cursor) -> RowOrder | None:
-        """Return the order that a stored cursor uses, or None if the cursor's columns have changed."""
+        """Return the row order of a stored cursor. Return None if the cursor's columns have changed."""
         types = {column.name: column.type_oid for column in table.relation.columns}
         if [types.get(name) for name in cursor.columns] != cursor.types:
             return None

@@ -236,7 +236,10 @@ class PostgresSettings(CaptureSource):
         return rules
 
     def wanted_identity(self, table: TableId) -> tuple[str, str | None] | None:
-        """Return the replica identity and index that `replica.identity.autoset.values` sets for a table, or None."""
+        """Return a table's configured replica identity and index, or None.
+
+        They come from the setting `replica.identity.autoset.values`.
+        """
         return next(((kind, index) for tables, kind, index in self._identities if tables.match(str(table))), None)
 
     @property

@@ -1,4 +1,4 @@
-"""Terminates the sessions that an earlier task of this connector has left, for example on a frozen worker.
+"""Terminates leftover database sessions of this connector's earlier tasks, for example from a frozen worker.
 
 Such sessions hold the replication slot, and during a snapshot also table locks. They are recognized by their
 application_name, which is derived from the connector's name and a random id in its offset. The id is needed because two

@@ -68,7 +68,7 @@ class AvroConverter(RegistryConverter):
 
 class _AvroValueMapper(ValueMapper):
     def union(self, schema: Schema) -> Callable[[str, Any], Any] | None:
-        """Return the function that writes the chosen branch of a union, or None if the schema is not a union."""
+        """Return a writer for the chosen branch of a union. Return None if the schema is not a union."""
         if schema.name != avro_schemas.UNION:
             return None
         # The serializer normally picks the branch by the value's type. A record branch must be named explicitly,
@@ -91,7 +91,7 @@ class _AvroValueReader:
         self._records: dict[str, Mapper | None] = {}
 
     def reader(self, type_: AvroType) -> Mapper | None:
-        """Return the function that converts values of an Avro type to Connect's, or None if none is needed."""
+        """Return a converter from an Avro type to Connect values. Return None if the values need no conversion."""
         if (entry := avro_schemas.map_entry(type_)) is not None:
             return partial(_map_of_entries, self._record(entry) or dict)
         match type_:
@@ -105,7 +105,7 @@ class _AvroValueReader:
         return _scalar_reader(type_, self._schemas.read(type_))
 
     def _record(self, record: AvroRecord) -> Mapper | None:
-        """Return the cached function that converts the fields of an Avro record, or None if none is needed."""
+        """Return the cached converter for an Avro record. Return None if its fields need no conversion."""
         name = record.name.full
         if name not in self._records:
             # This placeholder lets a recursive type refer to its own conversion, which is built below.
@@ -139,7 +139,7 @@ def _map_of_entries(read: Mapper, entries: list[dict[str, Any]]) -> dict[Any, An
 
 
 def _scalar_reader(type_: AvroType, schema: Schema) -> Mapper | None:
-    """Return the function that converts an Avro scalar to Connect's value, or None if none is needed."""
+    """Return a converter from an Avro scalar to a Connect value. Return None if no conversion is needed."""
     logical = type_.logical or ""
     if logical.endswith("-nanos"):
         return nanos_of

@@ -94,7 +94,7 @@ class _JsonValueMapper(ValueMapper):
         return dict(pairs) if has_string_keys(schema) else [{"key": key, "value": value} for key, value in pairs]
 
     def struct(self, schema: Schema) -> Mapper | None:
-        """Return a function that removes a struct's null fields, or None if they are to be written."""
+        """Return a function that removes a struct's null fields. Return None if null fields should be written."""
         # Always omit nulls for an inferred schema. It has the fields of all records, so most are null in each record.
         if self._mapping.omits_nulls or is_inferred(schema):
             return lambda row: {name: value for name, value in row.items() if value is not None}
@@ -108,7 +108,7 @@ class _JsonValueMapper(ValueMapper):
 
 
 class _JsonValueReader:
-    """Builds functions that convert non-null JSON values to Connect values, or None where no conversion is needed.
+    """Builds converters from non-null JSON values to Connect values. A converter is None if no conversion is needed.
 
     Records are not validated by default. If a value is not the object or array that its schema expects, it is left
     unchanged.

@@ -148,7 +148,7 @@ class _ProtobufValueReader:
         self._messages: dict[str, Mapper | None] = {}
 
     def message(self, message: Any, schema: Schema) -> Mapper | None:
-        """Return the function that converts values of a message type to Connect's, or None if none is needed."""
+        """Return a converter from a Protobuf message type to Connect values. Return None if no conversion is needed."""
         name = message.full_name
         if protobuf_schemas.is_wrapper(message):
             return _scalar_reader(schema)
@@ -168,7 +168,7 @@ class _ProtobufValueReader:
         return self._messages[name]
 
     def _field(self, field: Any, schema: Schema) -> Mapper | None:
-        """Return the function that converts the value of a message's field, or None if none is needed."""
+        """Return a converter for a field of a Protobuf message. Return None if no conversion is needed."""
         if not is_repeated(field) or schema.items is None:
             return self._item(field, schema)
         if schema.type == "array":
@@ -178,7 +178,7 @@ class _ProtobufValueReader:
         return partial(_map_of, entry)
 
     def _item(self, field: Any, schema: Schema) -> Mapper | None:
-        """Return the function that converts a single, non-repeated value of a field, or None if none is needed."""
+        """Return a converter for one non-repeated value of a Protobuf field. Return None if no conversion is needed."""
         if field.message_type is not None:
             return self.message(field.message_type, schema)
         if field.enum_type is None:

@@ -1,4 +1,4 @@
-"""Checks a value against its Connect schema, and gives it the shape that a format's serializer takes.
+"""Checks a value against its Connect schema, and prepares the value for a format's serializer.
 
 A value that does not fit its schema is a bad record, and nothing is rounded. The serializers alone would be too
 lenient: for example, they take any number for a timestamp.

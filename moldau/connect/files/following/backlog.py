@@ -18,7 +18,7 @@ POLL_BYTES = 1 << 24  # the approximate limit for the bytes that one poll return
 
 
 class Backlog:
-    """The queue of files that have unread lines, or that wait until older rotated files are read."""
+    """The queue of files with unread lines. It includes files that must wait until older rotated files are read."""
 
     def __init__(self, context: FollowContext, reader: LineReader) -> None:
         self.bytes_read = 0  # the bytes read since the last call of `fill`

@@ -56,7 +56,7 @@ class PollClock:
 
     @property
     def was_watching(self) -> bool:
-        """Whether the previous poll was recent, so that it is unlikely that a short-lived file was missed."""
+        """Whether the previous poll was recent. If so, a short-lived file was probably not missed."""
         return self.polled_ms is not None and self.now_ms - self.polled_ms <= _WATCHED_MS
 
 

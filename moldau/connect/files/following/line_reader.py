@@ -320,5 +320,5 @@ class LineReader:
         return block
 
     def _encoding_of(self, head: bytes) -> str:
-        """Return the encoding that a UTF-16 byte order mark indicates, or else the configured encoding."""
+        """Return a file's encoding. A UTF-16 byte order mark takes precedence over the configured encoding."""
         return next((name for mark, name in UTF_16.items() if head.startswith(mark)), self._context.options.encoding)

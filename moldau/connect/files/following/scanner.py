@@ -134,7 +134,10 @@ class FileScanner:
         return list(trackers.values())
 
     def _keys_with_history(self, new_paths: list[str], listings: DirectoryListings) -> set[str]:
-        """Return the paths of the logs that may have been rotated unnoticed, so that a search is needed."""
+        """Return the paths of the logs that may have been rotated unnoticed.
+
+        Their rotated files must be searched for.
+        """
         finder, clock, known = self._finder, self._context.clock, self._context.generations.by_key
         # Stored positions may belong to files that are no longer selected, so leave these files out.
         if clock.is_first_scan:
@@ -196,7 +199,7 @@ class FileScanner:
         return is_idle and clock.was_watching and not (tracker.matched and tracker.path in self._finder.matched)
 
     def _stat_of_unmatched(self, tracker: TrackedFile) -> FileStat | None:
-        """Return the stat of a tracked file whose path the settings do not select, or None if the file is gone."""
+        """Return the stat of a tracked file outside the configured paths. Return None if the file is gone."""
         files, handle = self._context.plain_files, self._context.trackers.handles.get(tracker.id)
         if handle is not None:
             self.detached.add(tracker.id)

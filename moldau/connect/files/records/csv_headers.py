@@ -67,9 +67,10 @@ class CsvHeaders:
         yield block
 
     def later_at(self, generation: str, end: int) -> LaterHeader | None:
-        """Return the last header in the middle of a file that begins before byte `end`, or None.
+        """Return the last additional CSV header before a byte position, or None.
 
-        `generation` identifies the file, between two rotations.
+        An additional header is a header in the middle of a file. `end` is the position. `generation` identifies the
+        file, between two rotations.
         """
         later = self._later.get(generation, [])
         index = bisect_left(later, (end, ""))
@@ -164,7 +165,7 @@ class CsvHeaders:
 
 
 def _stored(header: CsvHeader) -> str:
-    """Return a CSV header as text to store with the offsets, or "" if it is too long or looks like data."""
+    """Return a CSV header as text to store with the offsets. Return "" if the header is too long or looks like data."""
     text = f"sep={header.dialect.delimiter}\n{header.text}"
     return text if are_names(header.cells) and len(text) <= _STORED_CHARACTERS_MAX else ""
 

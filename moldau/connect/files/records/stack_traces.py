@@ -98,7 +98,7 @@ class MultilineRule(Protocol):
 
 
 class StartPattern:
-    """A multiline rule that starts a record at each line that `begins` accepts."""
+    """A multiline rule that starts a new record whenever `begins(line)` is true."""
 
     def __init__(self, begins: Callable[[str], object]) -> None:
         self._begins = begins

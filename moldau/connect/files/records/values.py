@@ -210,7 +210,10 @@ def _repeated_name(cells: Sequence[str]) -> str | None:
 def _split_values(
     fitting: list[Any], texts: Sequence[str], values: list[dict[str, Any]], own: Mapping[str, Any], most: int
 ) -> list[Any]:
-    """Bundle the split values (`fitting`) with the unsplit `values`, which the connector's transforms need."""
+    """Bundle a batch's values from before and after oversized values were split.
+
+    `fitting` has the split values. `values` has the originals, which are needed for the connector's transforms.
+    """
     pairs = zip(texts, values, strict=True)
     are_lines = all(value["message"] == text or oversized.size_of(value) <= most for text, value in pairs)
     return oversized.SplitValues(fitting, values, most, own=own, are_lines=are_lines)

@@ -47,7 +47,7 @@ class DirectoryListing:
 class DirectoryListings:
     """A cache of folder listings. It is never refreshed, so create a new one for each scan.
 
-    `without` has the excluded folders, and `selected` has the paths that the setting `file` matches.
+    `without` has the excluded folders. `selected` has the paths matched by the setting `file`.
     """
 
     def __init__(self, files: LogFiles, without: tuple[str, ...], selected: Iterable[str] = ()) -> None:

@@ -213,9 +213,10 @@ class GenerationLocator:
 
 
 def claim_copies(context: SearchContext, paths: list[str], keys: Iterable[str]) -> None:
-    """Find the files in `paths` that are archived copies of the logs in `keys`, and resume at their stored positions.
+    """Recognize archived copies of known logs, and resume them at their stored positions.
 
-    This finds copies of a log's older files, which the normal search for rotated files does not look for.
+    `paths` has the files to examine, and `keys` has the paths of the logs. This finds copies of a log's older files.
+    The normal search for rotated files does not look for such copies.
     """
     heads: dict[int, dict[int, list[str]]] = {}  # known files, by the length and CRC of their first bytes
     for key in keys:

@@ -93,7 +93,7 @@ class Losses:
             self._report(search.lost, path_exists=search.log.exists, is_final=not search.files.incomplete)
 
     def note_copies(self, key: str, copies: Iterable[Copy]) -> None:
-        """Warn about rotated files that were skipped as copies of the log, if that may have been a mistake.
+        """Warn about rotated files that may have been wrongly skipped as copies of the log.
 
         Such a file has the same lines as the start of the log. But the log may have been truncated, and the application
         may have written the same lines again. Those lines were then read only once.

@@ -59,7 +59,9 @@ class Replacements:
         return 0 if self.awaited(key) is None else self._awaited[key].until_ms
 
     def is_partial_copy(self, generation: str, handle: int) -> bool:
-        """Return whether an open file is an incomplete copy of the earlier file that `generation` identifies.
+        """Return whether an open file is an incomplete copy of an earlier file.
+
+        `generation` identifies the earlier file.
 
         Such a copy has the same first bytes, but is shorter than what was already read.
         """
@@ -74,7 +76,9 @@ class Replacements:
         return last == self.awaited(key) or self._generations.is_in(last, handle)
 
     def _begins_like(self, generation: str, handle: int) -> bool:
-        """Return whether an open file has the same first bytes as the earlier file that `generation` identifies.
+        """Return whether an open file starts with the same bytes as an earlier file.
+
+        `generation` identifies the earlier file.
 
         Return False if there are too few bytes to tell.
         """

@@ -138,7 +138,10 @@ def _varied(text: str) -> str:
     """Return a regular expression for `text` in which numbers, counters, months and weekdays may vary."""
 
     def varied(word: str) -> str:
-        """Return a regular expression for the values that this word may have in other rotated names."""
+        """Return a regular expression for one word of a rotated file's name.
+
+        It matches the word's variants in other names.
+        """
         if word.isdigit():
             return r"\d+"
         if re.fullmatch(r"[0-9a-fA-F]{4,}", word) and not word.isalpha():

@@ -83,7 +83,7 @@ class RotationSearch:
         return self.log.generations[-1] if self.log.generations and self.log.exists and is_gone else None
 
     def olddir_paths(self) -> set[str]:
-        """Return the paths that the log would have in the other folders that hold its rotated files.
+        """Return the log's file name, joined to each other folder that holds its rotated files.
 
         For example, if `app.log` is rotated to `old/app.log.1`, the result has `old/app.log`.
         """

@@ -36,7 +36,7 @@ class SearchSchedule:
         self._unsettled: dict[str, int] = {}
 
     def note_settled(self, key: str) -> None:
-        """Record that no files moved during a log's last search, so that its unread files need not wait."""
+        """Note that no files moved during a log's last search. The log's unread files then need not wait."""
         self._unsettled.pop(key, None)
 
     def note_unsettled(self, key: str, until_ms: int) -> None:
@@ -71,7 +71,7 @@ class SearchSchedule:
         self._retry_ms[key] = min(due_ms, self._retry_ms.get(key, due_ms))
 
     def note_move(self, key: str, now_ms: int) -> None:
-        """Record that a log's file has moved, so that its files are listed and matched again before the next read."""
+        """Note that a log's file has moved. The log's files are then listed and matched again before the next read."""
         self._retry_ms[key], self.has_moved = now_ms, True
 
     def note_start(self, key: str) -> None:

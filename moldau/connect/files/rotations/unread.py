@@ -73,7 +73,10 @@ class UnreadRotations:
                     yield path
 
     def _candidates(self, known: set[str]) -> set[str]:
-        """Return the files that have a usual name for a rotated file, or are named like the `known` rotated files."""
+        """Return the files whose names suggest a rotation.
+
+        Such a name has a usual form, or resembles the name of a rotated file in `known`.
+        """
         log, stats = self._log, self._files.stats
         candidates = {path for path in stats if log.has_usual_name(path) or log.is_in_olddir(path)}
         if not log.exists and not os.path.splitext(log.key)[1][1:].isalpha():

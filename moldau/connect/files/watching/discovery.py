@@ -96,7 +96,7 @@ class FileFinder:
         """Return the real path of a log that was rotated into another folder, or None.
 
         For example, app.log is rotated to old/app.log.1. That name suggests a log old/app.log, which does not exist.
-        For the `path` old/app.log, the result is app.log.
+        If `path` is old/app.log, the result is app.log.
         """
         folder, name = os.path.split(path)
         above = os.path.join(os.path.dirname(folder), name)

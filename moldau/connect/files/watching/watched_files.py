@@ -32,9 +32,9 @@ class Changes(NamedTuple):
 
 
 class WatchedFiles(OsLogFiles):
-    """A file system view that adds an inotify watch to each folder that a scan visits.
+    """A file system view that adds an inotify watch to each scanned folder.
 
-    It uses at most `most` watches, and none before `begin` is called.
+    `most` is the maximum number of watches. No watch is added before `begin` is called.
     """
 
     def __init__(self, most: int) -> None:

@@ -114,9 +114,12 @@ class TenantTopicPolicy:
     def _bound_local_retention(
         self, tenant: Tenant, settings: dict[str, str], before: Mapping[str, str] | None
     ) -> Refusal | None:
-        """Check a `local.retention.*` of -2 against a tenant's bounds. -2 means "the same as `retention.*`".
+        """Check a tiered topic's inherited local retention against its tenant's bounds.
 
-        If the resulting retention is out of bounds, there are two cases. If the topic sets -2 explicitly, return an
+        `local.retention.ms` and `local.retention.bytes` can have the special value -2. They then inherit the value of
+        `retention.ms` or `retention.bytes`.
+
+        If the inherited retention is out of bounds, there are two cases. If the topic sets -2 explicitly, return an
         error. If -2 is only the default, put the nearest bound into `settings`.
         """
         for total in ("retention.bytes", "retention.ms") if is_tiered(settings) else ():

@@ -49,7 +49,10 @@ AFTER_FAST_PATH: WeakKeyDictionary[Handler, Handler] = WeakKeyDictionary()
 
 
 def topics(operation: AclOperation, **values: Any) -> Guard:
-    """Return a guard that requires `operation` on each topic. Its errors get the extra fields `values`."""
+    """Return a guard that requires `operation` on each topic of a request.
+
+    Keyword arguments, such as `low_watermark=-1`, set further fields in the response for a denied topic.
+    """
 
     def guard(handler: Handler, ctx: RequestContext, request: Any, version: int) -> Any:
         allowed = partial(AccessCheck(ctx).topic, operation)

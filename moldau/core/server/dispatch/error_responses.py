@@ -187,7 +187,7 @@ def _kind_of_struct(cls: type[Any], version: int) -> str:
 
 
 def _kind(field: FieldSpec) -> str:
-    """Return what the values in a plain list identify, such as "topic" or "partition"."""
+    """Return the kind of resource in a protocol message's list of names or ids, such as "topic" or "partition"."""
     entity = field.entity or (field.item.entity if field.item is not None else None)
     if entity in _KIND_OF_ENTITY:
         return _KIND_OF_ENTITY[entity]

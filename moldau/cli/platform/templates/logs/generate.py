@@ -1,4 +1,4 @@
-"""Writes a few lines a second to the log file that its argument names, and rotates that file."""
+"""Writes a few lines a second to a log file, and rotates the file. The script's argument is the file's path."""
 
 import logging
 import random

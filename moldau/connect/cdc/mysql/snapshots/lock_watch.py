@@ -30,13 +30,14 @@ _TABLES_PER_ROUND = 100
 
 
 class LockWatch:
-    """A thread that kills a snapshot's session, `reader`, when that session blocks a migration.
+    """A thread that kills a snapshot's database session when the session blocks a migration.
 
-    The snapshot lists the tables that it has locked in `tables`. After a kill, `yielded` is the table that was blocked.
+    The snapshot must put the names of its locked tables into the attribute `tables`. After a kill, the attribute
+    `yielded` holds the blocked table.
     """
 
     def __init__(self, settings: BinlogSettings, reader: Connection) -> None:
-        """Watch the snapshot's database session, `reader`, so that it can be killed if it blocks a migration."""
+        """Watch a snapshot's database session for blocked migrations. `reader` is the connection of that session."""
         self._settings = settings
         self._reader_id = int(reader.value("SELECT CONNECTION_ID()"))
         self._closed = threading.Event()

@@ -1,4 +1,7 @@
-"""Builds the SQL that reads a MySQL table in key order, starting from a cursor that can be stored in an offset."""
+"""Builds the SQL for reading a MySQL table in key order.
+
+A read starts from a cursor, which can be stored in an offset.
+"""
 
 from __future__ import annotations
 
@@ -118,7 +121,10 @@ def _padded(column: Column, term: str) -> str:
 
 
 def _has_control_character(value: Any) -> bool:
-    """Return whether a cursor value has a control character, which sorts before the spaces that pad a CHAR."""
+    """Return whether a cursor value contains a control character.
+
+    Such a character sorts before the padding spaces of a CHAR column.
+    """
     if isinstance(value, dict):
         value = bytes.fromhex(value["hex"]).decode("latin-1")
     return isinstance(value, str) and any(character < " " for character in value)

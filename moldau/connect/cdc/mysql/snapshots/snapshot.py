@@ -170,10 +170,10 @@ class Snapshot:
         self.close()
 
     def _begin_tables(self, last: CapturedTable | None) -> list[SourceRecord]:
-        """Record that the snapshot of the table `last` begins, and return the records that must precede its rows.
+        """Note the start of a table's snapshot, and return the records that must precede its rows.
 
-        An empty table has no row to trigger this call. So the start and end of each empty table before `last` are
-        recorded here too. Pass None to record all remaining empty tables.
+        `last` is that table. An empty table has no row to trigger this call. So the start and end of each earlier empty
+        table are noted here too. Pass None to note all remaining empty tables.
         """
         settings, records = self._settings, []
         while self._opened:

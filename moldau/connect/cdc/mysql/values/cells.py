@@ -134,7 +134,7 @@ def clock_micros(packed: int) -> int:
 def moment(packed: int, micros: int) -> tuple[int, int, int, int]:
     """Unpack a DATETIME into year, month, day and microseconds since midnight.
 
-    `packed` has year * 13 + month in 17 bits, and then day, hours, minutes and seconds in 5, 5, 6 and 6 bits.
+    `packed` has these bit fields, in order: year * 13 + month (17 bits), day (5), hour (5), minute (6) and second (6).
     """
     return (packed >> 22) // 13, (packed >> 22) % 13, packed >> 17 & 31, clock_micros(packed & 0x1FFFF) + micros
 

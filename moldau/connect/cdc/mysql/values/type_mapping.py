@@ -44,7 +44,10 @@ class Inexact(Exception):
 
 
 def cell_text(column: Column, cell: Any) -> str | None:
-    """Return MySQL's text of a cell that could not be converted exactly, or None if its type has no such text."""
+    """Return a cell as MySQL would print it. This is used for cells that could not be converted exactly.
+
+    Return None if the column's type has no such text.
+    """
     if column.type == "time":
         return clock_text(cell)
     if column.type == "timestamp":  # the zero date is the only TIMESTAMP that cannot be converted exactly
@@ -57,7 +60,7 @@ def cell_text(column: Column, cell: Any) -> str | None:
 
 
 def mapped(settings: BinlogSettings, table: TableId, column: Column, *, padded: bool) -> Mapped:
-    """Return a column's field schema, and the function that converts its values (None if they need no conversion).
+    """Return a column's field schema and conversion function. The function is None if the values need no conversion.
 
     With `padded`, a TIMESTAMP keeps the trailing zeros of its fraction. Debezium keeps them in changes, but not in
     snapshots.

@@ -36,7 +36,7 @@ def as_created(observed: Observation, horizon: int) -> TableState:
 
 
 def with_exclusions(state: TableState, numbers: Collection[int]) -> TableState:
-    """Return a copy of `state` in which the columns with these numbers are marked as not captured."""
+    """Return a copy of a table's state, with the given column numbers marked as not captured."""
     columns = [
         structs.replace(column, is_selected=False) if column.number in numbers else column
         for column in state.shape.columns

@@ -110,7 +110,7 @@ def guessed_numbers(names: Sequence[str], layout: Layout | None, present: Shape 
 
 
 def renames(old: Layout, new: Layout, is_selected: Callable[[str], bool]) -> list[Rename]:
-    """Return the drops and renames that turn the captured columns of `old` into the columns of `new`.
+    """Return the drops and renames of captured columns that lead from the old layout to the new layout.
 
     The steps are ordered so that no column is renamed to a name that is still in use.
     """

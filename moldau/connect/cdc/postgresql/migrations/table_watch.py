@@ -144,7 +144,7 @@ class TableWatch:
 
     @property
     def position(self) -> dict[str, Scalar]:
-        """The tables' states, as entries that the connector adds to each position that it stores."""
+        """The tables' states. The connector adds these entries to each source offset."""
         if not self.is_active:
             return {}
         if self._packed is None:
@@ -453,8 +453,8 @@ class TableWatch:
     def streamed(self, relation: Relation, xid: int, lsn: int, *, is_repeated: bool) -> TableFacts | None:
         """Record the columns in a RELATION message, and report renamed, dropped and retyped columns.
 
-        Return the table's description from the catalog, with the column names that `relation` uses. If the message
-        lacks the key's columns and the previous key is not usable either, request a snapshot and return None.
+        Return the table's description from the catalog, but with the message's column names. The message may lack the
+        key's columns. If the previous key is not usable either, request a snapshot and return None.
         """
         table, oid, names = relation.table, relation.oid, [column.name for column in relation.columns]
         if self._had_namesake(table):
@@ -495,7 +495,10 @@ class TableWatch:
         return entry.generated if entry is not None and self._settings.completes_changes else ()
 
     def sent_generated(self, table: TableId, columns: list[str]) -> None:
-        """Note that rows of a blocking snapshot have these generated columns, which the stream lacks."""
+        """Note that a blocking snapshot has sent these generated columns.
+
+        The replication stream does not include them.
+        """
         if table in self._entries and self._entries[table].generated != columns:
             self._changing(table).generated = columns
 

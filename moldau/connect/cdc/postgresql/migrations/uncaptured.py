@@ -32,7 +32,7 @@ class UncapturedTables:
     def __init__(self, connection: Connection, settings: PostgresSettings) -> None:
         self._connection = connection
         self._settings = settings
-        self._unlogged: set[TableId] = set()
+        self._unlogged: set[TableId] = set()  # the UNLOGGED tables that the user was already warned about
 
     def report_unlogged(self, captured: Iterable[Observation]) -> None:
         """Warn about selected tables and partitions that are UNLOGGED, because PostgreSQL sends no changes for them."""

@@ -1,4 +1,4 @@
-"""Finds the tables whose changes would lack a part of their key, and the statements that fix this.
+"""Finds the tables whose changes would have an incomplete key. Also builds the SQL statements to fix them.
 
 PostgreSQL logs a row's old key only if the replica identity includes the key columns. A key column can also be missing
 from all changes. This happens if the column is generated and not published, or is not in the publication's column list.
@@ -84,7 +84,10 @@ class KeyChecks:
         return bool(self._connection.execute(_PAGES, [table.oid, table.oid]).rowcount)
 
     def _listing(self, table: Table, columns: Sequence[str], unsent: Sequence[str]) -> str:
-        """Return the statements that publish a table with a new column list, which adds the `unsent` key columns."""
+        """Return the statements that add missing key columns to a table's published column list.
+
+        `unsent` has the names of the missing columns.
+        """
         names = sql.SQL(", ").join(map(sql.Identifier, columns)).as_string(self._connection)
         alter = f"ALTER PUBLICATION {self._name}"
         return (
@@ -94,10 +97,9 @@ class KeyChecks:
 
 
 def _unsent_key_fix(table: Table, facts: TableFacts, key: Sequence[str], sent: Collection[str]) -> str | None:
-    """Return the fix for a key with a generated column that PostgreSQL does not replicate, or None for other keys.
+    """Return the fix for a key that includes an unreplicated generated column. Return None for other keys.
 
-    The fix replaces that key column with the columns from which it is computed. These columns also distinguish the
-    rows.
+    The fix replaces the generated column in the key with its input columns. These columns also distinguish the rows.
     """
     unsent = [name for name in key if name not in sent and facts.columns[name].is_generated]
     if not unsent:

@@ -315,7 +315,7 @@ class Publication:
         return [f"BEGIN; {statement} {lock} COMMIT;  -- an alternative to altering the tables without a key; {IN_USE}"]
 
     def _report_late(self, tables: Sequence[TableId]) -> None:
-        """Warn that these tables were published late, so that their earlier changes have no events."""
+        """Warn that these tables were published late. Their earlier changes have no events."""
         for table in tables:
             logger.warning(
                 "%s: %s is published only from now on, so its earlier changes produce no events. Its current rows "

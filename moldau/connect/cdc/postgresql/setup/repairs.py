@@ -42,11 +42,13 @@ def listed_members(connection: Connection, settings: PostgresSettings, tables: S
 def replacement(
     connection: Connection, settings: PostgresSettings, quoted_name: str, members: Sequence[Table]
 ) -> list[str]:
-    """Return the statements that replace a publication FOR ALL TABLES by a list of `members`, with the same options.
+    """Return the statements that change a publication from FOR ALL TABLES to a list of tables.
+
+    `members` has the tables. The publication is replaced by a new one with the same options.
 
     The statements must run in one transaction, so that a publication of this name exists at every point in the log. The
-    new publication's comment names the version of the old one. From that comment, the connector later knows that its
-    tables were published without a gap.
+    new publication's comment contains the version of the old publication. From that comment, the connector later knows
+    that its tables were published without a gap.
     """
     [(version, via_root, has_generated, operations)] = connection.execute(_DEFINITION, [settings.publication])
     options = [f"publish = '{operations}'"]

@@ -1,4 +1,4 @@
-"""Lists PostgreSQL's tables, and builds the statements that a table needs before it can be captured.
+"""Lists PostgreSQL's tables, and builds the statements that prepare a table for change data capture.
 
 A table needs a primary key or a replica identity, or PostgreSQL rejects UPDATE and DELETE once it is published. The
 connector's user must also be able to read all its rows.
@@ -64,7 +64,10 @@ def listed(tables: Sequence[Table]) -> str:
 
 
 def identity_fix(table: Table, version: int) -> str | None:
-    """Return the statement that a table needs to accept UPDATE and DELETE while it is published, or None."""
+    """Return the statement that gives a table a usable replica identity, or None.
+
+    A published table needs a replica identity to accept UPDATE and DELETE.
+    """
     effect = "without this change, the published table rejects UPDATE and DELETE"
     if table.is_partitioned:
         return None
@@ -81,7 +84,10 @@ def identity_fix(table: Table, version: int) -> str | None:
 
 
 def read_rights(tables: Sequence[Table], settings: PostgresSettings, quoted_user: str) -> list[str]:
-    """Return the statements that the user still needs to read all rows and columns of these tables."""
+    """Return the statements that give the user its missing read access to these tables.
+
+    The user must be able to read all rows and columns.
+    """
 
     def is_readable(table: Table) -> bool:
         needed = len(table.columns) if settings.snapshot_select(table.id) is None else 1

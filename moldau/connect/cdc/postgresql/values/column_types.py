@@ -127,7 +127,10 @@ class ColumnTypes:
         return mapping
 
     def _known(self, kind: Type) -> ColumnType | None:
-        """Return the mapping of a type that Debezium supports, including enums and arrays, or else None."""
+        """Return the mapping of a PostgreSQL type, including enums and arrays.
+
+        Return None if Debezium does not support the type.
+        """
         if kind.labels is not None:
             return _text(schemas.enum(kind.labels))
         if kind.element is not None:
@@ -144,7 +147,10 @@ class ColumnTypes:
         return _FIXED.get(kind.name) or self._configurable(kind.name, kind.modifier)
 
     def _configurable(self, name: str, modifier: int) -> ColumnType | None:
-        """Return the mapping of a type that depends on its modifier or on the settings, or None for an unknown type."""
+        """Return a type mapping that depends on the type's modifier or on the settings.
+
+        Return None for an unknown type.
+        """
         settings = self._settings
         digits = 6 if modifier < 0 else modifier
         match name:
@@ -223,7 +229,10 @@ class ColumnTypes:
         return ColumnType(schema, parse)
 
     def placeholder(self, kind: ColumnType) -> Any:
-        """Return the placeholder for an unchanged value that PostgreSQL did not send, or None if the type has none."""
+        """Return a column type's placeholder, or None if the type has none.
+
+        The placeholder stands for an unchanged value that PostgreSQL did not send.
+        """
         return kind.placeholder or self._placeholder(kind.schema)
 
     def _placeholder(self, schema: Schema) -> Any:
