@@ -1,4 +1,4 @@
-"""Handles JSON numbers that would lose digits as floats, and NaN and infinity, which JSON lacks."""
+"""Handles two kinds of JSON numbers: those too precise for a float, and the nonstandard NaN and infinity."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Recognizes record keys that name only a log's file or sender, so that sinks do not use them as ids.
+"""Recognizes record keys that only identify a log's file or sender. Sinks must not use such keys as ids.
 
 Such a key is recognized by the standard log fields in the record's value, or by the header `moldau.log`. A log source
 adds this header if the fields may be missing. That is the case if the source does not write the fields, or has
@@ -25,7 +25,7 @@ ORIGIN_FIELDS = ("file", "sender", "host")
 
 @lru_cache(4096)
 def log_header(key: str) -> tuple[str, bytes]:
-    """Return the header which says that `key` only names the file or sender of a log line."""
+    """Return the header that marks a record key as the name of a log's file or sender."""
     return HEADER, b"%08x" % zlib.crc32(key.encode(errors="surrogatepass"))
 
 
@@ -43,7 +43,9 @@ def is_log_line(key: Any, value: Any, headers: Sequence[tuple[str, bytes | None]
 
 
 def wrapped_name(key: Any) -> str | None:
-    """Return the string that a key wraps in JSON, a schema envelope or a single-field object, or else None.
+    """Unwrap a string from a record key, or return None.
+
+    The wrapper may be JSON, a schema envelope or a one-field object.
 
     A sink gets such a key if its converter differs from the source's, or after `HoistField$Key`.
     """

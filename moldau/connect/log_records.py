@@ -1,4 +1,4 @@
-"""Recognizes log records, which are the values that log parsers produce.
+"""Recognizes log records: the values produced by log parsers.
 
 Sinks do not reject a log record because the target lacks one of its fields. Parsers can gain fields in any release, and
 users can name their own, so no target can know them all. A field that cannot be stored is left out, with a warning and
@@ -54,7 +54,7 @@ def may_hold_line(fields: Collection[Any]) -> bool:
 
 
 class OmissionWarnings:
-    """Warns once about each log field that a target cannot store, up to a limited number of fields."""
+    """Warns once about each log field that a target cannot store. The number of reported fields is limited."""
 
     def __init__(self, advice: str, problem: str = "lacks", effect: str = ", so it is left out") -> None:
         self._effect = effect

@@ -1,4 +1,4 @@
-"""Defines the interface through which a sink asks the worker about the topics that it reads."""
+"""Defines how a sink connector asks the worker about its input topics."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Defines extra fields ("markers") that the OTLP listener adds, so that the OTLP sink can rebuild a log record.
+"""Defines the extra fields ("markers") added by the OTLP listener. The OTLP sink uses them to rebuild a log record.
 
 The listener flattens each record, which loses information. For example, the field `resource.type` could be an attribute
 of the record or of its resource. One marker therefore lists the record's ambiguous attributes. Others say which strings
@@ -29,7 +29,7 @@ def is_ambiguous(name: str) -> bool:
 
 
 def take_record_attributes(fields: dict[str, Any]) -> dict[str, Any]:
-    """Remove the fields that `otlp_attributes` lists, and return them under their original names.
+    """Remove the fields listed in `otlp_attributes`, and return them under their original names.
 
     The field `otlp_attributes` is removed too.
     """

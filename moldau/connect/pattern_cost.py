@@ -37,7 +37,10 @@ class _Cost(NamedTuple):
 
 
 def safe_length(pattern: re.Pattern[str], steps: int, *, searching: bool) -> int:
-    """Return a text length up to which matching takes at most `steps` steps, or -1 if none is known."""
+    """Return a safe text length for a pattern, or -1 if none is known.
+
+    Up to that length, matching takes at most the given number of steps.
+    """
     try:
         items = _parser.parse(pattern.pattern, pattern.flags)
         anchored = len(items) and str(items[0][1]).startswith("AT_BEGINNING") and not pattern.flags & re.MULTILINE

@@ -1,4 +1,4 @@
-"""Handles the header `moldau.texts`, which preserves database values that Debezium's types cannot hold.
+"""Handles the header `moldau.texts`. It preserves database values that do not fit Debezium's types.
 
 The header is a JSON object. It maps each affected field to a pair: the substitute that the record carries, and the
 database's text for the real value.

@@ -125,7 +125,7 @@ class MemoryGroup:
             sink.tick()
 
     def _put_all(self, sink: SinkConnector, records: Sequence[SinkRecord]) -> None:
-        """Deliver records to the sink under test, and collect the records that a batching sink rejects."""
+        """Deliver records to the sink under test. If a batching sink rejects records, collect them."""
         if isinstance(sink, BatchingSink):
             sink.reject = lambda index, _why: self.refused.append(records[index])
         sink.begin_put(records)()

@@ -157,15 +157,15 @@ class JournalReader:
         return not is_copy
 
     def _is_flush(self, file: JournalFile, entry: Entry, last: str, files: Collection[JournalFile]) -> bool:
-        """Return whether `entry` and the entries after it were copied into `file` from the runtime journal.
+        """Return whether a journal file's entries, from the given entry on, are copies from the runtime journal.
 
-        journald makes such copies when it flushes the runtime journal to disk. `last` is the cursor of the last entry
-        that was read from the journal that may be their origin.
+        journald makes such copies when it flushes the runtime journal to disk. The cursor `last` identifies the last
+        entry read from the suspected original journal.
 
         The entries are copies in either of these cases:
 
-        - This file or a later one has a copy of the entry at `last`, after `entry`.
-        - `entry` was already read from another file with the same sequence id as `last`.
+        - A copy of that last entry follows the given entry, in this file or a later file.
+        - The given entry was already read from another file that has the cursor's sequence id.
         """
         cursor, fields = entry.fields["__CURSOR"], cursor_fields(last)
         for other in files:
@@ -184,7 +184,10 @@ class JournalReader:
         )
 
     def _sequence_of_copy(self, cursor: str, file: JournalFile) -> int:
-        """Return the sequence number with which the entry at `cursor` was copied into `file`, or 0 if it was not."""
+        """Find the copy of an entry in a journal file, and return the copy's sequence number.
+
+        `cursor` identifies the original entry. Return 0 if the file has no copy.
+        """
         moment = "b={b};m={m};t={t}".format_map(cursor_fields(cursor))
         with (
             suppress(JournalError, OSError),  # errors are reported later, when the file is read

@@ -1,4 +1,4 @@
-"""Limits the memory that a request or an event may take when it is decompressed and decoded."""
+"""Limits the memory used to decompress and decode a request or an event."""
 
 from __future__ import annotations
 

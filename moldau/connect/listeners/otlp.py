@@ -70,7 +70,7 @@ class _OtlpLogs(BodyFormat):
         return self.values.collect(events.items(export), self.records_bytes)
 
     def success(self, request: Request, items: Items, /) -> tuple[str, bytes]:
-        """Return the media type and body of a successful response, which also reports rejected log records."""
+        """Return the media type and body of a successful OTLP response. The body also reports rejected log records."""
         if request.media_type == _JSON:
             partial = {"rejectedLogRecords": str(items.rejected), "errorMessage": items.reason}
             return _JSON, msgspec.json.encode({"partialSuccess": partial} if items.rejected else {})

@@ -70,7 +70,7 @@ def _require_known_fields(data: bytes, array: bytes, *inner_arrays: bytes) -> No
 
 
 def _decoded_request(data: bytes, budget: ValueBudget) -> ExportRequest:
-    """Decode an OTLP request with the fast decoder, or part by part if that is not possible."""
+    """Decode an OTLP request. If the fast decoder cannot handle the request, decode it part by part."""
     with suppress(ValueError, RecursionError):
         if budget.covers_json(data):
             return _REQUEST.decode(data or b"{}")
@@ -126,7 +126,7 @@ def _scope_logs(data: bytes, budget: ValueBudget) -> ScopeLogs:
 
 
 def _shared(kind: type[M], data: bytes | None, budget: ValueBudget) -> M | None:
-    """Decode the resource or scope that a group of log records shares, or return None if it is absent."""
+    """Decode the common resource or scope of a group of log records. Return None if it is absent."""
     if data is None:
         return None
     budget.spend_on_json(data)

@@ -1,4 +1,4 @@
-"""Joins the parts into which Docker splits a log line above 16 KiB.
+"""Joins the parts of long log lines. Docker splits any line above 16 KiB into parts.
 
 The parts may arrive over several connections, out of order, or twice. They are kept as bytes, because Docker may split
 within a character.
@@ -22,7 +22,7 @@ _REMEMBERED_PARTS = 10_000  # this many recent parts are recognized if they are 
 
 
 class PartMarks(NamedTuple):
-    """Identifies the line that a partial record belongs to, and its place in that line."""
+    """Identifies a partial record's log line, and the record's place in that line."""
 
     line: tuple[str, ...]
     ordinal: int  # from 1
@@ -30,7 +30,7 @@ class PartMarks(NamedTuple):
 
 
 class JoinedLine(NamedTuple):
-    """A line that was joined from the parts into which Docker split it. It may be only a piece of the line.
+    """A log line that Docker has split, with its parts joined again. The line may still be incomplete.
 
     `envelope` holds the record's fields other than the text. They come from the part that arrived first.
     """

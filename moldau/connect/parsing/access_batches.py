@@ -111,9 +111,9 @@ def _replaced(column: Sequence[Any], replacements: Mapping[Any, Any]) -> Iterabl
 
 @lru_cache(64)
 def _struct(own: tuple[str, ...]) -> type[msgspec.Struct] | None:
-    """Return a struct class for access log records that also have the fields `own`.
+    """Return a struct class for access log records with some extra fields.
 
-    Return None if `own` has too many fields, or names that conflict or are unusual.
+    `own` has the names of the extra fields. Return None if there are too many, or if a name conflicts or is unusual.
     """
     if len(own) > 20 or not _TAKEN.isdisjoint(own) or not all(map(_ORDINARY_NAME.fullmatch, own)):
         return None

@@ -137,7 +137,7 @@ class CommonFields:
         return None
 
     def _may_replace(self, event_ms: int, name: str, text: str, timestamp: int) -> bool:
-        """Return whether a time field is reliable enough to override the time that the sender gave the event.
+        """Return whether a parsed time field is reliable enough to override the sender's timestamp.
 
         The sender's time may only be the time at which it read the line. A field overrides that time if the field has a
         time zone, or if the two times are close. A field with an ambiguous name, such as `date`, is trusted only if it

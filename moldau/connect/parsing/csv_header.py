@@ -92,7 +92,7 @@ def is_other_header(header: CsvHeader, line: str) -> bool:
 
 
 def header_marks(header: CsvHeader) -> list[str]:
-    """Return substrings that any later header must contain, so that other text can be ruled out quickly."""
+    """Return substrings that any later CSV header must contain. They are used to rule out other lines quickly."""
     return ["#", "ields"] if header.has_directives else [cell.strip() for cell in header.cells]
 
 
@@ -154,9 +154,10 @@ def _header_index(rows: Sequence[_Row], *, is_guess: bool) -> int | None:
 
 
 def _may_be_one_column(rows: Sequence[_Row], index: int, *, is_guess: bool) -> bool:
-    """Return whether the file may have just one column, so that its first line is the header and not a title.
+    """Return whether the CSV file may have just one column.
 
-    In that case, the row at `index` is not a header, but a value that happens to contain the delimiter.
+    The first line is then the header and not a title. The row at `index` is then a value that happens to contain the
+    delimiter.
     """
     first, row, later = rows[0], rows[index], _rows_after(rows, index)
     if len(first.cells) > 1 or first.text.startswith("#") or any(title.is_before_blank for title in rows[:index]):
@@ -201,7 +202,7 @@ def _fits(header: _Row, row: _Row) -> bool:
 
 
 def _row_width(header: _Row, rows: Sequence[_Row]) -> int:
-    """Return the number of cells that data rows have, which may differ from the header by a trailing delimiter.
+    """Return the number of cells in a data row. A trailing delimiter can make it differ from the header's width.
 
     An extra empty cell counts as a trailing delimiter only if several rows have it. In a single row, it may come from
     an unquoted delimiter inside a value.

@@ -44,7 +44,7 @@ _Capture = tuple[dict[str, Any], Match]  # the fields, and where they were found
 
 
 class _Reading(NamedTuple):
-    """A pattern that is compiled in one syntax, with the functions that match it and extract its fields."""
+    """A pattern compiled in one syntax, with functions to find a match and to extract its fields."""
 
     pattern: Pattern
     find: Callable[[str], Match | None]

@@ -1,4 +1,4 @@
-"""Provides the line parsers that need no settings, and `auto`, which detects each line's format."""
+"""Provides the line parsers that need no settings. The parser named `auto` detects each line's format."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ class LineParsers:
         self._layouts = LayoutParser(times)
 
     def get(self, name: str) -> LineParser:
-        """Return the line parser with the given name, which also removes terminal colour codes."""
+        """Return the line parser with the given name. The parser also removes terminal colour codes."""
         parsers: Mapping[str, LineParser] = {
             "auto": self._auto,
             "json": self._json,

@@ -67,7 +67,7 @@ class RepeatedHours:
     def last_of(self, own: Mapping[str, Any]) -> int | None:
         """Return the last time that was chosen for a file or sender, or None.
 
-        The fields in `own` name the file or sender. Pass the result to `resume` after a restart.
+        `own` has the fields that identify the file or sender. Pass the result to `resume` after a restart.
         """
         previous = self.previous.get(_origin(own))
         return None if previous is None else previous.time_ms

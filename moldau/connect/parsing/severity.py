@@ -119,7 +119,7 @@ _SEPARATED = bytes.maketrans(_AROUND + b"/", b" " * (len(_AROUND) + 1))
 
 
 def stated_severity(line: bytes) -> str:
-    """Return the severity that a line states explicitly, or `plain` if it states none."""
+    """Return the severity written explicitly in a log line, or "plain" if there is none."""
     return _severity(line, guess=False)
 
 

@@ -140,10 +140,10 @@ class TimestampParser:
         return time_ms
 
     def of_parts(self, year: str | None, month: int, day: str, clock: str, *more: str | None) -> int | None:
-        """Return the epoch milliseconds for a date that is given as year, month and day, or None if it is invalid.
+        """Convert the parts of a date and time to epoch milliseconds. Return None if they are invalid.
 
-        `more` is passed on to the method `of`. A two-digit year is read as 20xx, and is invalid if the result is more
-        than a day in the future.
+        Further arguments are passed on to `self.of()`. A two-digit year is read as 20xx. Such a year is invalid if the
+        result is more than a day in the future.
         """
         if not 1 <= month <= 12:
             return None
@@ -169,8 +169,8 @@ class TimestampParser:
     def _minute_of(self, day: str, clock: str, zone: str | None, year: str | None) -> int:
         """Return the epoch milliseconds at the start of a minute.
 
-        Return a `RepeatedMinute` if that local time occurs twice because daylight saving time ends, and no zone
-        abbreviation says which occurrence is meant.
+        A local time can occur twice when daylight saving time ends. If no zone abbreviation resolves this ambiguity,
+        the result is a `RepeatedMinute`.
         """
         if year is not None:
             date = int(year), MONTHS[day[:3]], int(day[4:])

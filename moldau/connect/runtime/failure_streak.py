@@ -1,4 +1,4 @@
-"""Tracks a task's consecutive failures, to decide when it has recovered and its restart delay is reset.
+"""Tracks a task's consecutive failures. Decides when the task has recovered, and when to reset its restart delay.
 
 A task has recovered when it commits past the record that failed. If that record is unknown, committing any record is
 enough, but after a permanent failure such a commit does not reset the delay. A task has also recovered after running

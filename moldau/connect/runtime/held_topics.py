@@ -54,9 +54,10 @@ class HeldTopics:
     def blame(self, topics: Set[str], failure: TopicFailure) -> bool:
         """Record a failure that one of these topics has caused.
 
-        If there is only one topic, it is paused. Otherwise each topic will be written alone, to find the cause. Return
-        whether the next run can get further. It cannot if `topics` is empty, or has several topics that were all
-        suspects already.
+        If there is only one topic, it is paused. Otherwise each topic will be written alone, to find the cause.
+
+        Return whether the next run can get further. The result is False if `topics` is empty. It is also False if there
+        are several topics and all were already suspected.
         """
         is_new = not topics <= self.suspects
         self.suspects |= topics
@@ -82,8 +83,8 @@ class HeldTopics:
     def release(self, topic: str) -> None:
         """Treat a topic as healthy again, because its records were written.
 
-        If it had been paused after a failure, retry the next paused topic at once, because the same repair may have
-        fixed both.
+        If the topic was paused after a failure, retry the next paused topic at once. The same repair may have fixed
+        both topics.
         """
         self.suspects.discard(topic)
         if topic in self.failures:

@@ -1,4 +1,4 @@
-"""Lists the settings that database connectors ignore with a warning, because they belong somewhere else.
+"""Lists settings that are often misplaced in database connectors. They are ignored with a warning.
 
 Many working Kafka Connect configurations have such settings. Kafka Connect ignores them too, so ignoring them changes
 nothing. Only listed names are ignored, so that a typo stays an error. Never list a setting that a user would rely on

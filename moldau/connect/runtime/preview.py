@@ -56,7 +56,9 @@ class Trace(NamedTuple):
 
 
 def preview(config: ConnectorConfig, connection: Connection, count: int, timeout_s: float) -> Iterator[Trace]:
-    """Yield up to `count` records that arrive within `timeout_s`, each with the results of the transforms.
+    """Yield a connector's sample records, each with the results of the transforms.
+
+    `count` is the maximum number of records, and `timeout_s` limits the wait for them.
 
     Errors of the source or the consumer propagate.
     """
@@ -85,7 +87,7 @@ def _traced(chain: Chain, record: Record) -> list[StepResult]:
 
 
 def _copied(record: Record) -> Record:
-    """Copy a record, so that a transform that wrongly changes its input cannot alter earlier results."""
+    """Copy a record. The copy protects earlier results from a transform that wrongly changes its input."""
     value, key = (deepcopy(data) if isinstance(data, dict | list) else data for data in (record.value, record.key))
     return record.replace(value=value, key=key)
 

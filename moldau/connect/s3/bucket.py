@@ -134,7 +134,7 @@ class Bucket:
 
 
 def _translated(failure: Failure, what: str) -> MoldauError:
-    """Return the exception for a failed request, with a message that starts with `what`."""
+    """Return the exception for a failed S3 request. The argument `what` is the start of the error message."""
     match failure.kind:
         case Kind.NO_BUCKET:
             return StoreRejected(f"{what}: the bucket does not exist; create it, or correct s3.bucket.name")

@@ -80,7 +80,7 @@ def inferred(values: Sequence[Any], depth: int = 0) -> ColumnType:
 
 
 def _of_class(kind: type, values: Sequence[Any], depth: int) -> ColumnType:
-    """Return the column type for values that all have the Python class `kind`, or raise Mixed."""
+    """Return the column type for values of one Python class. Raise Mixed if they have no common type."""
     if kind is int:
         largest = max(max(values), -min(values) - 1)
         if largest >> 63:
@@ -110,7 +110,7 @@ def _of_class(kind: type, values: Sequence[Any], depth: int) -> ColumnType:
 
 
 def _alone(kind: ColumnType, values: Sequence[Any]) -> ColumnType:
-    """Return the fallback type `kind` if `values` has only one item, and raise Mixed if it has more.
+    """Return the given fallback type for a single value. Raise Mixed if there are several values.
 
     Several values must be examined separately, because some of them may fit a better type.
     """

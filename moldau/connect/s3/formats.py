@@ -39,7 +39,7 @@ class FileFormat(Protocol):
         """Encode the values for one file. Raise ValueError if a value is invalid or the values conflict."""
 
     def joined(self, first: Any, second: Any) -> Any:
-        """Return the shape (schema) of a file that can hold chunks of both shapes, or raise Mixed."""
+        """Merge the shapes (schemas) of two chunks into the shape of one file. Raise Mixed if they are incompatible."""
         if first != second:
             raise Mixed
         return first

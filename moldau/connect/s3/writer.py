@@ -157,7 +157,7 @@ class PartitionWriter:
             self.close_files()
 
     def _due_ms(self, now_ms: int) -> int:
-        """Return the time at which a buffer that starts now must be committed."""
+        """Return the commit deadline for a buffer that starts now."""
         settings = self.settings
         due = [now_ms + longest_open_ms(settings)]
         if settings.schedule_ms > 0:

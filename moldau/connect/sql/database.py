@@ -135,7 +135,7 @@ Column = sa.ColumnElement[Any]
 
 
 def unseen_writers() -> frozenset[str]:
-    """Return made-up ids of running transactions, for a database that does not show the real ones.
+    """Return made-up ids of running transactions. They are used if a database does not show the real ids.
 
     Each second gets an id, which is listed for `_UNSEEN_WRITERS_S` seconds. A caller that waits for these
     "transactions" to end therefore simply waits that long.
@@ -313,7 +313,7 @@ class Database(ABC):
         return self._engine.dialect.paramstyle in ("format", "pyformat")
 
     def identifier(self, name: str) -> str:
-        """Return a name in the form that SQLAlchemy's expressions need, which by default is quoted."""
+        """Prepare a name for use in SQLAlchemy expressions. By default, the name is quoted."""
         return sa.quoted_name(name, True)
 
     def column(self, name: str) -> sa.ColumnClause[Any]:
@@ -541,7 +541,10 @@ class Database(ABC):
     def lookup(
         self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], key: Sequence[Any]
     ) -> Sequence[Any] | None:
-        """Return these columns of the row with this key, in a form that can be written back, or None."""
+        """Look up a row by key, and return the requested columns, or None.
+
+        The returned values can be written back to the database.
+        """
         target = self.writable(table, list(dict.fromkeys([*columns, *keys])))
         same = [target.c[name] == value for name, value in zip(keys, key, strict=True)]
         return self.connection.execute(sa.select(*(target.c[name] for name in columns)).where(*same)).first()

@@ -243,9 +243,10 @@ class Chain:
         return result
 
     def _for_piece(self, step: Step, apply: Apply, line: Hashable) -> Apply:
-        """Wrap a transform so that it treats all records that were split from one overlong line alike.
+        """Wrap a transform so that it treats all pieces of an overlong line alike.
 
-        Filters and predicates test parsed fields, and only the first of these records has such fields.
+        Each piece is a separate record. Filters and predicates test parsed fields, and only the first piece has such
+        fields.
         """
         decisions, transform = self._line_decisions, step.transform
         if transform.filters and not step.is_user_code:
@@ -275,7 +276,7 @@ class Chain:
             self._warn_of_unparsed_lines()
 
     def _warn_of_unparsed_lines(self) -> None:
-        """Warn once that a line was not parsed, and may still contain data that should have been removed.
+        """Warn once about unparsed lines. They may still contain data that should have been removed.
 
         The source's parser and the Parse transform count such lines.
         """

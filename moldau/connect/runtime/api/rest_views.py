@@ -1,4 +1,4 @@
-"""Limits what the REST API shows to what the caller's ACLs allow, and hides secrets.
+"""Filters the REST API's responses by the caller's ACLs, and hides secrets.
 
 Configurations and error messages need `describe-configs` or `alter` on the cluster. Literal secrets are always shown as
 `[hidden]`, even without logins. References such as `${env:NAME}` are shown as they were written.

@@ -35,7 +35,7 @@ _SKIPPING = {"read.from": ["end"], "timestamp.initial": ["-1"], "snapshot.mode":
 
 
 def repair(config: ConnectorConfig, settings: WorkerSettings, connection: Connection, mode: RepairMode) -> str:
-    """Repair a stopped connector, and return a sentence that says what it does next.
+    """Repair a stopped connector. Return a sentence about what the connector does next.
 
     Raise ConfigError if the mode does not fit the connector. Nothing is changed then.
     """

@@ -25,7 +25,10 @@ _SHARED_INTEGERS = range(-5, 257)
 
 
 def reads_values(chain: Chain) -> bool:
-    """Return whether the chain has a user's transform, a log transform, or a condition that reads record data."""
+    """Return whether a chain of transforms depends on the plain values of records.
+
+    That is the case if the chain has a user's transform, a log transform, or a condition on record data.
+    """
     return any(
         step.is_user_code
         or isinstance(step.transform, LogTransform)

@@ -1,4 +1,4 @@
-"""Stops a SQL or S3 sink whose stored offsets refer to records that the topic has lost, as after a restore.
+"""Stops a SQL or S3 sink if its stored offsets refer to lost records. A topic can lose records in a restore.
 
 The sink stores the leader epoch and a fingerprint of its last record. `position_check` compares them with the log when
 a partition is assigned, and after a lost connection. If they differ, the sink fails at every start until it is
@@ -68,7 +68,7 @@ def history_epochs(messages: Sequence[Any]) -> dict[tuple[str, int, int], int]:
 
 
 class SinkHistoryCheck:
-    """Checks that the records which a sink task has already read are still in their partitions."""
+    """Checks that the records already read by a sink task are still in their partitions."""
 
     def __init__(self, connection: Connection, group: str, counts: Counter[str], *, read_committed: bool) -> None:
         self._counts = counts
@@ -96,8 +96,8 @@ class SinkHistoryCheck:
     def check_new_target(self, name: str, places: Sequence[TopicPartition]) -> Iterator[PipelineError]:
         """Yield an error if the sink's group has committed offsets for these partitions, but its target has none.
 
-        The target may be new, and lack the earlier records. The sink still does not start over, because the same
-        happens when it takes over a group and a target from Kafka Connect.
+        The target may be new, and lack the earlier records. Even so, the sink does not start over. A target also has no
+        offsets when the sink has taken over from Kafka Connect.
         """
         with suppress(KafkaException, MoldauError):  # this check only warns, so it must not fail the task
             if any(map(Admin(self._connection).committed(self._group).get, places)):
@@ -228,7 +228,7 @@ def listed_offsets(offsets: Offsets) -> str:
 
 
 def _explanation(sink: FingerprintingSink, lost: Offsets) -> str:
-    """Return the error message that lists the lost records and names the command that repairs the sink."""
+    """Return the error message about lost records. It includes the command for repairing the sink."""
     step = f"Run `moldau connector repair {sink.name}` to continue where the loss began"
     if any(map(sink.needs_rebuild, {place.topic for place in lost})):
         step = f"Run `moldau connector repair {sink.name} --rebuild` to empty its tables and write them again"

@@ -102,7 +102,10 @@ class RemoteWait:
         return consumer.committed([KafkaPartition(*place)], _TIMEOUT_S)[0].offset
 
     def _report(self, waiting: list[TopicPartition]) -> None:
-        """Show the partitions that wait for remote storage in the task's status, or clear that status."""
+        """Update the task's status with the partitions that wait for remote storage.
+
+        An empty list clears that status.
+        """
         task = self._task
         if waiting:
             names = some_of([f"{topic}-{partition}" for topic, partition in waiting])

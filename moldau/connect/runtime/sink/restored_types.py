@@ -107,7 +107,7 @@ class RestoredTypes:
         return record
 
     def _with_key_fields(self, record: SinkRecord) -> SinkRecord:
-        """Parse a key that StringConverter has read as JSON text, so that the sink sees the row's key columns."""
+        """Parse a JSON key into the row's key columns. StringConverter has read the key as plain text."""
         if type(record.key) is str and record.key_schema is None and record.key.startswith('{"'):
             with suppress(ValueError, RecursionError):
                 fields = _JSON.decode(record.key)
@@ -125,7 +125,10 @@ class RestoredTypes:
         return self._restorer("key", key), self._restorer("value", value)
 
     def _restorer(self, side: str, schema: Schema | None) -> _Restore:
-        """Return a function that applies `schema` to a key or value, and leaves data that does not match unchanged."""
+        """Return a function that applies a schema to a key or value.
+
+        Data that does not match the schema stays unchanged.
+        """
         converter = self._converters[side]
         is_text = isinstance(converter, StringConverter)
         if schema is None or (is_text and (schema.type == "bytes" or self._stays_text(side, schema.fields))):
@@ -154,7 +157,10 @@ def _scrubbed(schema: Schema) -> Schema:
 def _with_entries(
     record: SinkRecord, name: str, header: bytes, replace: Callable[[Schema, Any, Any], Any]
 ) -> SinkRecord:
-    """Return the record with `replace` applied at each path that the header lists."""
+    """Return the record with some values replaced.
+
+    The function `replace` is called for each path listed in the header.
+    """
     try:
         entries = msgspec.json.decode(header, type=list[tuple[_Path, Any]])
     except (ValueError, RecursionError) as error:
@@ -197,6 +203,6 @@ def _exact_value(schema: Schema, payload: Any, _written: Any) -> Any:
 
 
 def _bit_string(_schema: Schema, length: Any, written: Any) -> Any:
-    """Return bytes as a BitString of `length` bits, or unchanged if they do not fit that length."""
+    """Convert bytes to a BitString with the given length in bits. Bytes that do not fit the length stay unchanged."""
     fits = type(written) is bytes and int.from_bytes(written, "little").bit_length() <= length <= _BITS_MAX
     return BitString(written, int(length)) if fits else written

@@ -473,8 +473,8 @@ class SinkTask:
     def _put_or_hold(self, messages: list[Message]) -> None:
         """Write messages, or keep them for later.
 
-        They must wait while the schema registry is unavailable, or while another topic is written alone to test whether
-        it causes a failure.
+        Messages must wait while the schema registry is unavailable. They also wait while another topic is written
+        alone, as a test of whether that topic causes a failure.
         """
         if self._held:
             self._held += messages

@@ -1,4 +1,4 @@
-"""Detects that a sink's topic was replaced by another of the same name, which makes its offsets meaningless."""
+"""Detects that a sink's topic was recreated. The sink's offsets are then meaningless."""
 
 from __future__ import annotations
 

@@ -73,7 +73,9 @@ def _permitted_tasks(config: ConnectorConfig, worker: WorkerSettings, connection
 
 
 def fence_tasks(name: str, worker: WorkerSettings, connection: Connection, count: int) -> None:
-    """Fence every task that a source ever had, and abort their open transactions, if exactly-once is enabled.
+    """Fence all current and former tasks of a source, and abort their open transactions.
+
+    This is done only if exactly-once is enabled.
 
     The ids are listed from the brokers, so this also works after a worker was killed and restarted with fewer tasks.
     Brokers before Kafka 3.0 cannot list ids, so the first `count` tasks are fenced instead. May raise Unreachable or

@@ -73,7 +73,7 @@ class LongValues:
         }
 
     def is_from_line(self, content: Any) -> bool:
-        """Return whether `content` equals a field of an oversized line, or is a struct that contains such a value."""
+        """Return whether a value equals a field of an oversized line. For a struct, check the values inside it too."""
         if type(content) is dict and any(map(self.is_from_line, content.values())):
             return True
         try:
@@ -212,7 +212,7 @@ class LongValues:
         return self._split.are_lines and (text in self._texts or (name == self._split.text_field and not is_replaced))
 
     def _is_as_parsed(self, field: str, content: Any) -> bool:
-        """Return whether a field still holds what a parser took from the line, apart from masked parts."""
+        """Return whether a log field still has the value that was parsed from the line. Masked parts are ignored."""
         is_parsed = field in self._line_names or (self._chain.parses and not self._chain.is_constant(field))
         return self.is_from_line(content) or (is_parsed and not self._chain.may_set(field))
 

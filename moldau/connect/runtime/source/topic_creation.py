@@ -1,4 +1,4 @@
-"""Creates a source's missing topics as the settings `topic.creation.*` describe (KIP-158).
+"""Creates a source's missing topics according to the `topic.creation.*` settings (KIP-158).
 
 A topic uses the first group that matches its name, or else the group `default`. A group inherits the partition count
 and replication factor from `default`, but no topic settings. Without any of these settings, topic creation is left to

@@ -23,7 +23,7 @@ class WorkerDestinations(TopicRoutes, Destinations):
     """Answers a source's questions about the topics that its records reach, during one run of a task."""
 
     def __init__(self, chain: Chain, connection: Connection) -> None:
-        """Create the cache of metadata about the topics to which a source task's records are routed."""
+        """Create a metadata cache for a source task's destination topics."""
         super().__init__(chain)
         self._connection = connection
         self._counts: dict[str, int] = {}
@@ -48,7 +48,7 @@ class WorkerDestinations(TopicRoutes, Destinations):
         return {topic: self._counts[route] for topic, route in routes.items() if route in self._counts}
 
     def committed(self, topics: Set[str]) -> None:
-        """Note that the task has committed records, and which topics it has written to so far."""
+        """Note that the task has committed records. `topics` has all topics written by the task so far."""
         self._absent = self._absent - topics
         self._has_written = True
 

@@ -42,7 +42,7 @@ def transactions_in(status: str) -> dict[int, int | None]:
 
 
 class ServerWriters:
-    """Tracks the statements and transactions that may write, under names that stay the same between polls.
+    """Tracks a MySQL server's statements and transactions that may write. Each keeps the same name between polls.
 
     `query` runs a statement and returns its rows.
     """

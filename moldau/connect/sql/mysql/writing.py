@@ -89,7 +89,7 @@ class MySQLWrites(Database):
 
     @cached_property
     def _written(self) -> dict[TableName, str | None]:
-        """The tables that this transaction has written to, with the definitions that the writes assumed."""
+        """The tables written in this transaction. Each maps to the table definition used for the writes."""
         return {}
 
     @cached_property

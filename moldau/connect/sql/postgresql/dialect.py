@@ -180,8 +180,8 @@ class PostgreSQL(Database):
     def find(self, name: TableName) -> SqlTable | None:
         """Return a table's description, or None if the table does not exist.
 
-        The description includes the properties that restrict bulk writes, such as triggers, and the types that underlie
-        any domains.
+        The description includes properties that restrict bulk writes, such as triggers. It also includes the base types
+        of domains.
         """
         reflected = super().find(name)
         if reflected is None:

@@ -1,4 +1,4 @@
-"""Ends the transaction of a sink task that froze during a write, so that the next task does not wait forever.
+"""Ends the transaction of a sink task that froze during a write. The next task would otherwise wait forever.
 
 Server timeouts do not help, because the session may be in the middle of a COPY. Instead, a task takes a shared advisory
 lock for each partition in the batch that it writes. These locks block nobody. They only let the successor find the

@@ -139,9 +139,9 @@ class BatchWriter:
 
         An audit table, for example, stores the events themselves.
 
-        With `moldau.envelopes=auto`, events are stored if the field whitelist names fields of the event itself, such as
-        `op`, and no fields of the row. Without a whitelist, the table's columns are examined for such event fields. If
-        the table does not exist yet, the result depends on the primary key mode.
+        With `moldau.envelopes=auto`, the field whitelist decides. Events are stored if it has event fields, such as
+        `op`, and no row fields. Without a whitelist, the table's columns are examined for such event fields. If the
+        table does not exist yet, the result depends on the primary key mode.
         """
         options, value = self._options, record.value
         if options.envelopes != "auto":
@@ -195,7 +195,7 @@ class BatchWriter:
             self.rows.write(name, pending)
 
     def _without_placeholders(self, record: SinkRecord) -> SinkRecord:
-        """Return a flattened change event without the fields that hold the placeholder for an unchanged value.
+        """Remove placeholder fields from a flattened change event. A placeholder stands for an unchanged value.
 
         The ExtractNewRecordState transform leaves such placeholders in the row. If a record has no Debezium schema,
         fields are removed only if at least one of them equals the placeholder's text.
@@ -267,7 +267,7 @@ class BatchWriter:
         write_pending()
 
     def _require_keyless(self, name: TableName, event: SinkRecord) -> None:
-        """Raise ValueError if the table is written by key, so that an event without a key cannot be applied."""
+        """Raise ValueError if the table is written by key. An event without a key cannot be applied to such a table."""
         if self._is_keyed(name, event) or self._options.insert_mode == "update":
             raise ValueError(
                 f"the event has no key, but {name} is written by key: set message.key.columns and capture the source "
@@ -275,7 +275,7 @@ class BatchWriter:
             )
 
     def _keyless_rows(self, event: SinkRecord, operation: str) -> Iterator[SinkRecord]:
-        """For a change event without a key, yield the row to delete and then the row to insert, if it has them.
+        """Yield the rows of a keyless change event: first any row to delete, then any row to insert.
 
         Raise ValueError if the old row is needed and the event lacks it.
         """

@@ -92,7 +92,7 @@ class ColumnMeanings:
         return f", so {effect}. To fix this, {replacement} Then {READ_AGAIN}"
 
     def _conversion(self, kind: ColumnKind, wanted: ColumnKind, schema: Schema) -> str | None:
-        """Return the SQL that follows `USING column` to convert the column in place, or None.
+        """Return the SQL for converting a column in place, or None. The caller appends it to `USING column`.
 
         Only PostgreSQL needs this, because it distinguishes booleans from integers and has two timestamp types.
         """

@@ -217,7 +217,7 @@ def has_constant_default(schema: Schema) -> bool:
 
 
 def _only(kind: type, read: Reader) -> Reader:
-    """Return a function that applies `read` to values of the type `kind`, and leaves other values unchanged."""
+    """Wrap a conversion function, so that it applies only to values of the given type. Other values stay unchanged."""
     return lambda value: read(value) if type(value) is kind else value
 
 
@@ -255,7 +255,7 @@ def _interval(name: str, meaning: str, unit_ns: int, value: int) -> str:
 def _temporal(name: str, meaning: str, unit_ns: int, value: Any) -> Any:
     """Convert Debezium's number for a date, time or timestamp to a Python object.
 
-    A value that Python cannot represent, such as infinity, becomes text that the database reads.
+    Python cannot represent some values, such as infinity. They are returned as text for the database to parse.
     """
     if type(value) is not int:
         return value

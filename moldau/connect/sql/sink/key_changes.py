@@ -56,7 +56,7 @@ class KeyChanges:
         self._connector = connector
 
     def save(self, name: TableName, lsn: object, delete: SinkRecord) -> None:
-        """Save the large values of the row that a key change deletes, so that the new row can get them."""
+        """Save a row's large values before a key change deletes the row. The new row gets these values later."""
         table = self._tables.get(name)
         # Nothing needs to be saved if the row with the new key already exists.
         if table is None or self._other_row(table, delete, NEW_KEY) is not None:
@@ -86,7 +86,7 @@ class KeyChanges:
         return hashlib.sha256(msgspec.json.encode([self._connector, name, lsn])).hexdigest()
 
     def _row(self, table: SqlTable, record: SinkRecord) -> dict[str, Any] | None:
-        """Return the columns that can hold large values from the target row with the record's key, or None."""
+        """Look up the target row by the record's key, and return its potentially large columns, or None."""
         keys, key = self._rows.key_values(table, record)
         if not keys:
             return None

@@ -228,7 +228,7 @@ class LogColumns:
         return True
 
     def _column(self, table: SqlTable | None, field: str) -> str:
-        """Return the name of a field's column, in the form in which the database compares names."""
+        """Return the name of a field's column, normalized by the database's rules for comparing names."""
         return self._tables.comparable_name((table and table.column(field)) or field)
 
     def _share_a_column(self, table: SqlTable | None, fields: Collection[str]) -> bool:

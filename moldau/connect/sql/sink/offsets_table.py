@@ -227,7 +227,10 @@ class SinkOffsetsTable:
                     self._db.connection.execute(row.values(last_record=f"{offset - 1}:{LOST}"))
 
     def _last_record_columns(self, record: LastRecord | None) -> dict[str, str | None]:
-        """Return the values that identify a record, for the columns that the table has."""
+        """Return a record's fingerprint and leader epoch as values for the offsets table.
+
+        A value is left out if the table lacks its column.
+        """
         columns: dict[str, str | None] = {}
         if self._has_fingerprints:
             columns["last_record"] = None if record is None else f"{record.offset}:{record.fingerprint}"
@@ -254,7 +257,10 @@ class SinkOffsetsTable:
         self._reopened.clear()
 
     def hold(self, partitions: Iterable[TopicPartition]) -> None:
-        """Mark this transaction, so that the next owner of a partition can end it if this task freezes."""
+        """Mark this transaction as the writer of these partitions.
+
+        If this task freezes, the next owner of a partition can then end the transaction.
+        """
         self._db.hold(self._lock_names(partitions))
 
     def _lock_names(self, partitions: Iterable[TopicPartition]) -> list[str]:

@@ -462,7 +462,7 @@ class RowWriter:
         return exact_changes, schemas
 
     def _admit_substitute(self, table: SqlTable, field: str, text: str, substitute: Any) -> None:
-        """Check that `substitute` may be stored instead of a source date that the column cannot hold.
+        """Check that a substitute may be stored for a source date that does not fit its column.
 
         `text` is the source's date, such as 0000-00-00.
 
@@ -631,7 +631,7 @@ class RowWriter:
         keys: Sequence[str] = (),
         fitting: Collection[str] = (),
     ) -> None:
-        """Insert, upsert or update rows that all have the same fields, as `insert.mode` says."""
+        """Write rows that all have the same fields. The setting `insert.mode` selects insert, upsert or update."""
         columns, values = self._columns(table, fields, rows, fitting)
         mode = self._options.insert_mode
         if not columns:

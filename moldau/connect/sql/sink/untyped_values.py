@@ -140,7 +140,7 @@ def _is_flattened(record: SinkRecord) -> bool:
 
 
 def _is_typed(schema: Schema | None) -> bool:
-    """Return whether a schema has the source's logical types, which a schema from Protobuf lacks."""
+    """Return whether a schema has the source's logical types. A schema from Protobuf does not have them."""
     if schema is None:
         return False
     first = next(iter(schema.fields.values()), None)

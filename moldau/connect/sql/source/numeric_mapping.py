@@ -34,7 +34,10 @@ def mapped(
 
 
 def _narrowed(mapping: str, schema: Schema) -> Schema:
-    """Return the integer or double schema that `numeric.mapping` gives a decimal, or else the same schema."""
+    """Apply the setting `numeric.mapping` to a decimal schema.
+
+    The result is an integer schema, a double schema, or the unchanged schema.
+    """
     if schema.type == "decimal" and mapping == EAGER_DOUBLE and schema.scale != 0:
         return _DOUBLE  # this mode allows rounding
     if schema.type != "decimal" or schema.scale is None or PRECISION not in schema.parameters:

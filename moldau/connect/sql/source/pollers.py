@@ -101,7 +101,7 @@ class TablePoller(ABC):
         """Return the next batch of rows, or None if there are none yet."""
 
     def _column_name(self, name: str) -> str:
-        """Return the column for a name from the settings, which may be qualified or quoted, or raise ValueError."""
+        """Resolve a column name from the settings, or raise ValueError. The name may be qualified or quoted."""
         column = self._table.column(name) or self._table.column(name.rpartition(".")[2].strip('"`'))
         if column is None:
             raise ValueError(f"the table {self._table.name} has no column {name}")
@@ -247,7 +247,7 @@ class IncrementingPoller(TablePoller):
         return self._repeated() or self._next()
 
     def _repeated(self) -> SourceBatch | None:
-        """Return new rows whose incrementing column has the same value as in the last row read, or None.
+        """Return new rows that repeat the last value read from the incrementing column, or None.
 
         If such rows appeared while the source was stopped, all rows with that value are delivered again.
         """
@@ -458,9 +458,9 @@ class TimestampPoller(TablePoller):
         return self._advance(self._ahead.take(self._asked.rows)) if rows else None
 
     def _late(self, start: datetime, order: Sequence[Column]) -> Sequence[Any]:
-        """Return the next rows whose time is `start`, the start time of a transaction that has now ended.
+        """Return the next rows that were postponed while a transaction was open.
 
-        These rows were postponed while the transaction was open.
+        The transaction has now ended. `start` is its start time, which is also the timestamp of these rows.
         """
         after = self._skipped.pop(start)
         if not self._has_passed(start):

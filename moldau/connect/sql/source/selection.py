@@ -1,4 +1,4 @@
-"""Selects the tables that the SQL source reads, and maps tables to their polling columns.
+"""Selects the tables for the SQL source, and maps each table to its polling columns.
 
 By default, all tables of the default schema are selected. In MySQL, that is the URL's database.
 """
@@ -79,8 +79,8 @@ class TableSelection(NamedTuple):
     def tables(self, database: Database, is_readable: Callable[[TableName], bool] = lambda _: True) -> list[TableName]:
         """Return the tables that the settings select. Call this in a transaction.
 
-        Without a whitelist, a table partition is left out if its parent table is selected and passes `is_readable`,
-        because the parent returns the same rows. Raise ValueError if a table in the whitelist does not exist.
+        Without a whitelist, a table partition is left out if its parent table is selected and readable. The parent
+        returns the same rows. Raise ValueError if a table in the whitelist does not exist.
         """
         if not _is_like(self.catalog_pattern, database.catalog):
             raise ValueError(f"catalog.pattern does not match {database.catalog}, the database of connection.url")
@@ -128,7 +128,7 @@ class TableSelection(NamedTuple):
         return fold(re.sub('["`]', "", text)) in map(fold, _spellings(database, name))
 
     def _named(self, database: Database, text: str) -> list[TableName]:
-        """Return the tables that a whitelist entry names. Raise ValueError if there is none.
+        """Return the tables that match a whitelist entry. Raise ValueError if there is none.
 
         The entry is tried as a table of the default schema, then as SCHEMA.TABLE, and then as a name in any schema.
         """

@@ -160,7 +160,7 @@ class ExtractNewRecordState(ReadsStructs):
         return record
 
     def _topic(self, row: dict[str, Any], schema: Schema | None) -> str | None:
-        """Return the topic that the row's routing column names, or None if the column is null or blank."""
+        """Return the topic name in the row's routing column. Return None if the column is null or blank."""
         topic = row.get(self._route_by)
         if schema is not None:
             is_text = field_schema(schema, self._route_by).type == "string"

@@ -91,7 +91,7 @@ class TimezoneConverter(Transform):
         }
 
     def _conversion(self, schema: Schema) -> Callable[[Any], Any] | None:
-        """Return the function that converts a time of this schema, or None if the schema is not such a time."""
+        """Return the time zone conversion for values of this schema. Return None if it is not a supported time type."""
         kind = (schema.name or "").removeprefix("io.debezium.time.")
         if schema.type == "timestamp":
             return self._timestamp

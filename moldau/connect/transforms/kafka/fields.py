@@ -357,7 +357,10 @@ class ReplaceField(_RemovesFields):
         return name in self._included or super().keeps(name)
 
     def removes(self, name: str) -> bool:
-        """Return whether `exclude` or `include` removes a field, so that its value is also masked in other fields."""
+        """Return whether a field is removed by the `exclude` or `include` setting.
+
+        The value of a removed field is also masked in other fields.
+        """
         names = {name, *(new for new, former in self.former_names.items() if former == name)}
         names.update(owners(name, is_log=False))
         is_omitted = self._removal.is_on and bool(self._included) and self._included.isdisjoint(names)
@@ -422,7 +425,7 @@ class ReplaceField(_RemovesFields):
         return self._removal.without_copies(record, fields, kept, removed)
 
     def _removed_names(self, fields: Collection[str]) -> Collection[str]:
-        """Return the field names that the `include` and `exclude` settings remove, including subfields."""
+        """Return the names of the fields and subfields removed by the `include` and `exclude` settings."""
         parts = (name for name in self._parts(fields) if name not in self._wanted) if self._excluded else ()
         excluded = {*parts, *self._excluded.intersection(fields)}
         if not self._included:

@@ -45,7 +45,10 @@ class LogObjects:
         return fields | self._objects(fields), schema and self._schemas.get(schema)
 
     def _objects(self, fields: dict[str, Any]) -> dict[str, Any]:
-        """Rebuild each object that the transform refers to, if it exists only as flattened fields."""
+        """Rebuild nested objects from their flattened fields.
+
+        An object is rebuilt if the transform refers to it and it exists only in flattened form.
+        """
         return {
             name: {part[len(name) + 1 :]: fields[part] for part in parts}
             for name in self._names.difference(fields)

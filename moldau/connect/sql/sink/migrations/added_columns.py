@@ -35,7 +35,7 @@ class _Added(NamedTuple):
 
 
 class AddedColumns:
-    """Remembers the columns with a default that this task adds, and fills them in for older events.
+    """Remembers the defaults of columns added by this task, and fills them in for older events.
 
     A batch that is retried gets the same defaults.
     """

@@ -100,12 +100,15 @@ class Alterations:
         return [f"{self._alter(table)} {', '.join([*clauses, self._key_clause(keys)])}"]
 
     def drop_references(self, table: SqlTable) -> list[str]:
-        """Return the statements that drop the foreign keys that refer to the table's primary key."""
+        """Return statements to drop all foreign keys that refer to the table's primary key."""
         del table
         return []
 
     def drop_obstacle(self, error: BaseException) -> list[str]:
-        """Return the statements that drop the foreign key that caused this ALTER TABLE error, if any."""
+        """Return statements to drop the foreign key that made an ALTER TABLE fail.
+
+        The list is empty for other errors.
+        """
         del error
         return []
 

@@ -77,7 +77,7 @@ class PrimaryKeys:
         return table.primary_key
 
     def differs(self, table: SqlTable, keys: Sequence[str], record: SinkRecord) -> bool:
-        """Return whether the table's primary key would have to change to match the key fields `keys`.
+        """Return whether the table's primary key would have to change to match the given key fields.
 
         No change is needed if there is a unique index on these fields. If the table has no primary key, the result is
         True only if upserts require a unique index and a snapshot will refill the table.
@@ -101,7 +101,10 @@ class PrimaryKeys:
         return any(key.columns == columns and not moment.is_after(key.seen) for key in former_keys)
 
     def can_apply(self, table: SqlTable, change: RowChange) -> bool:
-        """Return whether a row change from before a primary key change has all the columns that the table now needs."""
+        """Return whether an old row change has all the columns now required by the table.
+
+        The row change was made before the table's primary key changed.
+        """
         if change.fields is None:
             return all(map(table.column, change.key))
         return self.of(table) <= {table.column(field) for field, value in change.fields.items() if value is not None}
@@ -128,7 +131,10 @@ class PrimaryKeys:
         return bool(migrations.former_keys) or self.of(table) <= {*map(table.column, fields), *table.traits.required}
 
     def current(self, name: TableName, records: Sequence[SinkRecord]) -> Sequence[SinkRecord]:
-        """Drop the records that are older than the snapshot at which the table's key changed, and return the rest."""
+        """Return the records without those from before the table's key change.
+
+        The key changes at the start of a snapshot, so a record is dropped if it is older than that snapshot.
+        """
         snapshot = self._stored.get(name).key_snapshot
         if snapshot is None:
             return records

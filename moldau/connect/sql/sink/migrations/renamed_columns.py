@@ -1,4 +1,4 @@
-"""Applies a source table's column renames to the target table, and clears dropped columns whose names are reused.
+"""Applies a source table's column renames to the target table. Also clears a dropped column if its name is reused.
 
 A step is one rename or drop in the source, as listed in the header `moldau.renames`. A dropped column stays in the
 target with its values. The user may already have applied a step by hand, which the sink tries to detect from the
@@ -212,8 +212,8 @@ class RenamedColumns:
     ) -> UnusableTable | None:
         """Apply the source's next renames to the target table, and record them in `migrations`.
 
-        If the sink may not make the change itself, store the planned renames, and return an error that tells the user
-        which SQL to run.
+        The sink may not be allowed to make the change itself. In that case, store the planned renames, and return an
+        error with the SQL for the user to run.
         """
         if table is None:  # There is nothing to rename. The table will be created with the new names.
             _complete(migrations, Plan(list(steps), [], []))
@@ -319,11 +319,12 @@ class RenamedColumns:
         return None
 
     def _doubt_replacement(self, table: SqlTable, old: str, new: str, fields: Fields) -> str | None:
-        """Return a reason to suspect that the user has already renamed `old` to `new`, or None.
+        """Return a reason to suspect that the user has already renamed this column by hand, or None.
 
         Suppose that the user renamed the column while records with the old name were still arriving. The sink then
-        added `old` again, as the table's last column, with NULL in the existing rows. This method looks for that
-        pattern. If the source column is nullable, the NULLs prove nothing, so only a warning is logged.
+        added a column with the old name again. That column is the table's last, and has NULL in the existing rows. This
+        method looks for that pattern. If the source column is nullable, the NULLs prove nothing, so only a warning is
+        logged.
         """
         columns = list(table.columns)
         if not self._options.evolves or columns.index(old) < columns.index(new):

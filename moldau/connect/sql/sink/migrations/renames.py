@@ -91,8 +91,8 @@ def _parsed(header: bytes) -> list[tuple[str, str | None, str]]:
 class Renamer:
     """Applies column renames and drops to late records, which were produced before their table was migrated.
 
-    If a column's type has changed, the field is kept only if `takes(name, old_schema)` says that the column can still
-    store the old type.
+    If a column's type has changed, the field is kept only if the column can still store the old type. The callback
+    `takes(name, old_schema)` decides that.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""Warns if change data capture (CDC) records lack a nullable column that has a default in the target table.
+"""Warns if a nullable target column has a default, but is missing from change data capture (CDC) records.
 
 There are two possible causes. The records may be from before the source added the column; the target then stores its
 default where the source may have NULL. Or the column may exist only in the target; the default is then intended.

@@ -94,7 +94,7 @@ class Widening:
         *,
         is_from_mysql: bool,
     ) -> SqlTable | None:
-        """Alter the first column that cannot store the values that these changes would write to it.
+        """Alter the first column that cannot store its values from these row changes.
 
         Return the table's new description, or None if nothing was altered.
         """
@@ -245,7 +245,7 @@ class Widening:
         return None if self._db.family == "sqlite" else getattr(table.columns[column], "length", None)
 
     def _wider(self, table: SqlTable, column: str, values: Sequence[Any], schema: Schema | None) -> _Type | None:
-        """Return a wider type for the column that also holds these values, or None if widening cannot help."""
+        """Return a wider column type that can hold these values. Return None if widening cannot help."""
         type_, kind, family = table.columns[column], table.kinds[column], self._db.family
         wanted = debezium_types.new_column(schema, family, captured=True) if schema else column_type(None, values)
         assert wanted is not None

@@ -1,1 +1,1 @@
-"""Deletes the rows of a target table that a new snapshot of its source table no longer has."""
+"""Deletes a target table's rows if they are missing from a new snapshot of the source table."""

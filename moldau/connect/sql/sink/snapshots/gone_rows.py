@@ -1,4 +1,4 @@
-"""Deletes the rows of a target table that a new snapshot of its source table did not find.
+"""Deletes a target table's rows if they are missing from a new snapshot of the source table.
 
 A "copy" is a target table together with the topic that fills it. A "mark" is the header that says which snapshot a
 record belongs to (see `snapshot_marks`). The sink tracks a snapshot in three steps:
@@ -427,7 +427,7 @@ class GoneRows:
                 self._keep(followed, f"the table has no key, and the sink may have missed a truncation; {_READ_AGAIN}")
 
     def _older_rows(self, copy: Copy, *, is_routed: bool = False) -> str | None:
-        """Return why the table may have older rows that a snapshot must not delete, or None."""
+        """Check whether the table may have older rows that a snapshot must not delete. Return the reason, or None."""
         if self._options.removes_older_rows:
             return None
         reason = "truncate.enabled is set to false" if self._options.keeps_truncated_rows else None
@@ -623,7 +623,7 @@ def is_captured(record: SinkRecord) -> bool:
 
 
 def _has_repeats(records: Iterable[SinkRecord]) -> bool:
-    """Return whether any record has a header that says that the capture connector has sent its row again.
+    """Return whether any record's header marks its row as sent again by the capture connector.
 
     This check is needed besides `is_captured`, because a transform may have removed all other signs of change data
     capture.

@@ -184,7 +184,7 @@ class SnapshotTables:
             logger.warning("%s cannot drop a key table until its next start: %s", self._connector, _first_line(error))
 
     def _drop_finished(self, progress: Mapping[Copy, SnapshotProgress]) -> None:
-        """Drop the helper tables in which the sink collected the row keys of snapshots that are now finished."""
+        """Drop the key tables of finished snapshots. A key table collects the row keys seen during one snapshot."""
         with self._db.transaction():
             names = [name for name in self._db.names_in(None, ["TABLE"]) if name.startswith(KEYS_TABLE_PREFIX)]
             for copy, latest in progress.items():

@@ -126,8 +126,8 @@ class TableWriters:
     def _older_rows(self, copy: Copy) -> str | None:
         """Return a marker to store if the target table has rows but no registered writer. Otherwise return None.
 
-        _UNKNOWN means that an older release of this sink may have written the rows. _FOREIGN means that they come from
-        somewhere else.
+        The marker is `_UNKNOWN` if an older release of this sink may have written the rows. It is `_FOREIGN` if the
+        rows come from somewhere else.
         """
         try:
             self._db.quote(copy.table)
@@ -146,7 +146,7 @@ class TableWriters:
         return read_value(self._db, select, if_denied=True) is not None
 
     def older_rows(self, copy: Copy, *, is_routed: bool) -> str | None:
-        """Return why the table may have rows that no registered writer has written, or None.
+        """Check whether the table may have rows from an unregistered writer. Return the reason, or None.
 
         Args:
             copy: The table and its topic.
@@ -179,7 +179,10 @@ class TableWriters:
         return Tracking(tracking or 0)
 
     def track(self, copy: Copy, tracking: Tracking) -> None:
-        """Store what is known about the snapshots that a table got from a topic. This locks the row exclusively."""
+        """Store the snapshot tracking state for a target table and its topic.
+
+        This locks the state's row exclusively.
+        """
         row = self._row(_number(self._db, copy.table), _text(TOPIC_WRITER, copy.topic))
         self._db.connection.execute(OFFSETS.update().where(row).values(next_offset=int(tracking)))
 
