@@ -307,9 +307,9 @@ def _request_path(request: Request) -> str:
 
 
 def _safe_redirect(site: Site, target: ConsoleCluster, then: str) -> str:
-    """Return the URL to open after a login, which is never on another site.
+    """Return the URL to open after a login. The URL is never on another site.
 
-    The URL is `then` if that is a console page, or else the cluster's start page.
+    The argument `then` is the requested URL. If it is not a console page, the cluster's start page is used instead.
     """
     parts = urlsplit(then)
     if then.startswith("/c/") and not parts.netloc and "\\" not in then:

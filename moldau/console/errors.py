@@ -29,7 +29,10 @@ def input_errors(prefix: str = "") -> Iterator[None]:
 
 
 def parse_id(text: str, what: str) -> int:
-    """Parse a non-negative number from a URL or form, or raise a PageError that says it is not a `what`."""
+    """Parse a non-negative number from a URL or form, or raise PageError.
+
+    The argument `what` describes the expected number in the error message.
+    """
     if not (text.isascii() and text.isdigit() and len(text) < 10):
         raise PageError(f"{text[:40]!r} is not a {what}.")
     return int(text)

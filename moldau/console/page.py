@@ -1,8 +1,9 @@
-"""The interface of a page: its routes, its navigation entry, and the context that its handlers receive.
+"""Defines the interface of a console page: its routes, its navigation entry and its handlers' context.
 
-A page is a module of `moldau.console.pages` with a `PAGE`, whose `get` and `post` decorate its handlers. Handlers are
-synchronous and may block. Each takes the request's context and returns a Response, usually `context.page(...)` or,
-after a write, `context.done(...)`. The application turns their exceptions into error pages.
+A page is a module of `moldau.console.pages` that defines the constant `PAGE`. Its handlers are decorated with
+`PAGE.get` or `PAGE.post`. Handlers are synchronous and may block. Each takes the request's context and returns a
+Response, usually `context.page(...)` or, after a write, `context.done(...)`. The application turns their exceptions
+into error pages.
 """
 
 from __future__ import annotations
@@ -114,7 +115,7 @@ class PageContext:
         return not self.login.tenant and is_authorized(operations, operation)
 
     def tenant_prefix(self, name: str) -> str:
-        """Return the tenant prefix, such as `red.`, of a name that an operator sees, or else an empty string."""
+        """Return a name's tenant prefix, such as `red.`, or an empty string. Only operators see such prefixes."""
         tenant, separator, _ = name.partition(NAME_SEPARATOR)
         if self.login.tenant or not separator:
             return ""

@@ -113,7 +113,7 @@ class FunctionTransform(MasksCopies):
             record.value = self._removal.without_copies(record, before, after, removed)
 
     def _schema(self, schema: object, data: Any, before: Any) -> Schema | None:
-        """Return the schema adapted to the key or value that the user's function returned."""
+        """Adapt a schema to the key or value returned by the user's function."""
         if not isinstance(schema, Schema):
             raise TransformFailed(f"a record's schema must be a Schema or None, not a {type(schema).__name__}")
         if data is None:

@@ -1,4 +1,4 @@
-"""Detects that a transform's settings name a column that has been renamed in the source database."""
+"""Detects outdated column names in a transform's settings, after a rename in the source database."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _CACHED_HEADERS = 1000
 
 
 class RenamedFields:
-    """Detects that a transform's settings name a column that has been renamed in the source table.
+    """Detects outdated column names in a transform's settings, after a rename in the source table.
 
     A transform that masks or removes fields then rejects the record, because the column's values would leak under the
     new name. Other transforms only warn.
@@ -59,9 +59,9 @@ class RenamedFields:
 
 @lru_cache(_CACHED_HEADERS)
 def _escaped(header: bytes, names: frozenset[str]) -> list[tuple[str, str]]:
-    """Return the old and new name of each column in `names` that the header reports as renamed.
+    """Return the old and new name of each renamed column, according to the header.
 
-    A column is left out if `names` also has its new name.
+    A column is included only if its old name is in `names` and its new name is not.
     """
     present: dict[str, str] = {name: name for name in sorted(names)}
     with suppress(msgspec.DecodeError, TypeError, ValueError):  # ignore an invalid header; a SQL sink reports it

@@ -42,7 +42,7 @@ class SchemaCache(Generic[T]):
 
 
 class SchemaFitter:
-    """Adapts schemas to values that a transform has changed, so that converters do not lose new fields."""
+    """Adapts schemas to transformed values, so that converters do not lose new fields."""
 
     def __init__(self) -> None:
         self._known: dict[str, Schema] = {}

@@ -1,1 +1,1 @@
-"""Compares the tables of a capture connector with the copies that a SQL sink writes. It only reads from both."""
+"""Compares a capture connector's source tables with a SQL sink's target tables. Neither database is changed."""

@@ -1,4 +1,4 @@
-"""Pairs a sink's table with the source tables that are written to it, and reads both sides as comparable texts.
+"""Pairs a sink's table with its source tables, and reads both sides as comparable texts.
 
 The sink's table is called the *copy*. Source values are converted to the type of the copy's column, as the sink would
 convert them. A column that the copy lacks counts as NULL. Columns that describe the change, such as `__op`, are not
@@ -37,9 +37,10 @@ _BATCH_BYTES = 4 << 20
 
 
 class Feed:
-    """A source table whose rows the sink writes to a target table.
+    """A source table that feeds one of the sink's target tables.
 
-    For each compared column of the target, `fields` has the name of the record field that fills it, or None.
+    `fields` has an entry for each compared column of the target. The entry is the name of the corresponding record
+    field, or None.
     """
 
     def __init__(self, table: SourceTable, shape: Shape) -> None:
@@ -155,7 +156,7 @@ class Copy:
         return keys[0] if is_shared and {*keys[0]} <= {*self.columns} else []
 
     def _normalizer(self, column: str) -> Normalizer | None:
-        """Return the function that normalizes a JSON, timestamp or float column's text, or None if it needs none."""
+        """Return a normalizer for the text of a JSON, timestamp or float column. Return None if none is needed."""
         index = self.columns.index(column)
         schemas = [feed.shape.schemas.get(feed.fields[index] or "") for feed in self.feeds]
         names = {schema.name for schema in schemas if schema is not None}
@@ -246,9 +247,9 @@ class Copy:
 
     @property
     def shared_key(self) -> list[str] | None:
-        """The target table's primary key if both sides can be compared in ranges of that key, or else None.
+        """The target table's primary key, if source and target can be compared in key ranges. Otherwise None.
 
-        This requires a single source table whose key sorts in the same way as the target's.
+        This requires a single source table. Its key must sort in the same way as the target's key.
         """
         source, key = self.feeds[0].table.reader, list(self.reader.key)
         origins = dict(zip(self.columns, self.feeds[0].origins, strict=False))
@@ -299,7 +300,10 @@ class Copy:
         return tuple([value if normalize is None or value is None else normalize(value) for normalize, value in pairs])
 
     def _value_reader(self, shape: Shape, column: str, field: str | None) -> debezium_types.Reader | None:
-        """Return the function by which the sink converts a field's values for a column, or None if it uses none."""
+        """Return the sink's conversion function from a field to a column.
+
+        Return None if the sink does not convert the values.
+        """
         if (schema := shape.schemas.get(field or "")) is None:
             return None
         declared, family = self._table.columns[column], self._target.database.family

@@ -20,7 +20,7 @@ _DEBEZIUM_TIME = "io.debezium.time."
 
 
 def surprising_mapping(form: Form, schema: Schema, column: TypeEngine[Any], *, is_converted: bool) -> str | None:
-    """Describe how a value changes on its way into a column, or return None if it keeps its meaning and precision.
+    """Describe how a column alters a stored value. Return None if the value keeps its meaning and precision.
 
     Args:
         form: The type of the source's column, as far as it is known.

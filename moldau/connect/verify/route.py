@@ -1,4 +1,4 @@
-"""Computes the row that the sink should write for a source row, by applying both connectors' transforms and settings.
+"""Computes the expected target row for a source row. It applies the transforms and settings of both connectors.
 
 The converters are normally not applied here. If a converter changes a value, the comparison then reports a difference.
 The exception is a custom transform: its input passes through the converters, as it would in a worker.
@@ -156,7 +156,10 @@ class Route:
         ], places
 
     def _plain(self, record: SinkRecord) -> SinkRecord:
-        """Encode and decode a record with the converters, so that it has the values that a reader of the topic sees."""
+        """Encode and decode a record with the converters.
+
+        The result is the record as a consumer of the topic sees it.
+        """
         keys, values = self._converters
         try:
             value, value_schema = values.decode(values.encode(record.value, record.value_schema))

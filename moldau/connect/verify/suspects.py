@@ -1,4 +1,4 @@
-"""Decides whether a mismatched row is really different, or whether the target database only lags. It does no I/O.
+"""Decides whether a mismatched row is really different, or whether the target database is just lagging. Does no I/O.
 
 Such a row, a *suspect*, is looked up repeatedly in both databases. It matches as soon as the target row equals any
 version that the source row had during that time.

@@ -1,4 +1,4 @@
-"""Compares source tables with their copies, the tables that a SQL sink writes.
+"""Compares source tables with their copies. A copy is a table written by a SQL sink.
 
 Each copy is scanned first. The scan reads the two databases at different moments, so a row that does not match is only
 a *suspect*. A suspect is looked up again in both databases for up to `Limits.wait_s`, and its values are converted as
@@ -182,7 +182,7 @@ class Verification:
         return feeds
 
     def _unmatched_names(self, tables: Sequence[TableId]) -> Iterator[TableReport]:
-        """Yield a problem report for each table or topic that the settings name, but that the source does not have."""
+        """Yield a problem report for each configured table or topic that is missing from the source."""
         capture, known = self._capture, {str(table).lower() for table in tables}
         metadata = capture.topic(capture.transaction_suffix), capture.topic("message"), capture.heartbeat_topic
         topics = {*self._route.reached_topics, *metadata, capture.prefix}  # schema changes go to the topic PREFIX

@@ -67,7 +67,7 @@ class LogEncoding(ABC):
         self._names = {name: _camel_case(name) if self.has_camel_case else name for name in _NAMES}
 
     def scalar(self, value: float | bytes, *, is_id: bool = False) -> Any:
-        """Return a 64-bit number or bytes in the form that this encoding needs. Protobuf needs no change."""
+        """Convert a 64-bit number or bytes for this OTLP encoding. Protobuf needs no conversion."""
         del is_id
         return value
 
@@ -207,7 +207,7 @@ def _take_nanoseconds(fields: dict[str, Any], millis: int) -> int:
 
 
 def _with_body(fields: dict[str, Any]) -> dict[str, Any]:
-    """Restore `message` to the type that the original OTLP body had, such as an object or bytes."""
+    """Restore the field `message` to the type of the original OTLP body, such as an object or bytes."""
     if BODY_FORMAT not in fields or "message" not in fields:
         return fields
     # Look for the BODY_FORMAT marker in a copy without the record's attributes, because an attribute could have the

@@ -1,4 +1,4 @@
-"""The clusters that the console shows, and the SASL mechanisms that each accepts. No user credentials are stored."""
+"""Describes the console's clusters and their SASL mechanisms. No user credentials are stored."""
 
 from __future__ import annotations
 

@@ -31,7 +31,7 @@ _NO_STORE = (b"cache-control", b"no-store")
 class RequestGuard:
     """Middleware that rejects unknown hosts and cross-site requests, and adds security headers.
 
-    `public` is the HOST[:PORT] that browsers use, if that is not a loopback address.
+    `public` is the console's HOST[:PORT] as seen by browsers. It is needed only for a non-loopback address.
     """
 
     def __init__(self, app: ASGIApp, public: str = "") -> None:

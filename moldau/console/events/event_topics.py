@@ -88,7 +88,7 @@ def _probe(login: ClusterLogin, topic: str) -> TopicKind | None:
 
 
 def owner_of(name: str, topics: Collection[str]) -> str:
-    """Return the event topic that a companion topic such as `orders-snapshots` belongs to, or an empty string."""
+    """Return the event topic for a companion topic such as `orders-snapshots`. Return "" if there is none."""
     owner, _, suffix = name.rpartition("-")
     return owner if suffix in SIBLINGS and owner in topics else ""
 

@@ -14,14 +14,14 @@ from moldau.serialization.schemas import ParsedSchema, parse
 def encode(client: RegistryClient, schema: str, text: str, topic: str = "") -> bytes:
     """Serialize JSON text with a registry schema, in Confluent's wire format.
 
-    `schema` is an id, or a subject whose latest version is used. `topic` is passed to the registry, which uses it to
-    find the tenant that the id belongs to. Invalid input raises PageError, SchemaError or InvalidData.
+    `schema` is an id or a subject. For a subject, the latest version is used. The registry uses `topic` to find the
+    schema's tenant. Invalid input raises PageError, SchemaError or InvalidData.
     """
     return wire_format.from_text(*_fetched(client, schema, topic), text.replace("\r\n", "\n").encode())
 
 
 def example(client: RegistryClient, schema: str, now_ms: int) -> str:
-    """Return an example value for a schema id or subject, as indented JSON that `encode` accepts.
+    """Return an example value for a schema id or subject. The result is indented JSON, and is valid input for `encode`.
 
     Invalid input raises PageError or SchemaError.
     """

@@ -282,7 +282,7 @@ def connector_findings(connectors: Iterable[ConnectorStatus]) -> Iterator[Health
 
 
 def _topic(partitions: Mapping[str, str]) -> tuple[tuple[str, ...], dict[str, str]]:
-    """Return the page and query that link to the partitions' topic, or to the topic list if there are several."""
+    """Return a link to the partitions' topic, as a page and a query. For several topics, link to the topic list."""
     topics = set(partitions.values())
     return (("topics", *topics), {}) if len(topics) == 1 else (("topics",), {"internal": "1"})
 

@@ -1,4 +1,4 @@
-"""Finds the replicas that reassignments are still adding, so that pages do not show them as out of sync."""
+"""Finds the replicas still being added by reassignments. Pages must not show them as out of sync."""
 
 from __future__ import annotations
 

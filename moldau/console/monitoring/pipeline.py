@@ -164,7 +164,7 @@ class _LoginPipeline:
 
 
 def _without_hidden_topics(sample: PipelineSample) -> PipelineSample:
-    """Remove the names of topics that the user may not describe from the programs' reports."""
+    """Remove hidden topics from the programs' reports. A topic is hidden if the user may not describe it."""
     if sample.shows_missing:
         return sample
     topics = {topic.name for topic in sample.cluster.topics}

@@ -55,7 +55,7 @@ class TableColumn(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class TableRows:
-    """The rows of a program's table that a page shows, with the query that selected them.
+    """The displayed rows of a stream program's table, and the query that selected them.
 
     `window` is the start of the selected window. `notice` has the error if the rows could not be read.
     """
@@ -191,7 +191,7 @@ def _key_text(typed: str, table: TableReport) -> str:
 
 
 def masked_row(row: dict[str, Any], table: TableReport, masks: Sequence[TopicMask]) -> dict[str, Any]:
-    """Return a table row with its masked values replaced, including values that are computed from masked fields."""
+    """Mask the values of a table row. Values computed from masked fields are masked too."""
     for mask in masks:
         for column in row if mask else ():
             origin = table.origins.get(column) or table.origins.get("*")

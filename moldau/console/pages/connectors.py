@@ -135,7 +135,7 @@ def sink_lag(context: PageContext, sink: ConnectorStatus) -> SinkLag:
 
 
 def subscribed(config: Mapping[str, str], topics: Collection[str]) -> list[str]:
-    """Return the names in `topics` that a sink connector with this config reads."""
+    """Return which of the given topics are read by a sink connector with this config."""
     named = {name.strip() for name in config.get("topics", "").split(",")}
     try:
         pattern = compile_java(config.get("topics.regex", ""))

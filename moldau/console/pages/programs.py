@@ -31,7 +31,7 @@ PARTITION_COLUMNS = ("topic", "partition", "committed", "end", "lag", "member")
 
 
 class StepChain(NamedTuple):
-    """A linear run of steps in a program's topology, and the chains into which its last step branches."""
+    """A linear run of steps in a program's topology. The last step may branch into further chains."""
 
     steps: list[TopologyStep]
     branches: list[StepChain]

@@ -72,7 +72,10 @@ def show(context: PageContext) -> Response:
 
 
 def _topics(context: PageContext) -> Mapping[str, TopicDescription]:
-    """Return the topics that the user may see, or none if the brokers are down. Schema pages work without them."""
+    """Return the topics visible to the user.
+
+    If the brokers are down, return no topics, so that schema pages still work.
+    """
     try:
         return context.login.cached_with_brokers("topics", load_topics).value.topics
     except MoldauError:
@@ -80,7 +83,10 @@ def _topics(context: PageContext) -> Mapping[str, TopicDescription]:
 
 
 def _topic_link(subject: str, topics: Mapping[str, TopicDescription]) -> dict[str, Any]:
-    """Return the topic that a subject is named after, if any, and whether the subject is for keys or values."""
+    """Return a subject's topic, if any, and whether the subject is for keys or values.
+
+    Both follow from the subject's name.
+    """
     named = topic_of(subject)
     is_key = named is not None and named.part == "key"
     return {"topic": topics.get(named.topic) if named else None, "part": "key" if is_key else "value"}

@@ -116,9 +116,10 @@ class NodeCard:
 
     @property
     def status_address(self) -> str:
-        """The URL behind the status label: the parked events, the record that caused an error, or the node's page.
+        """The link target of a node's status label.
 
-        The node's first error is used, which is the fatal one or else the newest.
+        The link leads to the parked events, to the record that caused an error, or to the node's page. Only the node's
+        first error is considered. That is the fatal error if there is one, and otherwise the newest.
         """
         if self.parked and self.subscription:
             return self.url("topics", self.subscription[0], "parked", subscription=self.subscription[1])
@@ -127,7 +128,7 @@ class NodeCard:
         return self.cause_address(error if explains else None)
 
     def cause_address(self, error: PipelineError | None) -> str:
-        """Return the URL of the record that caused an error, or of the node's page if no record did."""
+        """Return the URL of the record that caused an error. If there is no such record, return the node's page."""
         if error is not None and error.record is not None:
             record = error.record
             return self.url(

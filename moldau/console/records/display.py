@@ -88,7 +88,7 @@ class DisplayRecord(NamedTuple):
     masked: bool
 
     def texts(self) -> Iterable[str]:
-        """Yield the strings of the key, value and headers that a text search examines."""
+        """Yield the searchable strings of the record's key, value and headers."""
         yield from self.key.texts()
         yield from self.value.texts()
         for name, content in self.headers:

@@ -158,7 +158,7 @@ class SeenFields:
 
 
 def _paths(record: DisplayRecord) -> Iterator[RecordPath]:
-    """Yield a record's field paths, breadth first so that a large nested object cannot crowd out top-level fields."""
+    """Yield a record's field paths, breadth first. A large nested object then cannot crowd out top-level fields."""
     waiting = deque((RecordPath(root), _root(record, root)) for root in ROOTS)
     visits = 0
     while waiting:

@@ -185,7 +185,7 @@ def mask_fields(value: Any, fields: Sequence[FieldPath], text: str) -> Any:
 
 
 def _without(value: Any, path: FieldPath, text: str) -> Any:
-    """Return a copy of `value` in which everything that matches one field path is replaced by `text`."""
+    """Return a copy of a value, with everything at one field path masked. `text` is the replacement."""
     if not path:
         return text
     name, rest = path[0], path[1:]

@@ -105,7 +105,10 @@ def search(context: PageContext, asked: SearchRequest, reader: BulkReader) -> Re
 
 
 def _decode(context: PageContext, topic: str, reader: BulkReader) -> Decode | None:
-    """Return a function that decodes a topic's data with the login's cached schemas, or None without a registry."""
+    """Return a decoder for a topic's data, or None if there is no registry.
+
+    The decoder uses the login's cached schemas.
+    """
     if not context.registry:
         return None
     if "decoder" not in context.login.store:

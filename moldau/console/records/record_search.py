@@ -368,10 +368,11 @@ class RecordSearch:
 
 
 def _newest(times: Mapping[Key, float], keys: list[Key]) -> list[Key]:
-    """Choose the partitions that a backward search reads next, so that all go back in time at a similar pace.
+    """Choose the next partitions to read in a backward search.
 
-    `times` has the oldest timestamp read in each partition. Partitions that were not read yet are chosen first. After
-    that, the half of the partitions with the newest `times` is chosen.
+    All partitions should go back in time at a similar pace. `times` has the oldest timestamp read in each partition.
+    Unread partitions are chosen first. After that, the partitions are sorted by this timestamp, and the newer half is
+    chosen.
     """
     unread = [key for key in keys if times[key] == math.inf]
     return unread or sorted(keys, key=lambda key: -times[key])[: (len(keys) + 1) // 2]

@@ -1,4 +1,4 @@
-"""Parses the formats and extra columns with which the user views records.
+"""Parses the user's display options for records: formats and extra columns.
 
 They are URL parameters (`key_format`, `value_format` and `column`), so that they apply to searches, live tails, exports
 and links to records alike.

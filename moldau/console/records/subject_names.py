@@ -22,7 +22,7 @@ class SubjectTopic(NamedTuple):
 
 
 def topic_of(subject: str) -> SubjectTopic | None:
-    """Return the topic that a subject is named after, whether or not that topic exists.
+    """Extract the topic from a subject's name. The topic need not exist.
 
     Return None if the subject's name contains no topic, as with RecordNameStrategy.
     """

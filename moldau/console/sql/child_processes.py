@@ -77,7 +77,7 @@ class ChildProcesses:
                 expiry.start()
 
     def _take_spare(self) -> _Child | None:
-        """Take the idle process that was started for the next SQL query, or return None if none is alive."""
+        """Take the spare process for a SQL query. Return None if no spare process is alive."""
         with self._lock:
             if self._spare is None:
                 return None

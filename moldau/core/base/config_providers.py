@@ -34,10 +34,13 @@ class CredentialsUnavailable(ConfigError):
 
 
 class ConfigProviders:
-    """Resolves references with the config providers that are declared in the settings `texts`.
+    """Resolves references to config providers. `texts` has the settings that declare the providers.
 
-    Connect sets `strict`, which rejects three things that the broker tolerates. For the directory provider, these are
-    Latin-1 files and keys that are not plain file names. The third is a path in a reference to an environment variable.
+    Connect sets `strict`, which rejects three things tolerated by the broker:
+
+    - Latin-1 files, in the directory provider.
+    - Keys that are not plain file names, in the directory provider.
+    - A path in a reference to an environment variable.
     """
 
     def __init__(self, texts: Mapping[str, str], environment: Mapping[str, str], *, strict: bool = False) -> None:

@@ -59,7 +59,10 @@ def segment_fd_limit(limit: int, reserve: int = AUTOMATIC) -> int:
 
 
 def connection_fd_limit(limit: int, reserve: int = AUTOMATIC) -> int:
-    """Return the descriptor number from which a new connection counts against the reserve for connections."""
+    """Return the file descriptor threshold for connections.
+
+    A new connection with this descriptor number or a higher one counts against the reserve for connections.
+    """
     return segment_fd_limit(limit, reserve) - min(FOR_SEGMENTS_MAX, limit // 8)
 
 

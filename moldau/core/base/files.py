@@ -414,7 +414,7 @@ def remove_tree(files: Files, path: str) -> None:
 
 
 def _lock_against_jvms(handle: int) -> None:
-    """Take a record lock on the whole file, the kind of lock that a JVM respects. Raise OSError if it is held.
+    """Take a record lock on the whole file, or raise OSError if it is already locked. A JVM respects this kind of lock.
 
     A record lock can be a POSIX lock or, on Linux, an open file description (OFD) lock. An OFD lock is preferred,
     because it lasts until `handle` is closed. A POSIX lock is lost when the process closes any descriptor of the file.

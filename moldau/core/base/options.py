@@ -122,7 +122,10 @@ class Option:
         return ConfigError(f"Invalid value {shown} for configuration {self.key}: {why}")
 
     def _problems(self, value: Value) -> Iterator[tuple[str, str]]:
-        """Yield the offending text and the reason for each constraint that `value` violates."""
+        """Check a value against this option's constraints.
+
+        Yield the offending text and the reason for each violation.
+        """
         for part in value if isinstance(value, tuple) else (value,):
             if problem := violation(part, self.at_least, self.at_most, self.choices):
                 yield self.text(part), problem

@@ -8,7 +8,7 @@ BURST_MS = 200
 
 
 class PeerContact:
-    """Tracks the latest time at which a polling peer is proven to have been in contact.
+    """Tracks when a polling peer was last proven to be in contact.
 
     A request may be read long after it was sent, for example after SIGSTOP, so it does not prove that the peer is alive
     now. However, a peer sends a request only after receiving the previous response. Each request therefore proves that

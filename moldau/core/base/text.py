@@ -135,7 +135,7 @@ class LineSplitter:
 
 
 def _detect_bom(content: bytes) -> tuple[str, bytes] | None:
-    """Return the encoding and the byte order mark that `content` starts with, or None if it has no mark."""
+    """Detect a leading byte order mark. Return the encoding and the mark, or None if there is no mark."""
     return next(((encoding, mark) for mark, encoding in _MARKS if content.startswith(mark)), None)
 
 

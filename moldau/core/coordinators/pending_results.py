@@ -31,7 +31,7 @@ def when_complete(answer: Any, then: Callable[[Any], None]) -> None:
 
 
 def gather_pending(answers: Sequence[T | Pending[T]]) -> list[T] | Pending[list[T]]:
-    """Return all results in order, or a `Pending` of that list if some are not complete.
+    """Combine several results into one ordered list. If any result is incomplete, return a `Pending` for the list.
 
     Abandoning the returned `Pending` abandons all incomplete results.
     """

@@ -1,4 +1,4 @@
-"""Deletes the groups and transactional ids of tenants that are being deleted, on the broker that coordinates them.
+"""Deletes a tenant's groups and transactional ids during the tenant's deletion. It runs on their coordinators.
 
 A client cannot do this itself: no API deletes a transactional id, and a group cannot be deleted until the sessions of
 its members time out. So `moldau tenant delete` only marks the tenant for deletion, and waits until no broker lists any
@@ -62,7 +62,7 @@ class TenantPurge:
         when_complete(self._groups.list_groups(), self._listed)
 
     def _listed(self, groups: Any) -> None:
-        """Start deleting the listed groups that belong to a tenant that is being deleted."""
+        """Start deleting each listed group if its tenant is being deleted."""
         if isinstance(groups, ErrorCode):
             return
         group_ids = [group.group_id for group in groups if group.group_id.startswith(self._prefixes)]

@@ -33,7 +33,7 @@ class LeaderEpochCache:
         return self.entries[-1][0] if self.entries else UNDEFINED
 
     def mark_saved(self, version: int) -> None:
-        """Record that the checkpoint file has the entries of `version`, or is about to get them."""
+        """Note that this version of the epoch cache is saved, or about to be saved, in the checkpoint file."""
         self.saved_version = version
 
     def assign(self, epoch: int, start_offset: int) -> None:
@@ -69,7 +69,7 @@ class LeaderEpochCache:
         return UNDEFINED if entry is None else entry[0]
 
     def entry_at(self, offset: int) -> tuple[int, int] | None:
-        """Return the epoch of the batch that holds `offset` and the epoch's start offset, or None."""
+        """Return the leader epoch at an offset, and that epoch's start offset. Return None if the epoch is unknown."""
         following = bisect_right(self.entries, offset, key=_START)
         return self.entries[following - 1] if following else None
 
@@ -80,7 +80,10 @@ class LeaderEpochCache:
             self.version += 1
 
     def advance_start(self, start_offset: int) -> None:
-        """Remove the epochs that end before `start_offset`, and let the epoch that contains it start there."""
+        """Remove the leader epochs before a new log start offset.
+
+        The epoch at that offset is shortened to begin there.
+        """
         entries = self.entries
         following = bisect_right(entries, start_offset, key=_START)
         if following == 0 or entries[0][1] >= start_offset:

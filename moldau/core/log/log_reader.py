@@ -296,7 +296,9 @@ class LogReader:
         return segment, segment.size if position is None else position
 
     def batch_start(self, offset: int) -> int:
-        """Return the base offset of the batch that holds `offset`, or `offset` itself if no batch holds it.
+        """Return the base offset of the batch that contains an offset.
+
+        If there is no such batch, return the offset itself.
 
         May raise OSError or CorruptData.
         """
@@ -307,7 +309,7 @@ class LogReader:
         return min(int(base), offset)
 
     def mark_synced(self, offset: int, place: LogPosition) -> None:
-        """Record that the log is synced up to `offset`, whose file position is `place`."""
+        """Note that the log is synced up to an offset. `place` is the file position of that offset."""
         self.synced_offset, self.synced_at = offset, place
 
     def _relocate(self, directory: str) -> None:

@@ -124,7 +124,10 @@ class _OutcomeCheck:
         return self._files.gone or not set(self._segments).issubset(self._log.segments)
 
     def _first_problem(self) -> str | None:
-        """Return a message about the first marker that contradicts the indexes or cannot be read, or None."""
+        """Describe the first bad transaction marker, or return None.
+
+        A bad marker is unreadable or contradicts the indexes.
+        """
         with closing(self._markers()) as scan:
             while markers := list(islice(scan, MARKERS_AT_ONCE)):
                 first_offsets = [marker.first_offset for marker in markers if marker.first_offset is not None]

@@ -189,7 +189,7 @@ def starts(connection: Connection, precision: int, has_zone: bool) -> set[dateti
 
 
 def is_unique(connection: Connection, table: str, column: str) -> bool:
-    """Return whether an index guarantees that the column is unique in any query result from the table."""
+    """Return whether an index makes the column unique across all rows returned by a query of the table."""
     return bool(connection.execute(_IS_UNIQUE, (table, column)).fetchall())
 
 

@@ -72,7 +72,10 @@ class TimestampConverter(ReadsStructs, DataTransform):
         return data, self._schemas.get(schema, *names)
 
     def _derive(self, schema: Schema, *names: str) -> Schema:
-        """Return the schema in which the named fields, or the whole value, have the target type."""
+        """Return the schema after the timestamp conversion.
+
+        The named fields, or the whole value, get the target type.
+        """
         if not self._name:
             return Schema(self._target, schema.optional)
         fields = dict(schema.fields)

@@ -1,4 +1,4 @@
-"""Compiles the expressions of log transforms, which have Python's syntax but can only read the record.
+"""Compiles the expressions of log transforms. An expression has Python's syntax, but can only read the record.
 
 `topic`, `key`, `value` and `headers` are parts of the record, and other names are fields of the value. A dotted name
 finds a field with dots in its name, or else a nested field. `user` also finds an object that was flattened to
@@ -193,7 +193,11 @@ def _name_in(data: Any, written: str, normalized: str) -> str:
 
 
 def _level_of(value: Any) -> Any:
-    """Return a record's log level: `level`, or else the field that its severity came from, or else the severity."""
+    """Return a record's log level.
+
+    Use the field `level` if there is one. Next, try the field from which the severity was parsed. The last fallback is
+    the severity itself.
+    """
     level = field_of(value, "level")
     if level is not None or (severity := field_of(value, "severity")) == PLAIN or severity_rank(severity) is None:
         return level

@@ -1,4 +1,4 @@
-"""Implements the operators and functions of log expressions, which accept values of any type without raising.
+"""Implements the operators and functions of log expressions. They accept values of any type without raising.
 
 - A missing field is `None`, so `status != 200` is true for it.
 - Text that is compared with a number, a boolean or a time is converted to that type.

@@ -36,7 +36,7 @@ def is_number(value: Any) -> bool:
 
 
 def path_of(data: Any, name: str) -> Path | None:
-    """Return the keys that lead to the field with a dotted name, or None if there is no such field."""
+    """Resolve a dotted field name to a path of keys. Return None if there is no such field."""
     if type(data) is msgspec.Raw:
         data = readable(data)
     if not isinstance(data, dict):
@@ -126,7 +126,7 @@ def taken(fields: dict[str, Any], path: Path) -> tuple[dict[str, Any], Any]:
 def with_parts(exceptions: Sequence[str], is_chosen: Callable[[str], bool]) -> list[str]:
     """Extend a list of globs so that it also matches flattened subfields.
 
-    For each glob that `is_chosen` accepts, such as `http`, the glob `http.*` is added.
+    For example, `http.*` is added for the glob `http`. This is done only if `is_chosen(glob)` is true.
     """
     return [*exceptions, *(f"{glob}.*" for glob in exceptions if is_chosen(glob))]
 

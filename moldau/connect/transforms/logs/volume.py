@@ -1,4 +1,4 @@
-"""Implements `Sample`, `Deduplicate` and `Throttle`, which reduce the volume of logs but never drop tombstones.
+"""Implements `Sample`, `Deduplicate` and `Throttle`. They reduce the volume of logs, but never drop tombstones.
 
 `Sample` chooses by a hash, so each run and each worker keeps the same records of the same input. The other two use the
 records' own times by default. A backlog that is read at full speed is therefore treated as if it arrived live.
@@ -208,7 +208,7 @@ class _Windowed(LogTransform):
 
     @abstractmethod
     def _identity(self, data: Any, value: Any, record: Record) -> bytes | None:
-        """Return the hash by which records are grouped, or None if the record always passes."""
+        """Return a hash for grouping the record with others. Return None if the record must always be kept."""
 
     @abstractmethod
     def _admits(self, identity: bytes, time_ms: float | None, record: Record) -> bool:
@@ -269,7 +269,7 @@ class Deduplicate(_Windowed):
     window_ms = Setting("window.ms", int, 60_000, least=1, doc="After this time, an equal record is kept again.")
 
     def _identity(self, data: Any, value: Any, record: Record) -> bytes | None:
-        """Return the hash by which duplicate records are recognized, or None if the record always passes."""
+        """Return a hash for recognizing duplicates of the record. Return None if the record must always be kept."""
         if self.by is None:
             # The line has no time of its own, so `timestamp` is the time of reading. Ignore it, or equal lines would
             # differ.

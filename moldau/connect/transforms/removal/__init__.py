@@ -2,6 +2,6 @@
 
 `DropFields`, `Redact`, `MaskField$Value`, `ReplaceField$Value` and Python functions use this package.
 
-A log record is a record that reaches the first transform with the fields that parsers write, or with the header
-`moldau.parsed`. It remains a log record even if transforms rename or drop these fields.
+A record counts as a log record if it has the parsers' standard fields or the header `moldau.parsed`. This is decided
+before the first transform, so transforms may rename or drop these fields.
 """

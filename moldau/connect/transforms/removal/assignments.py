@@ -48,7 +48,10 @@ def abridged(value: str) -> str:
 
 
 def _closing_quote(text: str, start: int, quote: str) -> int:
-    """Return the position of the quote that closes a value, skipping escaped quotes, or else the text's length."""
+    """Return the position of a value's closing quote, or the text's length if there is none.
+
+    Escaped quotes are skipped.
+    """
     mark = quote.lstrip("\\")
     own_escapes = len(quote) - len(mark)
     position = start

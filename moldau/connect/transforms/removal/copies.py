@@ -123,7 +123,7 @@ class Copies:
     shortest_number: int = 0
 
     def __post_init__(self) -> None:
-        """Prepare to search a log record for other occurrences of the values that a transform has removed."""
+        """Prepare to search a log record for other occurrences of removed values."""
         self.masked = 0
         self.equal_fields: list[str] = []
         self._distinctive = {value.text: value for value in self.values if value.is_distinctive}

@@ -16,7 +16,10 @@ from moldau.connect.transforms.logs.paths import field_or_parts, readable
 
 
 class EarlierValues:
-    """Collects the old values of fields that are first changed and later removed by transforms. It covers one batch."""
+    """Collects the original values of fields that one transform changes and a later transform removes.
+
+    An instance covers one batch.
+    """
 
     def __init__(self) -> None:
         self._by_origin: defaultdict[int, list[tuple[str, Any]]] = defaultdict(list)
@@ -32,7 +35,10 @@ class EarlierValues:
 
 
 def values_at_risk(transform: Transform, values: Sequence[Any]) -> list[tuple[str, Any]]:
-    """Return the name and value of each field that `transform` may change and that a later transform removes."""
+    """Return the name and value of each field at risk.
+
+    A field is at risk if this transform may change it, and a later transform removes it.
+    """
     try:
         fields = [
             (name, field_or_parts(readable(value), name)) for name in transform.changes_removed for value in values

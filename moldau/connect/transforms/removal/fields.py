@@ -140,7 +140,7 @@ class FieldRemoval:
 
     @cached_property
     def _built_fields(self) -> set[str]:
-        """The fields that an earlier transform computed from the fields that this transform drops.
+        """The fields that an earlier transform has computed from this transform's dropped fields.
 
         A user who computes a field and then drops its input wants to keep the result. Fields that were computed from
         the whole line are not included.

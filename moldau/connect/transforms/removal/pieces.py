@@ -1,4 +1,4 @@
-"""Finds secrets and named values that continue from one record into the next, so that they are fully masked.
+"""Finds secrets and named values that span two records, so that both halves are masked.
 
 A source connector splits a very long line into several records, called pieces. Pieces are not marked as such, and must
 be recognized in a sink's transforms too. Only two things are known: they are consecutive records with the same key, and

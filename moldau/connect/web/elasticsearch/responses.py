@@ -126,7 +126,7 @@ def request_error(response: HttpResponse) -> Result:
 
 
 def is_outage(result: Result) -> bool:
-    """Return whether the error says that the cluster temporarily accepts no writes, whatever its status."""
+    """Return whether the error means that Elasticsearch temporarily accepts no writes. The HTTP status is ignored."""
     return any(cause.type in _OUTAGE_TYPES or _LIMIT_REACHED.match(cause.reason or "") for cause in result.causes())
 
 

@@ -1,4 +1,4 @@
-"""Removes or renames the fields of log records that an Elasticsearch mapping rejects.
+"""Removes or renames log fields that were rejected by an Elasticsearch mapping.
 
 New releases of the log parsers can add fields, and that must not stop the sink. A field that a strict mapping lacks is
 therefore left out. A field such as `level` or `time` is left out or renamed if the mapping has another type for it.
@@ -62,7 +62,7 @@ class StrictMappings:
         self._conflicts = OmissionWarnings("rename the field, or change the mapping", "cannot store some values of")
 
     def learn(self, payload: bytes, action: Action, result: Result) -> bytes | None:
-        """Remove or rename the field that the cluster's error names, and return the new payload.
+        """Remove or rename the field mentioned in an Elasticsearch error. Return the new payload.
 
         Return None if that cannot fix the error. If the error says that a strict mapping lacks the field, the field is
         also removed from later documents.

@@ -29,7 +29,7 @@ RELATED_SHOWN = 200
 
 
 def event_topic(context: PageContext) -> tuple[TopicDescription, TopicKind]:
-    """Return the event topic that the URL names, and its kind.
+    """Return the event topic specified in the URL, and the topic's kind.
 
     Raise NotFound if the topic is missing. Raise PageError if it is not recognized as an event topic, or if the user
     may not read its events.

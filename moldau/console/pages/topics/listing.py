@@ -1,4 +1,4 @@
-"""The page that lists and creates topics, and the cached topic listing that other pages use too."""
+"""The page for listing and creating topics. Its cached topic list is also used by other pages."""
 
 from __future__ import annotations
 

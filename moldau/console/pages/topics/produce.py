@@ -39,7 +39,10 @@ EXAMPLE = "This is an example made from the schema. Edit it before you produce i
 
 @PAGE.get("/topics/{topic}/produce")
 def show(context: PageContext) -> Response:
-    """Show the Produce form, filled with the record that the query selects or with an example from the schemas."""
+    """Show the Produce form.
+
+    It is prefilled with the record selected in the URL, or with an example from the schemas.
+    """
     topic, _, _, _ = find(context)
     if "offset" in context.query:
         record = _given(context, topic.name)
@@ -115,8 +118,8 @@ def _field(content: DisplayContent) -> RecordField:
 def _usual(context: PageContext, topic: str, part: str, usual: RecordField) -> RecordField:
     """Return the initial form field for a key or value.
 
-    If the query names a subject, or the topic has a subject, the field holds an example value for that schema.
-    Otherwise the default field `usual` is returned.
+    A schema subject may be given in the URL's query, or exist for the topic. The field then holds an example value for
+    that schema. Otherwise the argument `usual` is returned.
     """
     requested = context.query.get(f"{part}_schema", "")
     subject = requested or f"{topic}-{part}"

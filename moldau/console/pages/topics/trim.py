@@ -73,7 +73,7 @@ def event_warning(context: PageContext, topic: TopicDescription) -> str:
 
 
 def _chosen(context: PageContext, topic: TopicDescription) -> list[PartitionKey]:
-    """Return the partition that the form selects, or all of the topic's partitions if it selects none."""
+    """Return the partition selected in the form. If none is selected, return all of the topic's partitions."""
     if not context.form.get("partition", ""):
         return topic.keys
     key = topic.name, int_field(context.form, "partition", 0, 1 << 31)

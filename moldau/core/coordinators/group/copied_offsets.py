@@ -1,4 +1,4 @@
-"""Decides how a consumer group's offsets follow the offsets that the group has at a mirror's source.
+"""Decides how a consumer group's offsets are updated from a mirror's source cluster.
 
 A copied offset is marked in its record. The mirror may lower or delete a copy. It never lowers an offset that a client
 has committed here since the mirror was created, because that group has moved to this cluster.

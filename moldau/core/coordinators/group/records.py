@@ -1,4 +1,4 @@
-"""Encodes and decodes offsets and classic groups in `__consumer_offsets`, in the versions that Kafka 4.3 writes.
+"""Encodes and decodes offsets and classic groups in `__consumer_offsets`. Records are written as in Kafka 4.3.
 
     key    | int16 type | group [topic, partition] |   type 1 an offset (0 in very old logs), type 2 a group
     value  | int16 version | message |                 offset: 4, or 1 if it has an expiry of its own; group: 3

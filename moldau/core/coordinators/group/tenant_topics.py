@@ -49,7 +49,7 @@ def stored_topics(subscription: frozenset[str], image: MetadataImage) -> frozens
 
 
 def stored_classic_topics(names: frozenset[str], image: MetadataImage, group_id: str) -> frozenset[str]:
-    """Return the topic names under which the offsets of a classic group's subscription are stored.
+    """Translate a classic group's subscribed topics to the names used in its stored offsets.
 
     A member that is logged in as the tenant sends names without the tenant's prefix. A member from outside the tenant
     sends full names. So if a name matches no topic of the tenant, the result also includes that name unchanged.

@@ -1,4 +1,4 @@
-"""Writes offset commits as part of a producer's transaction, which a marker commits or aborts.
+"""Writes offset commits as part of a producer's transaction. A transaction marker later commits or aborts them.
 
 A new batch is applied by the same code that loads the log, so the state after a restart equals the state before it.
 """

@@ -57,7 +57,7 @@ class _Pruning:
 
 
 class ShareCoordinator:
-    """Stores the share state in the partitions of `__share_group_state` that this broker leads."""
+    """Stores share state in `__share_group_state`, for the partitions led by this broker."""
 
     def __init__(self, config: ShareConfig, clock: Clock, call_soon: Callable[[Callable[[], None]], object]) -> None:
         self.image = MetadataImage()

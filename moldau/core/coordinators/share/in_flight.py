@@ -242,8 +242,8 @@ class InFlightRecords:
     def _choose_available(self, last_read: int, left: int, is_strict: bool) -> tuple[list[tuple[int, int]], int]:
         """Choose available in-flight records for delivery.
 
-        Return their offset ranges, and how many more records may be added. A record that has failed repeatedly is
-        delivered only with the records that it was first acquired with.
+        Return their offset ranges, and how many more records may be added. If a record has failed repeatedly, it is
+        delivered only together with records from its first acquisition.
         """
         chosen: list[tuple[int, int]] = []
         suspect_from = max(2, (self.settings.share_delivery_count_limit + 1) // 2)
@@ -322,7 +322,7 @@ class InFlightRecords:
         return None
 
     def _accept_run(self, member_id: str, batch: Acknowledgement) -> bool:
-        """Handle the common case that a member accepts exactly one range that it acquired.
+        """Handle the common acknowledgement, in which a member accepts exactly one of its acquired ranges.
 
         Return False, without changing anything, for any other acknowledgement.
         """
@@ -370,7 +370,7 @@ class InFlightRecords:
         self._advance()
 
     def expire(self, now_ms: int) -> int:
-        """End the locks and backoffs that are due, and return the number of records whose lock has expired."""
+        """End the expired locks and backoffs. Return the number of records whose lock has expired."""
         locked = self.counts[ACQUIRED]
         self.next_expiry_ms = LONG_MAX
         for run in self._runs:

@@ -181,7 +181,7 @@ def verify(
 
 
 def _refusal(old: TransactionMetadata | None, caller: ProducerIdAndEpoch) -> ErrorCode:
-    """Check the caller's producer id and epoch, and that the transaction is not being ended."""
+    """Check the caller's producer id and epoch. Also check that the transaction is not being ended."""
     if old is None or caller.producer_id != old.producer_id:
         return ErrorCode.INVALID_PRODUCER_ID_MAPPING
     if caller.epoch != old.epoch:

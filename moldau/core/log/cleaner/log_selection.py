@@ -68,7 +68,10 @@ def dirtiest_first(candidates: Iterable[LogToClean]) -> list[LogToClean]:
 
 
 def _first_uncleanable(log: PartitionLog, dirty: list[int], now_ms: int) -> int:
-    """Return the index of the first dirty segment that is uncommitted or too young, or else of the active segment."""
+    """Return the index of the first segment that cannot be cleaned yet.
+
+    That is the first dirty segment that is uncommitted or too young. If there is none, it is the active segment.
+    """
     segments = log.segments
     committed = log.committed_offset
     young_ms = now_ms - log.config.min_compaction_lag_ms

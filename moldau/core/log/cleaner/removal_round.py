@@ -1,8 +1,8 @@
 """Removes the events of deleted streams from an event topic. This code runs in the cleaner process.
 
-The stream index tells which segments have new deletion markers, whether the markers are committed, and which segments
-have records of the deleted streams. The only other segments that are read are small neighbours that are merged, and a
-first segment that begins below the log's start offset.
+The stream index tells which segments have new deletion markers, and whether the markers are committed. It also tells
+which segments have records of the deleted streams. Other segments are read in only two cases. A small neighbouring
+segment is read to be merged. The first segment is read if it begins below the log's start offset.
 
 Every batch keeps its header, even if all its records are removed. There are therefore no offset gaps between batches.
 Producer state, transactions, leader epochs and the stream index all stay valid.

@@ -38,7 +38,10 @@ class RemovalSchedule:
         self._latest: dict[PartitionLog, _Removal] = {}
 
     def due_marker(self, log: PartitionLog, first_dirty: int, now_ms: int) -> int | None:
-        """Return the offset of the last deletion marker whose stream is due for removal, or None if nothing is due."""
+        """Return the offset of the last due deletion marker, or None.
+
+        A marker is due when its stream should be removed.
+        """
         index, remote = log.stream_index, log.remote
         if remote is not None:
             remote.cleaned_offset = first_dirty

@@ -66,7 +66,7 @@ class BatchWithClaims(bytes):
 
 
 def claims_of(batch: bytes, *, stored: bool = False) -> list[VersionClaim] | Refusal:
-    """Return the key and version that each record of a batch claims, or a Refusal if headers are invalid.
+    """Return the key and the claimed version of each record in a batch. Return a Refusal if headers are invalid.
 
     `stored` means that the batch is already in the log. Its `moldau.expect` headers are then ignored, because earlier
     releases did not validate them.

@@ -419,7 +419,7 @@ class VersionIndexStore:
     def _runs_to_merge(self) -> list[Run]:
         """Return the index files that should be merged next, or an empty list.
 
-        A file is merged with all newer files once they are together as large as that file.
+        A file is merged with all newer files once their total size reaches its own size.
         """
         runs = self.runs
         if runs and not self._merging and self._needs_rewrite():
@@ -490,9 +490,10 @@ class VersionIndexStore:
         self._advance(writer, writer.merge(runs), partial(self._merged, runs, exact))
 
     def _merged(self, runs: list[Run], exact: bool, merged: Run | None) -> None:
-        """Replace `runs` with the merged index file, or schedule a retry if `merged` is None.
+        """Replace the input files of a merge (`runs`) with the merged index file.
 
-        `exact` means that the merge has produced an exact count of the keys.
+        If `merged` is None, schedule a retry instead. `exact` means that the merge has produced an exact count of the
+        keys.
         """
         release_all(run.file for run in runs)
         if merged is None:

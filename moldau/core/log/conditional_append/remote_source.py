@@ -102,10 +102,11 @@ class RemoteSource:
         return index_files(log)
 
     def _best_copy(self, local_end: int, upto: int | None) -> IndexCopy | None:
-        """Return the newest usable copy of the index in the bucket that reaches beyond `local_end`, or None.
+        """Return the newest usable copy of the stream index in the bucket, or None.
 
-        A follower can use only a copy that ends at or before its committed offset, `upto`. Raise NotCached if the
-        follower must catch up before any copy is usable. The follower then tries again later.
+        The copy must reach beyond the offset `local_end`. On a follower, the copy must also end at or before the
+        committed offset, which is passed as `upto`. Raise NotCached if the follower must catch up before any copy is
+        usable. The follower then tries again later.
         """
         log, listed = self._log, self._remote.loaded_manifest().stream_indexes
         copies = [

@@ -56,7 +56,7 @@ def covered_end(log: PartitionLog, names: list[str]) -> int:
 
 
 def anchor_at(log: PartitionLog, end: int) -> int:
-    """Return a checksum of the header of the batch before `end`, or 0 if that batch is not stored locally.
+    """Return the header checksum of the last batch before an offset. Return 0 if that batch is not stored locally.
 
     Raise OSError or CorruptData if the log cannot be read.
     """

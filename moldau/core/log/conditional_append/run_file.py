@@ -67,7 +67,7 @@ class DamagedIndex(CorruptData):
 
 
 class ColdIndex(Exception):
-    """A lookup that must not block needs bytes that are not in the page cache."""
+    """Raised if a non-blocking index lookup needs bytes that are not in the page cache."""
 
 
 class RunScope(NamedTuple):

@@ -272,8 +272,8 @@ class VersionIndex:
     def _version_in(self, key: bytes, entry: bytes | None) -> int:
         """Return the version in the index entry of `key`, or 0 if there is no entry.
 
-        Also return 0 for a receipt (a record that only stores the id of a command or transaction) that is below the log
-        start offset.
+        The result is also 0 for a receipt below the log start offset. A receipt is a record that holds only the id of a
+        command or transaction.
         """
         if entry is None:
             return 0

@@ -85,7 +85,10 @@ class DiskReserve:
         return True
 
     def taken(self) -> None:
-        """Note that `take` has created the reserve file, if the file still exists. Call this on the event loop."""
+        """Note that `take()` has created the reserve file. Do nothing if the file no longer exists.
+
+        Call this on the event loop.
+        """
         if self._files.exists(self._path):
             self.released, self.kept = False, True
 

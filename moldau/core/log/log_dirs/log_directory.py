@@ -373,7 +373,9 @@ class LogDirectory:
         return log
 
     def case_conflict(self, topic: str, partition: int) -> str | None:
-        """Return an existing topic whose directory name differs from the new log's only in case, or None.
+        """Return an existing topic that conflicts with a new log, or None.
+
+        They conflict if their directory names differ only in case.
 
         This matters only if the file system ignores case. The controller rejects such a topic, but only if the
         controller's file system ignores case too.

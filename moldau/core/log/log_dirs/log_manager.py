@@ -77,7 +77,9 @@ class LogManager:
     def create_log(
         self, topic: str, partition: int, topic_id: bytes, config: LogConfig, wanted: bytes, size: int | None = None
     ) -> PartitionLog:
-        """Create a log in the directory with the id `wanted`, or else in the preferred or least used directory.
+        """Create a partition's log.
+
+        `wanted` is the id of the log directory to use. The fallback is the preferred or the least used directory.
 
         In an offline directory the log is offline too. For a reassigned partition, `size` is the number of bytes that
         will be copied, or 0 if that is unknown.
@@ -131,7 +133,7 @@ class LogManager:
         return candidates[0] if size is None else min(candidates, key=lambda home: self._load_with(home, size))
 
     def _load_with(self, directory: LogDirectory, size: int) -> float:
-        """Return how full `directory` would be with `size` more bytes, including replicas that are still being copied.
+        """Return how full a log directory would be after adding `size` bytes. Replicas still being copied are included.
 
         If `size` is 0, which means unknown, return the number of incoming partitions per free byte instead.
         """
@@ -150,7 +152,10 @@ class LogManager:
         return (total - usable + sum(remaining) + size) / total if size else (len(remaining) + 1) / usable
 
     def delete_log(self, topic: str, partition: int) -> None:
-        """Delete a log. If that fails, take its directory offline, so that no new log mixes with the old files."""
+        """Delete a log.
+
+        If that fails, take the log directory offline. A new log could otherwise mix with the old files.
+        """
         home = self.directory_of(topic, partition)
         if home is None:
             return

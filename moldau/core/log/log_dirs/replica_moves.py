@@ -409,7 +409,10 @@ class AlterLogDirsManager:
             move.advance()
 
     def on_log_created(self, log: PartitionLog, directory: LogDirectory) -> None:
-        """Pause a new log's writes if a deleted log with the same name is still in the final step of a move."""
+        """Pause a new log's writes if its predecessor is still in the final step of a move.
+
+        The predecessor is a deleted log with the same name.
+        """
         move = self._moves.get((log.topic, log.partition))
         if move is not None and move.swapping:
             directory.writer.pause(log)

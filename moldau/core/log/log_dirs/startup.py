@@ -72,7 +72,7 @@ def read_offsets(files: Files, root: str, name: str) -> dict[Key, int]:
 def prune_checkpoint(
     files: Files, root: str, name: str, known: Set[Key], offsets: dict[Key, int] | None = None
 ) -> dict[Key, int]:
-    """Remove the partitions that are not in `known` from a checkpoint file, and return the remaining offsets.
+    """Remove unknown partitions from a checkpoint file, and return the remaining offsets.
 
     This keeps a new partition from inheriting the offset of a deleted partition. `offsets` is the file's content, if it
     was already read. A full disk only causes a warning; a disk failure raises OSError.

@@ -32,7 +32,7 @@ logger = logging.getLogger(__name__)
 
 
 def build_marker(producer: tuple[int, int], coordinator_epoch: int, wall_ms: int, *, commit: bool) -> bytes:
-    """Return the control batch that ends the transaction of `producer`, which is (id, epoch)."""
+    """Build the control batch that ends a producer's transaction. `producer` is the pair (id, epoch)."""
     key = (0).to_bytes(2, "big") + (COMMIT if commit else ABORT).to_bytes(2, "big")
     value = (0).to_bytes(2, "big") + coordinator_epoch.to_bytes(4, "big", signed=True)
     record = Record(0, wall_ms, key, value)

@@ -52,5 +52,8 @@ class ClassicGroupMember:
         return b""
 
     def vote(self, candidates: Container[str]) -> str | None:
-        """Return the protocol that the member prefers among `candidates`, or None if it offers none."""
+        """Return the member's preferred protocol among the candidates.
+
+        Return None if the member supports none of them.
+        """
         return next((name for name, _ in self.protocols if name in candidates), None)

@@ -16,7 +16,7 @@ CONSUMER = "consumer"
 
 
 def subscribed_topics(group: ClassicGroup) -> frozenset[str] | None:
-    """Return the topics that the last generation's members subscribe to, or None if unknown."""
+    """Return the subscribed topics of the group's last generation, or None if they are unknown."""
     if group.protocol_type != CONSUMER or group.generation_metadata is None:
         return None
     topics: set[str] = set()

@@ -103,7 +103,7 @@ def joined(group: ConsumerGroup, member_id: str) -> JoinResult:
 
 
 def check_member(group: ConsumerGroup, member_id: str, instance_id: str | None, generation: int) -> ErrorCode:
-    """Check that a request comes from a classic member, and that `generation` is its epoch."""
+    """Check that a request comes from a classic member. The request's generation must equal the member's epoch."""
     error = check_instance(group, member_id, instance_id)
     if error is ErrorCode.NONE and group.subscriptions[member_id].classic is None:
         error = ErrorCode.UNKNOWN_MEMBER_ID

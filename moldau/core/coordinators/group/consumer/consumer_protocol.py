@@ -59,7 +59,7 @@ def assigned_of(assignment: ConsumerProtocolAssignment, image: MetadataImage, pr
 
 
 def write_assignment(partitions: Partitions, image: MetadataImage, version: int, tenant: Tenant | None = None) -> bytes:
-    """Encode an assignment, leaving out topics that are deleted or that `tenant` cannot see."""
+    """Encode a member's assignment. Topics are left out if they are deleted, or invisible to the tenant."""
     topics = [(image.topics_by_id.get(topic_id), indexes) for topic_id, indexes in partitions.items()]
     named = sorted((topic.name, sorted(indexes)) for topic, indexes in topics if topic is not None)
     if tenant is not None:

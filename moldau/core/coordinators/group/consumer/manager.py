@@ -201,7 +201,7 @@ class ConsumerGroupManager:
         out.records += draft.records
 
     def _downgrade(self, group: ConsumerGroup, now: ClockReading, out: CoordinatorResult) -> None:
-        """Convert a group that has only classic members into a classic group, which then rebalances."""
+        """Convert a KIP-848 group with only classic members into a classic group. The new group then rebalances."""
         out.records += migration.downgraded(group, self.image, now.wall_ms)
         for member_id in group.subscriptions:
             self._forget_timers(group.group_id, member_id)
@@ -271,7 +271,7 @@ class ConsumerGroupManager:
     def leave(
         self, group_id: str, leavers: Sequence[LeavingMember], now: ClockReading, out: CoordinatorResult
     ) -> list[LeaveResult]:
-        """Remove members of either protocol that leave the group, or that an admin client evicts."""
+        """Remove members from the group, at their own request or an admin client's. They may use either protocol."""
         group = self.by_id[group_id]
         results = classic_members.leaving(group, leavers)
         gone = dict.fromkeys(member_id for member_id, error in results if error is ErrorCode.NONE)
@@ -355,7 +355,7 @@ class ConsumerGroupManager:
     # Helpers
 
     def _rules(self, group_id: str, now: ClockReading) -> HeartbeatContext:
-        """Return the metadata, settings and time that a heartbeat of this group needs."""
+        """Return the metadata, settings and time for handling a heartbeat of this group."""
         interval_ms = self._setting(group_id, ASSIGNMENT_INTERVAL, self._world.assignment_interval_ms)
         return HeartbeatContext(self._world.image_of(group_id), self._assignors, interval_ms, now.wall_ms)
 

@@ -47,7 +47,10 @@ def _held_since(group: ConsumerGroup, request: OffsetCommitParams) -> bool:
 
 
 def validate_offset_fetch(group: ConsumerGroup, member_id: str | None, epoch: int) -> ErrorCode:
-    """Check that an offset fetch names either no member, or a member at its current epoch."""
+    """Check the member in an OffsetFetch request.
+
+    The member is optional, but a given member must have its current epoch.
+    """
     if epoch < 0 and not member_id:
         return ErrorCode.NONE
     if member_id is None or member_id not in group.subscriptions:

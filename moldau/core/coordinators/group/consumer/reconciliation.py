@@ -50,8 +50,8 @@ def reconcile(
 ) -> CurrentAssignment:
     """Move a member one step towards its target, and return its new current assignment.
 
-    `owned` holds the partitions that the member reported, or None if it sent no report. `is_free` returns whether no
-    other member owns a partition. `changed` says that the member's subscription has just changed.
+    `owned` holds the partitions reported by the member, or None if it sent no report. The callback `is_free` returns
+    True for a partition with no other owner. `changed` is true if the member's subscription has just changed.
     """
     if is_reconciled(current, goal.epoch) or (current.is_revoking and _still_owns(current.revoking, owned)):
         return _without_unsubscribed(current, goal, owned) if changed else current

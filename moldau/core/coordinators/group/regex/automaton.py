@@ -1,4 +1,4 @@
-"""Compiles a parsed regular expression to a DFA, which costs two look-ups per character whatever the pattern.
+"""Compiles a parsed regular expression to a DFA. For any pattern, matching then costs two lookups per character.
 
 The syntax tree is first turned into an NFA, whose states are called places. A place either consumes a character, or is
 a fork that consumes nothing. Each reachable set of places then becomes one row of the DFA's table. Both steps count
@@ -167,9 +167,9 @@ class _DfaBuilder:
         return classes
 
     def _add(self, reached: int, before: str) -> None:
-        """Add the DFA's table row for a set of NFA states, and queue the new sets that it leads to.
+        """Add the DFA's table row for a set of NFA states. Queue any new successor sets.
 
-        `before` is the kind of the previous character, which assertions such as word boundaries need.
+        `before` is the kind of the previous character. It is needed for assertions such as word boundaries.
         """
         self.accepting.append(bool(self._open(reached, self._passable[before, _EDGE]) & _FINAL))
         opened = {side: self._open(reached, self._passable[before, side]) for side in (_WORD, _OTHER)}
