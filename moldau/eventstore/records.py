@@ -120,12 +120,12 @@ class Recorded(_RecordedFields):
 
     @property
     def correlation_id(self) -> str:
-        """The id that a command's events share with all events that they cause, directly or indirectly."""
+        """The id shared by a command's events and by all events that follow from them."""
         return str(self.metadata[CORRELATION_ID])
 
     @property
     def causation_id(self) -> str:
-        """The `event_id` of the event that caused this one, or else the id of its own append or command."""
+        """The `event_id` of this event's cause. Without a causing event, it is the id of the append or command."""
         return str(self.metadata[CAUSATION_ID])
 
 

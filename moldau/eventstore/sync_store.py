@@ -375,7 +375,7 @@ class SyncStore:
         return committed
 
     def forget(self, subject: str | UUID | int) -> None:
-        """Destroy a subject's encryption key, so that its personal fields read as their masks.
+        """Destroy a person's encryption key, so that readers get masks (placeholders) for that person's fields.
 
         This cannot be undone. It also appends a `Forgotten` event, and other processes see the masks within five
         seconds. If the call fails or is interrupted, repeat it. See `Personal` for an example.

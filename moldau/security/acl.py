@@ -352,7 +352,7 @@ class Authorizer:
 
 
 def _covered(acl: AclBinding, denied: set[tuple[int, str]]) -> bool:
-    """Return whether the `denied` names and prefixes cover every resource that `acl` allows."""
+    """Return whether every resource of an ALLOW ACL is also denied. `denied` holds the denied names and prefixes."""
     if acl.pattern == PatternType.LITERAL and (PatternType.LITERAL, acl.name) in denied:
         return True
     return any((PatternType.PREFIXED, acl.name[:size]) in denied for size in range(1, len(acl.name) + 1))

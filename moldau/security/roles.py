@@ -107,7 +107,7 @@ class RolePart(NamedTuple):
     tenant: str = ""
 
     def acls(self) -> list[AclBinding]:
-        """Return the ACLs for this permission, followed by a dummy ACL that records that it was granted."""
+        """Return the ACLs for this permission. The last is a dummy ACL, which marks the permission as granted."""
         prefix = self.tenant and self.tenant + NAME_SEPARATOR
         acls = []
         for operations, kind, name in _RIGHTS[self.role][self.key](self.name, self.value):

@@ -32,14 +32,14 @@ from moldau.serialization.wire_format import (
 
 
 class OriginMarker:
-    """Creates the header that names the source topic of a record that is copied from another tenant.
+    """Creates the origin header for records copied from another tenant. The header identifies the source topic.
 
     Each topic is looked up once, when a record first needs it. `topic_ids` has the ids that the topics had when they
     were read. Missing ids are requested from the cluster.
     """
 
     def __init__(self, connection: Connection, topic_ids: Mapping[str, str] | None = None) -> None:
-        """Prepare to add a header that names the source topic to records that are copied from another tenant."""
+        """Set up the creation of origin headers. They identify the source topic of a record from another tenant."""
         self._connection = connection
         self._origins: dict[str, str] = {}
         self._is_foreign: dict[str, bool] = {}

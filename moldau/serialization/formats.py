@@ -61,7 +61,7 @@ class DataFormat:
         return self._checked(self._encode, value)
 
     def to_json(self, data: bytes) -> Any:
-        """Decode a key or value for display, into a value that `exact_json.dumps` accepts."""
+        """Decode a key or value for display. The result can be passed to `exact_json.dumps`."""
         return self._checked(self._to_json, data)
 
     def from_text(self, text: bytes) -> bytes:

@@ -1,4 +1,4 @@
-"""Writes and reads the header `moldau.json.strings`, which names the JSON fields that hold a string.
+"""Writes and reads the header `moldau.json.strings`. The header says which JSON fields hold a string.
 
 The capture connectors write a database's JSON columns as text, so `{"doc": "123"}` could mean the string "123" or the
 number 123. The header removes the doubt: it is a JSON array of the fields that really are strings. Records without such
@@ -30,7 +30,7 @@ def path_of(field: str) -> str:
 
 
 def json_strings_header(value: bytes, json_fields: Sequence[str]) -> tuple[str, bytes] | None:
-    """Return the header that lists which `json_fields` hold a string, or None if none does.
+    """Return the `moldau.json.strings` header for a record. Return None if no JSON field holds a string.
 
     `value` is a JSON object. `json_fields` are names or paths.
     """
@@ -59,7 +59,7 @@ def marked_fields(value: Any, headers: _Headers) -> dict[str, Any]:
 
 
 def marked_values(value: Any, headers: _Headers) -> list[Any]:
-    """Return the strings and lists, at any depth, that the header `moldau.json.strings` names.
+    """Return the values marked by the header `moldau.json.strings`. They are strings and lists, at any depth.
 
     Raise ValueError if the header is invalid.
     """
@@ -68,7 +68,7 @@ def marked_values(value: Any, headers: _Headers) -> list[Any]:
 
 
 def with_renamed_marks(headers: _Headers, before: dict[str, Any], marked: Sequence[Any], after: Any) -> _Headers:
-    """Return the headers with `moldau.json.strings` updated for the fields that a transform has moved.
+    """Update the header `moldau.json.strings` after a transform has moved fields. Return all headers.
 
     `before` and `after` are the record's value before and after the transform. `marked` holds the values that the
     header named in `before`. They are found in `after` by object identity.

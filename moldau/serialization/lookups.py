@@ -99,7 +99,7 @@ class RegistryLookups:
         return result
 
     def forget(self, is_outdated: Callable[[Hashable], bool]) -> None:
-        """Drop the results whose keys match `is_outdated`, so that not even an outage brings them back."""
+        """Drop the cached results whose keys pass the test `is_outdated`. They are not used even during an outage."""
         with self._lock:
             for key in list(filter(is_outdated, self._lookups)):
                 del self._lookups[key]

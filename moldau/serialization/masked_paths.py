@@ -26,7 +26,7 @@ PERSONAL_ENVELOPE = "moldau.personal"
 
 
 class FieldPaths:
-    """Collects the other names that a field has in its schemas, so that masking rules match them too.
+    """Collects a field's alternative names from its schemas. Masking rules must match these names too.
 
     `synonyms` maps each name of a renamed field or record to the set of all names that it has had. `branches` holds the
     type names that appear as wrappers in the JSON form of Avro unions, as in {TYPE_NAME: VALUE}. `check` is called

@@ -105,7 +105,7 @@ class RegistryDeserializer:
 
 @dataclass(eq=False)
 class RegistrySerializer:
-    """Writes the keys or values of one topic with one schema, which it registers on first use. None stays null.
+    """Serializes one topic's keys or values with one schema. The schema is registered on first use. None stays null.
 
     `schema` may be None if the setting `use.latest.version` or `use.schema.id` selects the schema. `message_name` is
     the full name of a Protobuf message, and defaults to the schema's first message.

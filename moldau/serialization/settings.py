@@ -153,7 +153,7 @@ class SerializerSettings:
         client_settings: Mapping[str, Any] | None = None,
         environ: Mapping[str, str] = os.environ,
     ) -> Self:
-        """Parse and validate serializer settings. Raise ConfigError if they are invalid or name no registry.
+        """Parse and validate serializer settings. Raise ConfigError if they are invalid or lack a registry address.
 
         `client_settings` are the Kafka client's settings, with librdkafka's names. The client's CAs are used for the
         registry too, unless `schema.registry.ssl.ca.location` is set. The client's login is used only if the registry's

@@ -1,4 +1,4 @@
-"""Reads and writes Confluent's wire format, by which a key or value names its schema.
+"""Reads and writes Confluent's wire format, which adds a schema id to a key or value.
 
     | 0 | schema id, 4 bytes, big-endian | payload |        | 1 | GUID, 16 bytes | payload |
 

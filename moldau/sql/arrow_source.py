@@ -101,7 +101,10 @@ class TableSource(ArrowScanSource):
         return None
 
     def _comparison(self, name: str, operator: str, constants: Sequence[nodes.Node]) -> Comparison | None:
-        """Return a filter that compares a timestamp, partition or offset with integers, or else None."""
+        """Convert a SQL comparison to a scan filter, or return None.
+
+        It must compare the timestamp, partition or offset with integer constants.
+        """
         if name not in (TIMESTAMP, PARTITION, OFFSET) or self._schema.field(name).type not in _NUMBER_TYPES:
             return None
         values = [node.value for node in constants if isinstance(node, nodes.Lit) and isinstance(node.value, int)]

@@ -20,7 +20,7 @@ from moldau.sql.topics.snapshots import TopicSnapshot, take_snapshots
 
 @dataclass
 class Snapshots:
-    """The fixed offset ranges of the topics that one query, or one block of queries, reads.
+    """The fixed offset ranges of the topics for one query, or for one block of queries.
 
     The end offsets of all topics must be taken at the same moment, but DuckDB asks for tables one by one. So the topics
     are guessed in advance: a topic is included if its name occurs as a word in the SQL text.

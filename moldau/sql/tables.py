@@ -33,7 +33,10 @@ class Inference(Protocol):
         """
 
     def search(self) -> bool:
-        """Read rows until a column that the query may use is added or widened. Return whether that happened."""
+        """Read rows until a column is added or widened, and return whether that happened.
+
+        Only columns that the query may use count.
+        """
 
     def complete(self) -> None:
         """Infer the columns for DESCRIBE, from as many rows as the limits allow."""

@@ -24,7 +24,7 @@ logger = logging.getLogger("moldau.eventstore")
 
 
 class PartitionReader:
-    """Reads one partition in order, and raises EventsLost if records that it has used disappear.
+    """Reads one partition in order. Raises EventsLost if records disappear after they were used.
 
     `offset` is the next offset to read. A failed read does not change it.
 
@@ -101,7 +101,7 @@ class PartitionReader:
                 await asyncio.sleep(1)
 
     async def _look_ahead(self, page: EventPage) -> None:
-        """Look up the streams that are deleted later in the log, so that their events in `page` can be hidden."""
+        """Find out which streams are deleted later in the log. Their events in `page` must be hidden."""
         known = max(page.next_offset, self._deleted_until)
         if self.offset < page.next_offset and known < page.end_offset:
             deletions = await self._log.deleted_since(self.partition, known)

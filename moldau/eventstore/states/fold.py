@@ -45,7 +45,7 @@ def require_next(parts: StoreParts, stream: str, version: int, events: Sequence[
 
 
 class Fold:
-    """A state that is being built from events, with the details that a snapshot of it needs.
+    """A state that is being built from events. It also tracks the details needed for a snapshot.
 
     `last` is None until an event has been applied.
     """

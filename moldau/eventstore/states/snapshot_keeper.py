@@ -1,4 +1,4 @@
-"""Finds the snapshot from which to load a stream's state, and writes new snapshots in the background.
+"""Finds the snapshot for loading a stream's state. Also writes new snapshots in the background.
 
 Snapshots are optional, so failures are logged and never reach a caller. After a failed read, states are loaded without
 snapshots for a while. A failed write is retried when the next snapshot is due.

@@ -83,7 +83,7 @@ def fields_checksum(event: type) -> int:
 
 
 def personal_markers(events: Iterable[type]) -> list[str]:
-    """Return a sorted description of the event fields that are marked `Personal`, with the markers' options.
+    """Describe the event fields marked `Personal`, as a sorted list. The markers' options are included.
 
     If the description changes, older snapshots are invalid, because they may hold values that are now masked.
     """

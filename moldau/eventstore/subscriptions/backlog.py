@@ -139,7 +139,9 @@ class Backlog:
             await self.skip_held(stored)
 
     async def skip_held(self, stored: StoredEvent) -> None:
-        """Record that an event is skipped because its type is unknown, after it has waited behind a parked event.
+        """Mark a held event as skipped, because its type is unknown.
+
+        A held event has waited behind a parked (failed) event.
 
         A later version of the program that knows the type gets the skipped events. For a subscription, this covers only
         the event's own stream, because another version may already have handled the type in other streams. For a
@@ -208,7 +210,10 @@ class Backlog:
         return delivery if held is None else delivery._replace(lane=held.process)
 
     def with_process(self, entry: Parked) -> Parked:
-        """Return a parked event's entry, with `process` set to the workflow instance that the event blocks."""
+        """Return a parked event's entry with its `process` field filled in.
+
+        That field identifies the blocked workflow instance.
+        """
         hold = self._table.get(entry.key)
         return entry if hold is None else msgspec.structs.replace(entry, process=hold.process)
 

@@ -1,4 +1,4 @@
-"""Tracks the records that a subscription's work depends on, and checks that they still exist.
+"""Checks that a subscription's work is still based on existing records.
 
 A subscription uses several partitions: for events, for failed events that were set aside, and for a process manager's
 steps and commands. Restoring a backup can reset each partition to a different moment. A partition loses only its newest

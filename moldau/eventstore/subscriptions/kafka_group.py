@@ -141,7 +141,7 @@ class KafkaGroup:
             response.cancel()
 
     def _fatal(self, error: KafkaError) -> StoreError | None:
-        """Return a StoreError for a consumer error that no retry can fix, or else None."""
+        """Convert a permanent consumer error to a StoreError. Return None for other errors."""
         if error.code() in _DENIED:
             return StoreError(f"a subscription needs READ on the group {self._group} and on the topic {self._topic}")
         return StoreError(f"group {self._group}: {error.str()}") if error.fatal() or error.code() in _FATAL else None

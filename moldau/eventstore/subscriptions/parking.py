@@ -1,4 +1,4 @@
-"""Defines the topic `TOPIC-parked`, which lists the events that subscriptions have set aside after failures.
+"""Defines the topic `TOPIC-parked`. Subscriptions use it to set aside ("park") events after failures.
 
 The topic holds positions and errors, but never event data. It has the streams that `backlog.py` and `checkpoints.py`
 describe, and the following two key-value tables. The second table exists once per partition, and is called that
@@ -98,7 +98,7 @@ class Parked(msgspec.Struct, frozen=True, tag="parked", omit_defaults=True):
 
     @property
     def lane(self) -> str:
-        """The id of the workflow instance, or else the name of the stream, within which events stay in order.
+        """The unit in which events stay in order: a workflow instance's id, or else a stream name.
 
         For internal use.
         """

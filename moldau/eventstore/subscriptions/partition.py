@@ -1,4 +1,4 @@
-"""Delivers one partition's events to a subscription's handlers, for as long as this process owns the partition.
+"""Delivers one partition's events to a subscription's handlers. It runs while this process owns the partition.
 
 Each stream has its own queue, called a *lane*. For a process manager, each workflow instance has a lane instead. A
 lane's events are handled in order, and lanes run concurrently. An event whose handler keeps failing is *parked*: set
@@ -159,7 +159,7 @@ class PartitionWorker:
             self._failure.set_result(error)
 
     async def _claim(self) -> None:
-        """Become the partition's owner, fence earlier owners, and restore the state from which to continue.
+        """Take ownership of the partition and restore its state. Earlier owners are fenced.
 
         Without fencing, an earlier owner could release a parked event while this worker still makes later events wait
         for it.

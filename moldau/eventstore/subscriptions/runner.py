@@ -79,7 +79,7 @@ class Subscriber:
             return []
 
     async def replay(self, store: Store, stream: str | UUID | None = None, *, version: int | None = None) -> int:
-        """Request that parked events are delivered again, followed by the events that waited for them.
+        """Request the redelivery of parked events. Events that waited for them follow.
 
         The request is stored. The process that owns the events' partition carries it out, now or when it next runs.
 
@@ -97,7 +97,7 @@ class Subscriber:
         return await self._request(store, "replay", stream, version)
 
     async def discard(self, store: Store, stream: str | UUID | None = None, *, version: int | None = None) -> int:
-        """Request that parked events are skipped, and that the events that waited for them are delivered.
+        """Request that parked events are skipped. Events that waited for them are then delivered.
 
         The request is stored. The process that owns the events' partition carries it out, now or when it next runs.
 
@@ -124,7 +124,7 @@ class Subscriber:
             return 0
 
     def _check_new_types(self, types: Sequence[type], known: Collection[type]) -> None:
-        """Raise an error if a new handler names no types, or a type that already has a handler."""
+        """Check the types for a new handler. Raise an error if there are none, or if a type already has a handler."""
         if not types or not all(isinstance(kind, type) for kind in types):
             raise TypeError(f"{self.kind} {self.name}: name the types that the handler is for, as in @it.on(Opened)")
         for kind in types:
@@ -260,7 +260,7 @@ class Subscriber:
 
 
 async def _store_loss(run: RunContext) -> None:
-    """Record in the checkpoints that the brokers have lost records, so that a restart detects the loss too.
+    """Save evidence of a data loss in the checkpoints, so that a restart detects the loss too.
 
     Restoring the brokers from a backup also restores older checkpoints. These match the restored log, so a restart
     would notice nothing. This function therefore stores the positions that were reached before the loss, which no

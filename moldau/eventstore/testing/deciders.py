@@ -1,4 +1,4 @@
-"""Given/when/then test scenarios for deciders, which check the events or the error that a command leads to."""
+"""Given/when/then test scenarios for deciders. A scenario checks a command's events or its error."""
 
 from __future__ import annotations
 

@@ -152,7 +152,7 @@ def _batches(events: Sequence[_Encoded]) -> Iterator[Sequence[_Encoded]]:
 
 
 async def _write(parts: StoreParts, partition: int, events: Sequence[_Encoded], retries: ConflictRetries) -> Imported:
-    """Commit the imported events that are new, verify the ones that already exist, and return the counts."""
+    """Commit the new events of an import, and return the counts. Events that already exist are only verified."""
     log, streams = parts.log, list({event.stream for event in events})
     while True:
         heads = await log.read_streams([StreamQuery(stream, limit=0) for stream in streams])

@@ -13,7 +13,7 @@ RECEIPT_TYPE = "moldau.receipt"
 
 
 class Receipt(msgspec.Struct, tag=RECEIPT_TYPE):
-    """The record that proves a commit, with the versions that its streams had afterwards."""
+    """The record that proves a commit. It holds the stream versions after that commit."""
 
     versions: dict[str, int]
 

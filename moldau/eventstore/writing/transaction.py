@@ -26,7 +26,7 @@ C = TypeVar("C")
 
 @dataclass(slots=True)
 class TouchedStream:
-    """A stream that a transaction has read at `version`, and the events that it wants to append."""
+    """A stream within a transaction: its version when it was read, and the events to append."""
 
     version: int
     events: list[EncodedEvent] = field(default_factory=list)

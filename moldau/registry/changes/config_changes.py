@@ -96,7 +96,9 @@ def config_of(fields: dict[str, Any]) -> dict[str, Any]:
 
 
 def set_mode(state: RegistryState, scope: str | None, mode: Any, *, force: bool) -> RegistryDecision:
-    """Return the records and response that set a scope's mode, or remove it if `mode` is None.
+    """Decide how to set a scope's mode, and return the records and the response.
+
+    If `mode` is None, the mode is removed.
 
     Unless `force` is set, switching to IMPORT requires that all versions in the scope are deleted. It then removes the
     soft-deleted versions permanently.

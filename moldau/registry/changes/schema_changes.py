@@ -120,7 +120,7 @@ def _newest(
     fits: Callable[[SchemaVersion], bool],
     deleted: bool = False,
 ) -> SchemaVersion | None:
-    """Return the newest version that has the given schema and satisfies `fits`, or None.
+    """Return the newest version with the given schema, or None. The version must also pass the test `fits`.
 
     Raise RegistryError if the schema is invalid.
     """
@@ -134,7 +134,7 @@ def _newest(
 
 
 def _is_same(parser: SchemaParser, version: SchemaVersion, kind: str, wanted: CanonicalSchema) -> bool:
-    """Return whether a stored version has the `wanted` schema, ignoring differences in formatting.
+    """Return whether a stored version has the given schema. Differences in formatting are ignored.
 
     A schema also matches if it defines types inline that the stored version takes from referenced schemas. Clients that
     generate schemas from classes send that form.

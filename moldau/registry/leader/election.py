@@ -1,4 +1,6 @@
-"""Elects the one registry that may write: the member of a consumer group that is assigned the schemas partition.
+"""Elects the leader, which is the only registry that may write.
+
+The registries form a consumer group. The member that gets the schemas partition is the leader.
 
 A new leader fences the previous one through their shared transactional id, reads the topic to the end, and writes its
 address to the topic. Only then does it handle write requests. The other registries forward writes to that address.

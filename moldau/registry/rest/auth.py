@@ -39,7 +39,10 @@ class Caller:
         self.tenant_id = foreign_cluster_id(permissions)
 
     def with_topics(self, topic_of: Callable[[str], str]) -> Caller:
-        """Return a copy of this caller that uses `topic_of` to find the topic whose ACLs apply to a subject."""
+        """Return a copy of this caller with another mapping from subjects to topics.
+
+        A topic's ACLs apply to its subjects.
+        """
         return Caller(self._permissions, topic_of)
 
     def allowed(self, operation: AclOperation, names: Collection[str]) -> Collection[str]:

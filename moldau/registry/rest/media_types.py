@@ -37,7 +37,7 @@ def _accepted(accept: str) -> str:
     weights = {_name(entry): _weight(entry) for entry in accept.split(",")}
 
     def liked(name: str) -> float:
-        """Return the weight that the `Accept` header gives to a media type, or 0 if no pattern matches."""
+        """Return a media type's weight in the `Accept` header, or 0 if no pattern matches."""
         kind = name.partition("/")[0]
         return next((weights[pattern] for pattern in (name, f"{kind}/*", "*/*", "*") if pattern in weights), 0.0)
 

@@ -118,7 +118,7 @@ class RegistryRequest(NamedTuple):
 
     @property
     def scope(self) -> str | None:
-        """The subject or context whose config or mode the request addresses, or None for the global setting."""
+        """The subject or context of a config or mode request. None means the global setting."""
         return self.qualified(self.request.path.get("subject", "")) or None
 
     def qualified(self, name: str) -> str:

@@ -55,15 +55,16 @@ def _matching_versions(asked: RegistryRequest) -> list[SchemaVersion]:
 
 
 def _subject_parameter(asked: RegistryRequest) -> QualifiedSubject:
-    """Parse the `subject` query parameter, which selects the context in which a schema id is looked up."""
+    """Parse the query parameter `subject`. It selects the context for looking up a schema id."""
     name = asked.text("subject")
     return parse(asked.state.resolve_alias(asked.qualified(name))) if name else QualifiedSubject(asked.context, "")
 
 
 def _with_id(asked: RegistryRequest) -> list[SchemaVersion]:
-    """Return the readable versions with the id in the path, preferring the subject that the query names.
+    """Return the versions that have the requested schema id.
 
-    Raise RegistryError if there are none.
+    If the query has a subject, versions of that subject are preferred. The result includes only versions that the
+    caller may read. Raise RegistryError if there are none.
     """
     text = asked.request.path["id"]
     if not text.isdecimal() or not text.isascii() or int(text[:11]) > schema_changes.INT32_MAX:

@@ -76,7 +76,7 @@ def schemas(asked: RegistryRequest) -> Any:
 
 
 def parse_version(state: RegistryState, subject: str, text: str) -> int:
-    """Convert `latest` or a number to a version number, without checking that a numbered version exists.
+    """Parse a version, which is a number or the word "latest". A number is not checked for existence.
 
     Raise RegistryError for invalid text, or if there is no latest version.
     """
@@ -132,7 +132,7 @@ def version_numbers(asked: RegistryRequest) -> Any:
 
 
 def by_metadata(asked: RegistryRequest) -> Any:
-    """Return the subject's latest version whose metadata has the properties that the query lists."""
+    """Return the subject's latest version with the requested metadata properties."""
     pairs = asked.request.query_pairs
     names = [value for name, value in pairs if name == "key"]
     wanted = dict(zip(names, [value for name, value in pairs if name == "value"], strict=False))

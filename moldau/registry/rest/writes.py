@@ -132,7 +132,7 @@ class WriteHandlers:
         return reply._replace(status=NO_CONTENT) if reply.status == OK else reply
 
     def _write(self, asked: RegistryRequest, decide: Decide, show: Callable[[Any], Any] | None = None) -> RestResponse:
-        """Perform a write within the request's tenant, so that `decide` sees only that tenant's schemas."""
+        """Perform a write within the request's tenant. The callback `decide` sees only that tenant's schemas."""
         if asked.is_shared:
             raise RegistryError(
                 40301, "This subject belongs to a topic of another tenant. Operators change it at /tenants/NAME/..."

@@ -313,8 +313,9 @@ class RegistryState:
         return context == DEFAULT_CONTEXT or context in self._contexts
 
     def largest_id(self, context: str) -> int:
-        """Return the largest schema id ever assigned in the context, or the base of the tenant's ids if that
-        is larger.
+        """Return the largest schema id ever assigned in the context.
+
+        The result is at least the base of the tenant's id range.
         """
         return max(self._largest.get(context, 0), self._id_base)
 

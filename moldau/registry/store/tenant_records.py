@@ -7,8 +7,8 @@ In the stored form, each name is moved into a schema context that identifies the
     its global settings    :.__tenant.red.ID:
     its largest ids        a NOOP record with the subject :.__tenant.red.ID:
 
-ID is the tenant's id, so a later tenant with the same name starts empty. In a mirrored topic it is the tenant's id at
-the source, which the tenant's setting `schemas.id` names.
+ID is the tenant's id, so a later tenant with the same name starts empty. In a mirrored topic, ID is the tenant's id in
+the source cluster. That id is kept in the tenant setting `schemas.id`.
 """
 
 from __future__ import annotations

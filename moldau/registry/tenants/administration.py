@@ -1,4 +1,4 @@
-"""Handles the `/tenants` routes, with which operators list what tenants store and purge deleted tenants.
+"""Handles the `/tenants` routes. Operators use them to see each tenant's stored data, and to purge deleted tenants.
 
 A deleted tenant's schemas stay in `_schemas` until they are purged. Nobody can read them through the registry, not even
 a new tenant with the same name.

@@ -1,4 +1,4 @@
-"""Gives a tenant the schemas of a cluster that a mirror moves into it, with their ids and versions.
+"""Copies a mirrored cluster's schemas into a tenant. The schemas keep their ids and versions.
 
 The mirror copies the source's `_schemas` to `TENANT._schemas`. The leading registry keeps the tenant's schemas equal
 to that topic, and rejects other writes. After the promotion it compares them once more, and makes them writable.
@@ -35,9 +35,10 @@ _MARKER_KEY = encode({"keytype": "NOOP", "mirror": True, "magic": 0})
 
 
 def decide_copy(source: RegistryState | None, view: RegistryView, *, is_mirrored: bool) -> RegistryDecision:
-    """Return the records that make a tenant's schemas equal to `source`, and that store `is_mirrored`.
+    """Return the records that replace a tenant's schemas with the schemas in `source`.
 
-    Without a `source`, the schemas stay as they are. Raise MoldauError if the tenant has registered its own schemas.
+    The records also update the tenant's `is_mirrored` flag. If `source` is None, the schemas stay as they are. Raise
+    MoldauError if the tenant has registered its own schemas.
     """
     state, records = view.state, []
     if source is not None:
@@ -97,7 +98,10 @@ class MirroredSchemas:
                 logger.exception("cannot copy the schemas of mirrored tenants")
 
     def _copy_all(self, brokers: BrokerPool) -> None:
-        """Update each tenant that has a mirror, or whose mirror was deleted before the last update."""
+        """Update the schemas of all mirrored tenants.
+
+        A tenant that is still marked as mirrored is included, even if its mirror was deleted.
+        """
         if not any(feature.name == TENANT_VERSION and feature.level for feature in describe_features(brokers)):
             return
         mirrors = [mirror_settings(brokers, name) for name in mirror_names(brokers)]

@@ -249,7 +249,9 @@ class _Reader:
         return alias or topic
 
     def _outlasts(self, origin: str, topic: str) -> bool:
-        """Return whether it is safe to use the schemas of `topic` for a record copied from a deleted topic.
+        """Return whether a copied record can safely use the schemas of `topic`.
+
+        The record's original topic was deleted.
 
         `origin` is the deleted topic. Two conditions must hold. No tenant may use the schema id for a different schema.
         And there must be evidence that the original schema still exists, because the tenant of `origin` may have been
@@ -375,7 +377,7 @@ class _Reader:
         return sorted(alias for alias, stored in shares.items() if stored.partition(NAME_SEPARATOR)[0] in owners)
 
     def _having_wanted(self) -> Iterator[RegistryRequest]:
-        """Find other tenants' topics that the caller may read and that may use the requested schema id.
+        """Find other tenants' topics that may use the requested schema id. The caller must be allowed to read them.
 
         Return a copy of the request for each topic, with a view of that topic's schemas. The topics are filtered by the
         id first, because checking the permission for a topic needs a request to the cluster.
@@ -404,7 +406,7 @@ class _Reader:
         return name, topic
 
     def _owner(self, alias: str) -> RegistryState | None:
-        """Return the schemas of the tenant that owns the topic `alias`, or None if no other tenant owns it.
+        """Return the schemas of a shared topic's owner. Return None if `alias` is not another tenant's topic.
 
         If the owner was deleted, the result holds no schemas.
         """

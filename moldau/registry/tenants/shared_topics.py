@@ -21,7 +21,7 @@ SchemaContent = frozenset[tuple[str, str]]
 
 
 def topic_named_by(subject: str) -> str | None:
-    """Return the topic that a subject belongs to according to its name, or None if the name implies no topic."""
+    """Derive a topic name from a subject name. Return None if the subject implies no topic."""
     parsed = subjects.parse(subject)
     if parsed.context.startswith(SHARED_CONTEXT):
         return parsed.context.removeprefix(SHARED_CONTEXT)

@@ -110,7 +110,7 @@ def _remarks(link: AuditLine, previous: AuditLine | None) -> Iterator[str]:
 
 
 def _opening(link: AuditLine) -> AuditFileEnd | None:
-    """Return what a file's opening event says about the end of the previous file, or None for any other line."""
+    """Read how the previous audit file ended, from a file's opening event. Return None for any other line."""
     if OPENED not in link.said:
         return None
     data = json.loads(link.said + b"}")["data"]

@@ -72,7 +72,7 @@ class SaslServerAuthenticator:
 
     @property
     def claimed(self) -> str | None:
-        """The user that the client claims to be, if it exists; None once authenticated."""
+        """The user name given by the client during login. It is None for an unknown user, and after authentication."""
         return None if self._exchange is None else self._exchange.claimed
 
     def close(self) -> None:

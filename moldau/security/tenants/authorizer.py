@@ -57,7 +57,7 @@ class _TenantRules:
         )
 
     def name_to_check(self, operation: int, resource: int, name: str) -> str | None:
-        """Return the resource name whose ACLs decide this request, or None if no ACL could allow the request.
+        """Return the resource name to check against the ACLs. Return None if no ACL could allow the request.
 
         A shared topic is checked under the tenant's alias for it.
         """
@@ -72,7 +72,9 @@ class _TenantRules:
 
 
 def _narrowed(tenant: Tenant, acl: AclBinding) -> AclBinding:
-    """Return the ACL, or a copy that matches nothing if the ACL covers only resources outside the tenant.
+    """Disable an ACL that covers only resources outside the tenant.
+
+    The result is then a copy that matches nothing. Any other ACL is returned unchanged.
 
     This keeps `allows_any_resource` from counting resources that the tenant cannot use.
     """
@@ -83,7 +85,7 @@ def _narrowed(tenant: Tenant, acl: AclBinding) -> AclBinding:
 
 
 class TenantAuthorizer(Authorizer):
-    """An authorizer that checks the requests of a tenant's principals against only that tenant's ACLs."""
+    """An authorizer for clusters with tenants. A tenant's principals are checked against only that tenant's ACLs."""
 
     __slots__ = ("_acls", "_by_owner", "_others", "_others_acls", "_rules", "_tenants")
 
@@ -185,7 +187,7 @@ class TenantAuthorizer(Authorizer):
         return rules is None or rules.name_to_check(operation, resource, name) is not None
 
     def confines(self, principal: str) -> bool:
-        """Return whether the principal belongs to a tenant, so that its cluster rights cover only that tenant."""
+        """Return whether the principal belongs to a tenant. Its cluster rights then cover only that tenant."""
         return tenant_of_principal(self._tenants, principal) is not None
 
     def _rules_of(self, principal: str) -> _TenantRules | None:

@@ -74,7 +74,7 @@ def tenant_from(name: str, settings: Mapping[str, str]) -> Tenant:
 
 
 def shares_in(settings: Mapping[str, str]) -> dict[str, str]:
-    """Return the topics that are shared with a tenant, as stored topic names by alias."""
+    """Return the topics shared with a tenant. The result maps each alias to the stored topic name."""
     return _below(settings, SHARE)
 
 

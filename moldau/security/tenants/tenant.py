@@ -1,4 +1,4 @@
-"""Defines a tenant, and translates between the names that it uses and the names that the cluster stores.
+"""Defines a tenant, and translates names between the tenant's form and the stored form.
 
     topic, group, transactional id     orders       ->  red.orders
     user, principal                    User:alice   ->  User:red/alice
@@ -77,7 +77,7 @@ class Tenant:
         return stored[len(self.prefix) :] if stored.startswith(self.prefix) else None
 
     def stored_topic(self, name: str) -> str:
-        """Return the stored name of one of the tenant's topics, or of a topic that is shared with it."""
+        """Translate a tenant's topic name to the stored name. The name may be the alias of a shared topic."""
         return self.shares.get(name) or self.prefix + name
 
     def own_topic(self, stored: str) -> str | None:

@@ -106,7 +106,7 @@ def _rule(text: str) -> PrincipalMappingRule | None:
 
 
 def _literal_where_no_group(template: str, groups: int) -> str:
-    """Escape each reference in a replacement, such as `$7`, that names a group which the pattern lacks.
+    """Escape references to nonexistent regex groups, such as `$7`, in a replacement text.
 
     Kafka does not account for the backslashes that it has already inserted, so each backslash after the first is placed
     too far left. This function reproduces that bug, so that user names come out the same as in Kafka.

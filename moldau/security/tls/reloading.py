@@ -72,7 +72,7 @@ class Reloading(Generic[T]):
 
 
 class ReloadingContext(ssl.SSLContext):
-    """A client TLS context that picks up renewed certificates, for libraries that never replace their context.
+    """A client TLS context that picks up renewed certificates. It is for libraries that never replace their context.
 
     Each connection uses the current result of `load`. Configure the context in `load`, because settings on this object
     have no effect.

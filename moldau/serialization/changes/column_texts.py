@@ -29,7 +29,10 @@ def is_missing_date(text: str, wanted: mi.Type) -> bool:
 
 
 def text_value(text: str, wanted: mi.Type) -> Any:
-    """Parse a database's text into a value whose JSON decodes as `wanted`, or raise ValueError."""
+    """Parse a database's text for a field of the type `wanted`.
+
+    The result's JSON can be decoded as that type. Raise ValueError if the text does not fit.
+    """
     for kind in shapes.alternatives(wanted)[0]:
         with suppress(ArithmeticError, LookupError, ValueError):
             return _parsed(text, shapes.bare(kind))

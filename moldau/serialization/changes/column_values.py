@@ -1,4 +1,4 @@
-"""Converts the value of a captured column to the Python type that the user declared for its field.
+"""Converts a captured column's value to the Python type of the user's field.
 
 Nothing is guessed or rounded. Units and scales come from the record's schema or from the header `moldau.types`. A value
 is rejected if its unit or scale is unknown, or if the Python type cannot hold it exactly.

@@ -123,7 +123,7 @@ class ChangeEventReader:
     def _row(
         self, columns: dict[str, Any], types: ColumnType, headers: RowHeaders, time: int
     ) -> tuple[bytes, list[str]]:
-        """Return the JSON of a converted row, and the fields that the event omits as unchanged."""
+        """Convert a change event's row. Return its JSON, and the names of the fields omitted as unchanged."""
         columns.update(headers.values)
         row, unchanged = {}, []
         renamed = bisect_right(self._rename_times, time)

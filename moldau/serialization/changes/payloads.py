@@ -1,4 +1,4 @@
-"""Reads a key or value of any format as builtin values, together with the types that its schema gives."""
+"""Reads a key or value of any format as builtin Python values. Also returns the types from its schema."""
 
 from __future__ import annotations
 

@@ -49,7 +49,7 @@ class ColumnNames:
     """
 
     def __init__(self, declared: Sequence[DeclaredRename], done: int, reported: Sequence[Rename]) -> None:
-        """Match the column renames that the user declared with the renames that a change event reports.
+        """Match the user's declared column renames with the renames in a change event.
 
         `done` is the number of declared renames that happened before the event's timestamp.
         """

@@ -1,4 +1,4 @@
-"""Defines the header `moldau.snapshot`, from which sinks learn which rows of a table no longer exist.
+"""Defines the header `moldau.snapshot`. Sinks use it to find out which rows of a table no longer exist.
 
     {"id": 1798371000000, "topic": "shop.public.orders", "state": "last", "rows": 7}
 
@@ -99,9 +99,10 @@ def find_mark(headers: Iterable[tuple[str, bytes | None]]) -> SnapshotMark | Non
 
 
 def with_deletes(headers: Iterable[tuple[str, bytes | None]], forms: Deletes) -> list[tuple[str, bytes | None]]:
-    """Return the headers, with the field `deletes` of the header `moldau.snapshot` set to `forms`.
+    """Return the headers, updated to say how deleted rows are represented.
 
-    If `forms` is empty, that header gets the state `kept`, which tells sinks not to delete rows.
+    `forms` is stored in the `deletes` field of the `moldau.snapshot` header. If `forms` is empty, that header gets the
+    state "kept", which tells sinks not to delete rows.
     """
     return [(name, _with_deletes(content, forms) if name == SNAPSHOT_HEADER else content) for name, content in headers]
 

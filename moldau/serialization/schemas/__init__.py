@@ -51,9 +51,10 @@ class ParsedSchema(Protocol):
         """Return the normalized text, which is the same for equivalent schemas."""
 
     def formatted(self, form: str) -> str:
-        """Return the text in the form that a client requests with `format=`, or `text` for an unknown form.
+        """Return the schema's text in the requested form. For an unknown form, return `self.text`.
 
-        The form `comparable` removes differences that come only from how a client sent the schema.
+        A client chooses the form with the query parameter `format`. The form "comparable" removes differences that come
+        only from how a client sent the schema.
         """
 
     def incompatibilities(self, writer: Any, *, lenient: bool = False) -> list[str]:

@@ -160,7 +160,7 @@ _KEYWORD_CHANGED: Final = _both('the "{read}" of {field} changed', _RESTRICTED)
 
 
 def explain(new: ParsedSchema, old: ParsedSchema, level: str, version: int, *, lenient: bool = False) -> list[str]:
-    """Return sentences that explain why the schema `new` is incompatible with `old`, or [] if it is compatible.
+    """Explain why a new schema is incompatible with an old schema. Return [] if they are compatible.
 
     Each reason gets one sentence, but a long list is cut after `SENTENCES_MAX`. `level` is the compatibility level, and
     `version` is the version number of `old`. Raise SchemaError if the schemas are too large to compare.

@@ -91,7 +91,7 @@ def nanos_of(value: datetime | timedelta) -> int:
 
 
 def check_real(value: float, bits: int) -> None:
-    """Raise ValueError if a number overflows a float of `bits` bits, or is an int that would be rounded."""
+    """Check that a number fits a float of the given width. Raise ValueError on overflow, or for a rounded int."""
     code = "<f" if bits == 32 else "<d"
     try:
         if struct.unpack(code, struct.pack(code, value))[0] == value or isinstance(value, float):

@@ -82,7 +82,7 @@ def _only_field(message: Any) -> Any:
 
 
 def _pruned(writer: AvroType, info: mi.Type, known: dict[tuple[int, type], AvroRecord]) -> AvroType:
-    """Return the writer's Avro type without the fields that the Python type `info` lacks.
+    """Return the writer's Avro type without unused fields. A field is unused if the Python type (`info`) lacks it.
 
     An unconvertible date or decimal in an unused field then causes no error.
     """
@@ -137,7 +137,7 @@ _SCALARS: dict[type, tuple[type, Adapter]] = {
 
 
 class _Adapters:
-    """Builds the functions that bring decoded values into the form that `msgspec.convert` accepts for a type."""
+    """Builds functions that prepare decoded values for `msgspec.convert`."""
 
     def __init__(self, *, is_protobuf: bool) -> None:
         self._is_protobuf = is_protobuf
@@ -153,7 +153,7 @@ class _Adapters:
         return lambda value: reduce(lambda result, adapt: adapt(result), inner, value)
 
     def _one(self, info: mi.Type) -> Adapter:
-        """Return a function that prepares decoded values for `msgspec.convert` to a type that is not a union."""
+        """Return a function that prepares decoded values for `msgspec.convert`. The target type must not be a union."""
         if isinstance(info, mi.StructType):
             return self._structs.get(info.cls) or self._struct(info)
         if isinstance(info, mi.CollectionType) and (item := self.of(info.item_type)) is not _same:

@@ -1,4 +1,4 @@
-"""Rewrites an ASOF JOIN with a table that has a primary key, so that it sees all versions of the table's rows.
+"""Rewrites an ASOF JOIN to see all versions of a table's rows. This applies to tables with a primary key.
 
 The result matches a stream-table join in a stream program. The deletion of a row is a version too, and needs special
 care. It must take part in the join, so that it hides the row's previous version. But a left row that is joined with a
@@ -72,7 +72,7 @@ class VersionJoin:
         return f"(SELECT {listed} FROM {versions} AS {VERSIONS} WHERE {where} QUALIFY {is_last})", list(added)
 
     def _origin(self, name: str) -> str:
-        """Return the table column from which a right-side column comes, or "" if it is computed."""
+        """Trace a column of the join's right side back to its table column. Return "" for a computed column."""
         value = self._values.get(name.lower(), exp.null()).unnest()
         return value.name if isinstance(value, exp.Column) else ""
 

@@ -48,7 +48,7 @@ class Rewriter:
     def __init__(
         self, engine: duckdb.DuckDBPyConnection, tables: Mapping[str, StoredTable], views: Mapping[str, CreateView]
     ) -> None:
-        """Prepare to rewrite queries over declared tables for DuckDB, and install the macros that they need."""
+        """Set up the rewriting of queries over declared tables. Also install the required macros in DuckDB."""
         self._engine = engine
         self._tables = tables
         self._views = views
@@ -161,7 +161,7 @@ class Rewriter:
         return f"(SELECT {columns} FROM {_call(stored, Form.WITH_HIDDEN)})" if hidden else None, hidden
 
     def _stored(self, source: exp.Expr, at: exp.Expr) -> StoredTable | None:
-        """Return the declared table that `source` names, or None if there is none or a CTE shadows it."""
+        """Look up a table reference among the declared tables. Return None if it is unknown, or shadowed by a CTE."""
         is_name = isinstance(source, exp.Table) and isinstance(source.this, exp.Identifier) and not source.db
         return self._tables.get(source.name.lower()) if is_name and _cte(source.name, at) is None else None
 
@@ -217,7 +217,7 @@ def _ancestors(node: exp.Expr) -> list[exp.Expr]:
 
 
 def _cte(name: str, at: exp.Expr) -> exp.Expr | None:
-    """Return the CTE with this name that is visible at the node `at`, or None.
+    """Find a CTE by name, or return None. The CTE must be visible from the given syntax node.
 
     Within a WITH clause, only the earlier queries are visible.
     """

@@ -83,7 +83,7 @@ class DeclaredSchema:
             yield from self._create_view(statement)
 
     def _drop(self, kind: str, condition: str, identifier: str) -> Iterator[str]:
-        """Remove a declared table, or yield the DROP statement for an object that DuckDB holds."""
+        """Handle a DROP statement. A declared table is removed here. For any other object, yield the SQL for DuckDB."""
         name = identifier[1:-1].replace('""', '"') if identifier.startswith('"') else identifier
         if kind == "table" and self._tables.pop(name, None) is not None:
             self._database.add_table(name, None)

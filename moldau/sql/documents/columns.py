@@ -32,8 +32,8 @@ class InferredColumns:
     `shapes` maps columns to types, and `by_field` maps fields to columns. A column is named after its field. If that
     name is already taken, a number is appended.
 
-    Fields beyond `columns_max` go into the column `_other`. A field that the query names still gets its own column,
-    provided that the query does not mention `_other`.
+    Fields beyond the limit `columns_max` go into the column `_other`. A field still gets its own column if it appears
+    in the query, provided that the query does not mention `_other`.
     """
 
     def __init__(self, reserved: Iterable[str], columns_max: int, is_named: Callable[[str], bool]) -> None:

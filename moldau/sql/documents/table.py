@@ -69,7 +69,10 @@ class DocumentTable:
         return pa.schema([*self._columns.arrow_fields(), *self._fixed])
 
     def search(self) -> bool:
-        """Read records until a column that the query may use is added or widened. Return whether that happened."""
+        """Read records until a column is added or widened, and return whether that happened.
+
+        Only columns that the query may use count.
+        """
         if self._is_searched:
             return False
         scan = Scan(list(filter(self._usage.may_use, self._bound)))

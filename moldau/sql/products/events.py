@@ -104,7 +104,10 @@ async def _deleted_streams(log: EventLog) -> set[str]:
 def _event_rows(
     partition: int, records: RecordColumns, deleted: Container[str], mask: RecordMask | None
 ) -> tuple[list[tuple[Any, ...]], list[int]]:
-    """Return event rows with the columns of `_WITH_VALUE`, and the offsets of the records that are not events."""
+    """Convert records to event rows, with the columns listed in `_WITH_VALUE`.
+
+    Return the rows, and the offsets of any records that are not events.
+    """
     rows, foreign = [], []
     cells = [None] * len(records) if records.headers is None else records.headers.to_list()
     columns = records.keys.to_list(), records.values, cells, records.timestamps.tolist(), records.offsets.tolist()

@@ -17,7 +17,7 @@ Restore = Callable[[Any], Any]
 
 @lru_cache(CACHED_SCHEMAS)
 def wrapped_types(schema: bytes) -> ColumnType:
-    """Return the column types that the `schema` part of a Kafka Connect JSON envelope declares."""
+    """Return the column types from the `schema` part of a Kafka Connect JSON envelope."""
     return from_connect_json(exact_json.loads(schema))
 
 

@@ -1,4 +1,6 @@
-"""Finds the rows of a change data capture topic that a delete, a truncate or a new snapshot has removed.
+"""Finds the removed rows in a change data capture topic.
+
+A row can be removed by a delete, a truncate or a new snapshot.
 
 `latest()` needs this because such rows may have no tombstone. The module also warns of incomplete rows. Only a table
 that is declared with CREATE TABLE can fill in their missing values.

@@ -202,7 +202,10 @@ def _takes_whole_rows(what: AggregationNode | None) -> bool:
 
 
 def _parsed(shape: str) -> tuple[dict[str, str], str]:
-    """Split the description of an aggregation's state into its columns, by name, and the remaining text."""
+    """Parse the text that describes an aggregation's state, to compare two versions of a program.
+
+    Return each column's description by name, and the rest of the text.
+    """
     columns, _, rest = shape.partition(" by (")
     pieces, scales = _COLUMN.split(columns), {name: f" as {kind}" for name, kind in _SCALE.findall(rest)}
     texts = {name: text + scales.get(name, "") for name, text in zip(pieces[1::2], pieces[2::2], strict=True)}

@@ -24,7 +24,11 @@ def order_of(commands: Sequence[Sent]) -> tuple[int, ...]:
 
 
 def restore_order(commands: list[Sent], order: Sequence[int]) -> None:
-    """Reorder commands in place to match an earlier result of `order_of`, if they are still the same commands."""
+    """Restore the commands' earlier order, in place.
+
+    `order` is an earlier result of `order_of`. If the commands themselves have changed since then, nothing is
+    reordered.
+    """
     if order and sorted(now := order_of(commands)) == sorted(order):
         places = _alike(commands)
         moved = [commands[index] for _, index in sorted(zip(now, places, strict=True))]
@@ -40,7 +44,7 @@ def _alike(commands: Sequence[Sent]) -> list[int]:
 
 
 def _checksum(sent: Sent) -> int:
-    """Return a checksum of a command and its stream, which identifies the command when it is sent again."""
+    """Return a checksum of a command and its stream. It identifies the command in a replay."""
     try:
         return zlib.crc32(msgspec.json.encode((sent.stream, sent.command), order="deterministic", enc_hook=vars))
     # Commands that cannot be encoded all get the same checksum.

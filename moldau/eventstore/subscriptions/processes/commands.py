@@ -1,11 +1,12 @@
 """Sends the commands of a process manager. A command has one outcome, however often it is sent.
 
 A command is a transaction with a deterministic id. A rejected transaction stores nothing, so the same command could be
-accepted when it is sent again. To make a rejection final, a receipt record is written with the command's id. Only one
-write with that id can commit.
+accepted when it is sent again. To prevent that, the rejection is written as a record with the command's id. Only one
+write with that id can commit. The record with a command's outcome is called its *receipt*.
 
-A step is a process manager's handling of one event. A step may be replayed after the code has changed. Its commands
-keep their ids if their classes were renamed, or if commands of other classes were added or removed. See `CommandKeys`.
+A *step* is a process manager's handling of one event. A step may be replayed after the code has changed, and its
+commands must then get the same ids. Renaming a command class changes no id. Adding or removing a command does not
+change the ids for other classes. See `CommandKeys`.
 """
 
 from __future__ import annotations
@@ -41,10 +42,11 @@ class _Rejected(Exception):
 
 
 class _Receipt(Receipt, tag=RECEIPT_TYPE):
-    """The record that stores a command's outcome, including a rejection. `cause` is a digest of the correlation id.
+    """The record that stores a command's outcome.
 
-    The process manager also stores a rejection in its own stream, but that copy can be lost. Without the field
-    `rejection` here, a rejected command would then look like a success.
+    The field `cause` is a hash of the correlation id. The field `rejection` is set if the command was rejected. The
+    process manager also stores a rejection in its own stream, but that copy can be lost. Without this second copy, a
+    rejected command would then look like a success.
     """
 
     rejection: tuple[str, str] | None = None
@@ -60,16 +62,18 @@ class Outcome(NamedTuple):
 
 
 class CommandKeys:
-    """Yields the commands that a process manager sends for one event, each with a key that is stable across replays.
+    """Assigns idempotency keys to a process manager's commands for one event.
+
+    A replay of the event gives the same keys.
 
     Commands that are added during the iteration are included.
 
     A key identifies a command as, for example, "the second `Ship` command to this stream". Adding or removing commands
     of other classes therefore does not change it.
 
-    In a key, a label stands for the class. The label is the name that the class had when it was first sent, which keeps
-    the keys compatible with earlier releases. The labels are stored by destination, as `names`. A renamed class
-    inherits its old label, so a rename changes no key.
+    A key contains a *label* for the command's class. The label is the class name at the time of the first send, for
+    compatibility with earlier releases. A renamed class keeps its label, so a rename changes no key. The attribute
+    `names` holds the (destination, label) pairs, which the caller must store.
     """
 
     def __init__(self, process: Process[Any], step_key: str, names: tuple[tuple[str, str], ...]) -> None:
@@ -82,7 +86,7 @@ class CommandKeys:
         self._label_new_kinds()
 
     def __iter__(self) -> Iterator[tuple[str, Sent]]:
-        """Yield each command that a process manager has sent, with a key that is the same in every replay."""
+        """Yield (idempotency key, command) for each of the process manager's commands."""
         seen = Counter[tuple[str | None, str, str]]()
         for number, sent in enumerate(self._process.commands):
             if number == COMMANDS_MAX:
@@ -96,16 +100,19 @@ class CommandKeys:
     def _kind(self, number: int) -> tuple[str, str]:
         """Return the destination and the class name of the command at index `number`.
 
-        The destination gets the suffix "+" if a rejection handler has sent the command, so that such commands are
-        tracked separately. When an event is replayed, they appear later than the other commands. Without the suffix,
-        their classes would meanwhile seem to have been removed from the code.
+        If a rejection handler has sent the command, the destination gets the suffix "+". Such commands must be tracked
+        separately, because a replay produces them later than the others. Until then, their classes would seem to have
+        been removed from the code.
         """
         sent = self._process.commands[number]
         suffix = "" if number < self._first_count else "+"
         return digest(sent.to, sent.stream)[:12] + suffix, type(sent.command).__name__
 
     def _label_new_kinds(self) -> None:
-        """Choose the name that stands for each new command class in keys. A renamed class keeps its old name."""
+        """Choose a label for each new command class, for use in idempotency keys.
+
+        The label is the class name. For a renamed class, it is the old name.
+        """
         current: dict[str, list[str]] = {}
         stored: dict[str, list[str]] = {}
         kinds = dict.fromkeys(map(self._kind, range(len(self._process.commands))))
@@ -133,7 +140,10 @@ def _renames(labels: list[str], names: list[str]) -> dict[str, str]:
 
 
 class CommandSender:
-    """Sends a process manager's commands to its own store, or to one of `targets`, which is keyed by topic."""
+    """Sends a process manager's commands.
+
+    A command goes to the manager's own event store by default. `targets` holds the other stores, by topic.
+    """
 
     def __init__(self, store: Store, targets: Mapping[str, Store]) -> None:
         self._stores: dict[str | None, Store] = {**targets, store.topic: store, None: store}  # type: ignore[dict-item]
@@ -177,7 +187,7 @@ class CommandSender:
     async def confirm_rejection(self, key: str, sent: Sent, correlation_id: str, reason: tuple[str, str]) -> Outcome:
         """Make a command's rejection final by storing it under the command's id. Return the stored outcome.
 
-        That outcome is a success if another instance of the program has already sent the command and it was accepted.
+        The outcome can still be a success, because another host may already have sent the command successfully.
         """
         log, id = self.store_of(sent).parts.log, self._id(key, sent)
         record = EncodedEvent(RECEIPT_TYPE, msgspec.json.encode(_Receipt({}, reason, digest(correlation_id))))

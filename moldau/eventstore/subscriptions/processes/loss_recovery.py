@@ -1,10 +1,14 @@
-"""Compares what a workflow has handled with the events that exist now, to detect repeats and data loss.
+"""Detects repeated events and data loss for a process manager.
 
-A process is one instance of a process manager's workflow. A step is its handling of one event or timeout, called the
-trigger. A stream and a version do not identify an event, because a restore or a restarted stream can reuse them.
-Triggers therefore also carry a digest of the record.
+A *process* is one instance of the manager's workflow, such as one order. Each time it handles an event or timeout, it
+stores a *step*. That event or timeout is the step's *trigger*. This module compares the stored steps with the events
+that are in the log now.
 
-After a loss, a process returns to its last valid step, and repeats the later steps whose events still exist.
+A stream name and a version are not enough to identify an event. After a restore, or when a stream starts again, a
+different event can get the same version. A trigger therefore also has a checksum of its event.
+
+After a data loss, a process goes back to its last valid step. It then repeats each later step, provided that the step's
+event still exists.
 """
 
 from __future__ import annotations
@@ -28,9 +32,12 @@ _CLOCK_SKEW_MS = 60_000
 
 
 class Unhandled(NamedTuple):
-    """The ids under which a workflow instance records that it handles a new event or timeout.
+    """The ids to use for a new step, which will handle one event or timeout.
 
-    `id` is the id of the step's final record. `key` and `command_names` have the same meaning as in `Step`.
+    Attributes:
+        id: The id for the step's final record.
+        key: If set, command ids are derived from this key instead of the trigger's id.
+        command_names: The command class names from an earlier run of the step that was undone; see `CommandKeys`.
     """
 
     id: str
@@ -40,16 +47,16 @@ class Unhandled(NamedTuple):
 
 @dataclass(eq=False)
 class StepHistory:
-    """Checks a workflow instance's records of handled events (its steps) against those events."""
+    """Compares a workflow instance's stored steps with the event log. Each step has handled one event or timeout."""
 
     parts: StoreParts
     log: StepLog
     basis: Basis
 
     async def unhandled(self, id: str, head: Head, trigger: Trigger) -> Unhandled | None:
-        """Return the record ids to use when workflow instance `id` handles an event or timeout.
+        """Return the ids for a workflow instance's next step, which will handle `trigger`.
 
-        Return None if the instance has already handled it.
+        Return None if the instance has already handled that event or timeout.
 
         The record's id is normally `trigger.id`. After a data loss, an obsolete record may already have that id. A new
         id is then derived from `trigger.id`.
@@ -73,7 +80,10 @@ class StepHistory:
         return result
 
     async def require_same_split(self, id: str, last: Step | None, trigger: Trigger) -> None:
-        """Raise NeedsOperator if an upcaster now splits this event differently than when the workflow handled it."""
+        """Check that an upcaster still splits this event as before.
+
+        Raise NeedsOperator if the workflow has already handled a part of the event under a different split.
+        """
         newest = None if last is None else last.newest_events.get(trigger.partition)
         if newest is None or newest.offset < trigger.offset:
             return
@@ -85,7 +95,10 @@ class StepHistory:
                 return
 
     async def _is_step_of(self, record: StoredEvent, trigger: Trigger) -> bool:
-        """Return whether a workflow's `record` is about this event, and not an earlier event with the same version."""
+        """Return whether a stored step has handled exactly this event.
+
+        The step could instead belong to an earlier event with the same stream and version.
+        """
         known = decode_step(record).trigger.digest
         if known and trigger.digest:
             return known == trigger.digest
@@ -97,7 +110,7 @@ class StepHistory:
         return not (page.start_offset and page.events and page.events[0].time_ms > record.time_ms + _CLOCK_SKEW_MS)
 
     async def event(self, trigger: Trigger) -> StoredEvent | None:
-        """Return the stored event that `trigger` refers to, or None if its stream was deleted.
+        """Read the event that triggered a step. Return None if the event's stream was deleted.
 
         Raise EventsDeleted if the event is missing, or if another event has taken its place.
         """
@@ -116,7 +129,10 @@ class StepHistory:
         return events[0]
 
     async def loss(self, step: Step) -> str:
-        """Return a message if the log has lost an event or command of this step or an earlier one, or else ""."""
+        """Check a workflow step for data loss. Return a description of the loss, or "".
+
+        The check covers the events and commands of this step and of all earlier steps.
+        """
         for trigger in step.newest_events.values():
             if loss := await self._loss_of(trigger):
                 return loss
@@ -134,8 +150,11 @@ class StepHistory:
     async def before_loss(self, id: str, last: Step, version: int) -> tuple[Step | None, int, list[int]]:
         """Find the point from which a workflow instance continues after a data loss.
 
-        A step is the instance's handling of one event or timeout. Return three values: the last completed step that the
-        loss does not affect, that step's version, and the versions of the later steps that must run again.
+        A step is the instance's handling of one event or timeout. The result has three parts:
+
+        - the last completed step that is unaffected by the loss, or None
+        - the version of that step's record
+        - the versions of the later steps that must run again
         """
         redo = [at for at in reversed(last.redo) if not await self._loss_of((await self.log.at(id, at)).trigger)]
         for at in filter(last.keeps, range(version, 0, -1)):

@@ -126,10 +126,10 @@ class ProcessManager(Subscriber, ProcessRules[S]):
         return self._registering(lambda it: self.timeout_rules.update({name: it}))
 
     def on_rejected(self, *commands: type, errors: Errors = Exception) -> Callable[[H], H]:
-        """Register the decorated function as the handler of commands that their decider rejects.
+        """Register the decorated function as the handler of rejected commands.
 
-        It is called as `handler(process, rejection)` with a `Rejection`, must be synchronous, and returns nothing. A
-        command that fails without such a handler is retried, and then its event is parked.
+        It is called as `handler(process, rejection)` when a decider rejects a command. It gets a `Rejection`, must be
+        synchronous, and returns nothing. Without such a handler, the command is retried, and then its event is parked.
 
         Args:
             *commands: The command types that the function handles.

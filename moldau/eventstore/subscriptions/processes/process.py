@@ -31,7 +31,7 @@ class Sent(NamedTuple):
 
 
 class Rejection(NamedTuple):
-    """A command that its decider rejected, as a handler of `ProcessManager.on_rejected` receives it.
+    """A rejected command and its error. Handlers of `ProcessManager.on_rejected` receive it.
 
     Attributes:
         command: The command.
@@ -70,7 +70,7 @@ class Process(Generic[S]):
     finished: bool = False
 
     def send(self, decider: Decider[C, Any], stream: str | UUID, command: C, *, to: str | None = None) -> None:
-        """Send a command, which is handled once, after the commands that were sent before it.
+        """Send a command. Commands are handled once each, in the order of sending.
 
         Args:
             decider: The decider that decides the command.
@@ -87,7 +87,7 @@ class Process(Generic[S]):
         self.commands.append(Sent(decider, writable_stream(stream), command, to))
 
     def set_timeout(self, name: str, when: timedelta | datetime) -> None:
-        """Schedule one call of the handler that `ProcessManager.on_timeout` has registered for a name.
+        """Schedule a timeout. Register its handler with `ProcessManager.on_timeout`.
 
         Args:
             name: The name of the timeout. It replaces a pending timeout with the same name.

@@ -36,10 +36,10 @@ class RejectionRule(NamedTuple):
 
 
 class ProcessRules(Generic[S]):
-    """A process manager's handlers and state type. `state()` must return the state of a new process."""
+    """A process manager's handlers and state type. Calling the type without arguments must give the initial state."""
 
     def __init__(self, state: type[S]) -> None:
-        """Create a process manager's empty handler tables, and check that its initial state can be stored."""
+        """Set up a process manager without handlers. Raise TypeError if its initial state cannot be stored."""
         self._state_type: Any = state
         self._json = TypedJson[S](state)
         self.event_rules: dict[type, EventRule] = {}
@@ -61,7 +61,7 @@ class ProcessRules(Generic[S]):
         return Process(id, self._state_type(), now or datetime.now(UTC))
 
     def apply(self, process: Process[S], event: Any, *, stream: str | None = None) -> list[Sent]:
-        """Call the handler of an event for one process, unless it is finished or the event has no handler.
+        """Call an event's handler, if there is one. A finished process ignores the event.
 
         Args:
             process: The process, which is changed in place.
@@ -77,7 +77,7 @@ class ProcessRules(Generic[S]):
         return [] if rule is None or process.finished else self._call(rule.handler, process, event)
 
     def expire(self, process: Process[S], name: str) -> list[Sent]:
-        """Fire a timeout of a process if it is pending, and move the process's time forward to it.
+        """Fire a timeout if it is pending. The process's time advances to the due time.
 
         Args:
             process: The process, which is changed in place.
@@ -140,7 +140,7 @@ class ProcessRules(Generic[S]):
         return rule is not None and isinstance(error, rule.errors)
 
     def process_id(self, recorded: Recorded) -> str | None:
-        """Return the id of the process that an event belongs to, or None if the event is skipped.
+        """Return an event's process id, or None if the event is skipped.
 
         Args:
             recorded: The event.
@@ -221,7 +221,7 @@ class ProcessRules(Generic[S]):
 
 
 def _has_fields(stored: object, current: object) -> bool:
-    """Return whether the parsed JSON `current` has all fields of `stored`, at any depth.
+    """Return whether every field in `stored` also exists in `current`, at any depth. Both are parsed JSON.
 
     Values are not compared, because a set may be written in another order.
     """

@@ -4,9 +4,9 @@ A process is one instance of a workflow, and its history is a stream of records,
 replaced by a marker with the final state, so that later events for the process are still ignored. The process can then
 no longer be rebuilt or repaired. Nothing is deleted on Apache Kafka, or if the state is encrypted.
 
-The worker that handles partition N of the events also scans partition N of `TOPIC-processes`. The scan pauses at the
-first process that finished less than `keep_finished` seconds ago, so waiting processes need not be kept in memory. The
-scan's offset is stored in the table `NAME/TOPIC_ID/shrunk/PARTITION`.
+The worker for partition N of the events also scans partition N of `TOPIC-processes`. The scan pauses when it reaches a
+process that finished too recently. It later continues from there, so no list of finished processes is kept in memory.
+The scan's offset is stored in the table `NAME/TOPIC_ID/shrunk/PARTITION`.
 """
 
 from __future__ import annotations

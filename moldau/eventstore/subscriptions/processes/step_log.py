@@ -1,14 +1,14 @@
 """Stores the steps of each process in the stream `NAME/TOPIC_ID/process/ID` of `TOPIC-processes`.
 
 A *process* is one instance of a process manager's workflow, such as one order. A *step* handles one event or timeout,
-called its trigger. The step's last record is marked `done` and holds the new state. That record's id is derived from
-the trigger, which is how a repeated delivery is recognized.
+called its trigger. The step's last record has `done=True` and holds the new state. That record's id is derived from the
+trigger. If the trigger is delivered again, the existing id shows that it was already handled.
 
-If a step sends commands or sets timeouts, it first appends a record that is not `done`. It appends another such record
+If a step sends commands or sets timeouts, it first appends a record with `done=False`. It appends another such record
 for each rejected command. These records hold the state from before the step.
 
-A finished process is later *shrunk* to save space. One batch deletes its stream, and copies its last step to a separate
-internal stream, which `receipt_name` names.
+A finished process is later *shrunk* to save space: its stream is deleted, and its last step is copied to a separate
+internal stream. Both changes are written in one batch.
 
 Moldau 0.3 can share these streams, but ignores the newer fields and cannot read a shrunk process.
 """
@@ -39,9 +39,11 @@ STEP_TYPE = "moldau.step"
 class Trigger(msgspec.Struct, frozen=True, omit_defaults=True):
     """The cause of a step: an event or a timeout.
 
-    An event is identified by `stream` and `version`. For a `timeout`, `version` is the number of the step that set it.
-    `digest` is the checksum of the event, or of the event that led to the timeout. `partition` is the partition whose
-    owner delivered the trigger. Earlier releases store only the first three fields.
+    An event is identified by the fields `stream` and `version`. For a timeout, the field `timeout` holds its name, and
+    `version` is the number of the step that set the timeout.
+
+    `digest` is the event's checksum. A timeout inherits the checksum from the event that led to it. `partition` says
+    which partition's worker delivered the trigger. Earlier releases store only the first three fields.
     """
 
     version: int
@@ -71,18 +73,23 @@ class Timeout(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Step(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One stored record about how a process (a workflow instance) has handled an event or timeout.
+    """The stored record of a step, in which a workflow instance handles one event or timeout.
 
-    `rejections` holds each rejected command's error name and message, by command key. A `discarded` step has not
-    changed the state.
+    The field `rejections` maps the key of each rejected command to its error name and message. If `discarded` is true,
+    the step has not changed the state.
 
-    The state is in `state`, or encrypted in `sealed` if it depends on personal values. If `base` is set, only a patch
-    is stored. The state is then the state at version `base`, with all later patches applied. Earlier releases do not
-    know patches, and rebuild the state.
+    The state is stored in one of three ways:
 
-    A missing state is rebuilt by handling the process's events and timeouts again. `markers` is a digest of which event
-    fields are personal. If it has changed, the state is also rebuilt, because the stored state may hold values that
-    must now be masked.
+    - Normally, the field `state` holds it as JSON.
+    - If it depends on personal data, the field `sealed` holds it in encrypted form.
+    - If `base` is set, the record holds at most a patch. `base` is the version of the last record with a full state. A
+      reader starts from that state, and applies all later patches. Earlier releases do not know patches, and rebuild
+      the state.
+
+    A missing state is rebuilt by handling the instance's events and timeouts again.
+
+    The state is also rebuilt after the user changes the `Personal` annotations on event fields. The old state could
+    hold values that must now be masked. To detect such a change, the field `markers` holds a hash of those annotations.
     """
 
     number: int
@@ -106,21 +113,21 @@ class Step(msgspec.Struct, frozen=True, omit_defaults=True):
     key: str = ""
     command_names: tuple[tuple[str, str], ...] = ()  # see `CommandKeys`
     events: tuple[Trigger, ...] = ()  # the newest handled event of each partition, except `trigger` itself
-    # A receipt is a record which proves that a command ran. This holds the newest receipt in each partition.
+    # The newest receipt in each partition. A receipt is the record of a command's outcome.
     receipts: tuple[Written, ...] = ()
-    # Identifies when `events` and `receipts` were last checked for data loss. If the manager has restarted since then,
-    # or a topic may have lost records, the check is repeated.
+    # A token from the last check for data loss. The check is repeated after the process manager restarts, and whenever
+    # a topic may have lost records.
     verified: str = ""
     undone: tuple[tuple[int, int], ...] = ()  # the version ranges of the steps that were undone after a data loss
     redo: tuple[int, ...] = ()  # the versions of undone steps that must still run again
     command_order: tuple[int, ...] = ()  # checksums that fix the commands' order; see `command_order.py`
-    # Whether the state was rebuilt from events. Such a state is rebuilt again if it lacks a field of the current type,
-    # because an older release of the application may have rebuilt it without that field.
+    # Whether the state was rebuilt from events. An older version of the application may have done the rebuild, and
+    # dropped the fields that it did not know. So if a rebuilt state lacks a field, it is rebuilt again.
     was_rebuilt: bool = False
 
     @property
     def newest_events(self) -> dict[int, Trigger]:
-        """The last event that the process has had from each partition."""
+        """The process's newest event from each partition."""
         ordered = sorted((*self.events, self.trigger), key=lambda trigger: trigger.offset)
         return {trigger.partition: trigger for trigger in ordered if trigger.offset >= 0}
 
@@ -132,7 +139,7 @@ class Step(msgspec.Struct, frozen=True, omit_defaults=True):
 class Head(NamedTuple):
     """A process's last record, with its version.
 
-    `absent_id` is a record id that was looked up and not found, which saves a second lookup.
+    If `absent_id` is set, the stream is known to have no record with that id. This saves a second lookup.
     """
 
     step: Step | None
@@ -217,7 +224,7 @@ class StepLog:
         return version + 1
 
     async def shrink(self, id: str, last: Step, version: int) -> None:
-        """Delete the steps of a finished workflow instance, and keep only `last`, in a separate stream.
+        """Delete the steps of a finished workflow instance. Its last step is kept in a separate stream.
 
         Raise Conflict if `version` is outdated. The deletion is not added to the list of deleted streams, because no
         subscription or projection reads this log.
@@ -229,7 +236,10 @@ class StepLog:
         await self._log.commit(writes, {self.stream(id): version}, new_id())
 
     def _marker(self, id: str) -> str:
-        """Return the name of the stream that keeps a finished process's last step after its other steps are deleted."""
+        """Return the name of the stream for a finished process's last step.
+
+        That copy of the step remains after the process's own stream is deleted.
+        """
         return receipt_name(self._log.partition_of(self.stream(id)), "finished", self.stream(id))
 
 

@@ -1,4 +1,6 @@
-"""Runs the steps of a process manager, so that each takes effect once despite redeliveries and competing hosts.
+"""Runs the steps of a process manager.
+
+Each step takes effect once, even if its event is delivered again or several hosts compete.
 
 A "process" here is one instance of the manager's workflow, such as one order. A "host" is a running program that
 executes the manager. A step handles one event or timeout, called its trigger.
@@ -10,8 +12,8 @@ A state is rebuilt by running the current handlers on all earlier triggers, with
 three cases: a person's data was erased, the set of personal fields has changed, or the stored state no longer fits its
 type.
 
-If events or commands were lost, the process returns to its last valid step, and repeats the later steps whose triggers
-still exist.
+If events or commands were lost, the process goes back to its last valid step. It then repeats each later step, provided
+that the step's trigger still exists.
 """
 
 from __future__ import annotations
@@ -61,7 +63,7 @@ logger = logging.getLogger("moldau.eventstore")
 
 # The name of an internal timeout that makes a process repeat its undone steps, even if no event arrives.
 REPAIR = "moldau.repair"
-# A state is checked for changes that encoding and decoding cause. The check is slow, so states above this size skip it.
+# A state should stay the same when it is encoded and decoded. Checking this is slow, so larger states are not checked.
 _CHECKED_BYTES_MAX = 2000
 _AT_ONCE = Timeout(datetime.fromtimestamp(0, UTC), 0, "")
 
@@ -94,8 +96,8 @@ class ProcessSteps:
         self._history = StepHistory(self.parts, self.records, self.basis)
         self._states = StoredStates(self.parts, self.records)
         self._run_id = digest(new_id())[:12]
-        # Whether steps may have been lost after they sent their commands. It is set when a new step finds that its
-        # command has already run.
+        # Set when a new step finds that its command has already run. This suggests that the log has lost steps after
+        # they sent their commands.
         self.is_recovering = False
         self._queues = WriteQueues()
         self._checks_states = True
@@ -103,7 +105,7 @@ class ProcessSteps:
         self._markers = digest(markers)[:16] if markers else ""
 
     async def run(self, id: str, trigger: Trigger, event: Revealed | None, schedule: Schedule) -> None:
-        """Handle an event or timeout in the workflow instance `id`, after completing any steps that must come first.
+        """Handle an event or timeout in a workflow instance. Any steps that must come earlier are completed first.
 
         The event or timeout is ignored if it was already handled or cancelled, or if the workflow has finished.
         """
@@ -167,7 +169,7 @@ class ProcessSteps:
         return Process(id, state, last.now, timeouts, finished=last.finished)
 
     async def check(self, id: str, schedule: Schedule) -> None:
-        """Undo the steps of workflow instance `id` that depend on lost records, and reschedule its timeouts.
+        """Check a workflow instance for data loss, and undo the affected steps. Also schedule its timeouts again.
 
         No handler is called.
         """
@@ -198,14 +200,15 @@ class ProcessSteps:
 
     @property
     def _verified(self) -> str:
-        """A token that is stored with a step to show that the step was checked for data loss.
+        """The token that marks a stored step as checked for data loss.
 
-        The token changes with each run and after each possible loss, so that the step is checked again.
+        The token changes when the process manager restarts, and after each possible loss. A step with an old token is
+        checked again.
         """
         return f"{self._run_id}.{self.basis.epoch}"
 
     async def _valid_head(self, id: str, schedule: Schedule, record_id: str = "") -> Head:
-        """Return the last record of workflow instance `id`, after undoing any steps that depend on lost records."""
+        """Return a workflow instance's last record. First undo any steps that depend on lost records."""
         while True:
             head = await self.records.head(id, record_id)
             await self.basis.verify()
@@ -252,10 +255,10 @@ class ProcessSteps:
         )
 
     async def _fired_before(self, id: str, head: Head, trigger: Trigger, event: Revealed | None) -> Trigger | None:
-        """Return a timeout that looks pending but had really fired before `event`, or None.
+        """Find a timeout that fired before this event, but whose step was lost. Return None if there is none.
 
-        After a data loss, the step that handled a timeout may be gone. The step's commands may still have taken effect.
-        Such a timeout must fire again before the event is handled, because the event could cancel it.
+        Such a timeout looks pending, although its commands have taken effect. It must fire again before the event is
+        handled, because the event could cancel it.
         """
         if not self.is_recovering or event is None or head.step is None or not head.step.done:
             return None
@@ -283,7 +286,8 @@ class ProcessSteps:
     async def _begin(self, id: str, head: Head, trigger: Trigger, event: Revealed | None, schedule: Schedule) -> None:
         """Run a new step for an event or timeout, if the workflow instance still needs it.
 
-        Raise NeedsOperator if an event that was once skipped arrives after later steps have run.
+        An older version of the application may have skipped the event. Raise NeedsOperator if the workflow has moved on
+        since then.
         """
         step = self._next_step(head, trigger)
         is_late = event is not None and event.is_late and _has_passed(head, trigger, event.recorded.time_ms)
@@ -337,7 +341,10 @@ class ProcessSteps:
         return "" if unhandled is None else unhandled.id
 
     async def _abandon(self, id: str, step: Step, version: int, record_id: str) -> None:
-        """Store a step as discarded, which leaves the state unchanged and removes the timeout that triggered it."""
+        """Store a workflow step as discarded.
+
+        The state stays unchanged. If a timeout triggered the step, that timeout is removed.
+        """
         timeouts = {name: timeout for name, timeout in step.timeouts.items() if name != step.trigger.timeout}
         abandoned = structs.replace(step, done=True, discarded=True, timeouts=timeouts)
         await self.records.append(id, abandoned, version, record_id)
@@ -503,7 +510,7 @@ class ProcessSteps:
     async def _read_events(self, id: str, trigger: Trigger, subjects: set[str]) -> list[Recorded]:
         """Read and decode the event that started a step. Return an empty list if its stream was deleted.
 
-        The list has several events if an upcaster that was added later splits the stored event.
+        The list can have several events, because a newly added upcaster may split the stored event.
         """
         if (stored := await self._history.event(trigger)) is None:
             logger.warning(
@@ -521,16 +528,20 @@ class ProcessSteps:
 
 
 def _is_only_command(step: Step, process: Process[Any]) -> bool:
-    """Return whether a rerun of `step` sends a single command, of the only command class that `step` recorded."""
+    """Return whether a repeated workflow step has sent exactly one command, of the expected class.
+
+    That class must be the only command class in the stored step.
+    """
     return len(process.commands) == 1 and [name for _, name in step.command_names] == [
         type(process.commands[0].command).__name__
     ]
 
 
 def _due_before(last: Step | None, trigger: Trigger, expired: set[str]) -> Trigger | None:
-    """Return a timeout that is due before the timeout `trigger` and must fire first, or None.
+    """Return an earlier timeout that must fire before `trigger`, or None.
 
-    The order needs this check, because the two timeouts may be scheduled in different partitions.
+    This applies only if `trigger` is itself a timeout. The two timeouts may be scheduled in different partitions, and
+    could otherwise fire out of order.
     """
     if last is None or not last.done or (this := last.timeouts.get(trigger.timeout)) is None:
         return None
@@ -541,7 +552,7 @@ def _due_before(last: Step | None, trigger: Trigger, expired: set[str]) -> Trigg
 
 
 def _has_passed(head: Head, trigger: Trigger, time_ms: int) -> bool:
-    """Return whether the event `trigger` comes too late, because its workflow has already run a later step."""
+    """Return whether an event comes too late, because its workflow has already run a later step."""
     if head.step is None or not head.step.number:
         return False
     if head.step.newest_events.get(trigger.partition, trigger).offset > trigger.offset:
@@ -551,7 +562,10 @@ def _has_passed(head: Head, trigger: Trigger, time_ms: int) -> bool:
 
 
 def _beyond_repair(id: str, loss: str) -> str:
-    """Return the error message for a data loss that affects a finished workflow, whose steps are already deleted."""
+    """Return the error message for a workflow that cannot be repaired after a data loss.
+
+    The workflow has finished, and its steps are deleted.
+    """
     return (
         f"process {id!r} has finished and its steps are deleted, so it cannot be repaired: {loss}. Restore all topics "
         "to the same moment, or correct the process's outcome and discard its parked events"
@@ -561,7 +575,7 @@ def _beyond_repair(id: str, loss: str) -> str:
 def _timeouts(
     process: Process[Any], step: Step, cause: Mapping[str, str]
 ) -> tuple[dict[str, Timeout], dict[str, Timeout]]:
-    """Return all timeouts that are pending after a step, and separately the ones that the step has set."""
+    """Return two dicts of timeouts after a workflow step: all pending timeouts, and the newly set timeouts."""
     unfired = {name: timeout for name, timeout in step.timeouts.items() if name != step.trigger.timeout}
     kept = {name: timeout for name, timeout in unfired.items() if process.timeouts.get(name) == timeout.due}
     added = {

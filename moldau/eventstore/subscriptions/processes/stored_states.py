@@ -1,12 +1,13 @@
-"""Stores the state of a process manager instance, in full or as a patch, and reads it back.
+"""Writes and reads the state of a workflow instance in a process manager.
 
 The instance writes its progress as `Step` records, which also carry the state.
 
-A large state is usually stored as a patch. It is stored in full again once the records written since the last full copy
-are about as large as the state. Storage therefore grows with the size of the changes, and a load reads only a few times
-the state's size.
+A large state is usually stored as a patch against the previous state. When the patch records add up to about the size
+of the state, a full copy is stored again. Storage therefore grows with the size of the changes, and a load reads only a
+few times the state's size.
 
-A state that depends on personal data is encrypted with the keys of all the people (subjects) concerned.
+A state may depend on the personal data of several people, called subjects. It is encrypted with the keys of all of
+them.
 """
 
 from __future__ import annotations
@@ -25,9 +26,10 @@ _CACHED_CHARS_MAX = 8 << 20
 
 
 class StateText(NamedTuple):
-    """The JSON of a state, and the people (subjects) whose personal data it depends on.
+    """A workflow state as JSON.
 
-    `json` is empty if the state must be rebuilt.
+    The field `json` is empty if the state must be rebuilt. The field `subjects` identifies the people whose personal
+    data went into the state.
     """
 
     json: str = ""
@@ -35,10 +37,10 @@ class StateText(NamedTuple):
 
 
 def carried(step: Step, version: int) -> Step:
-    """Return a copy of the progress record `step`, for use as the next record when the state has not changed.
+    """Copy a workflow's step record, as the basis for its next record. The state stays the same.
 
-    The copy leaves out a patch or a large state. For a large state, its field `base` points to the original record,
-    which has the given `version`.
+    A patch or a large state is not copied. Instead of a large state, the copy gets a reference to the original record:
+    its field `base` is set to `version`.
     """
     if len(step.state) + len(step.sealed) > _SMALL_CHARS:
         return structs.replace(step, state="", sealed=b"", base=version)
@@ -54,10 +56,9 @@ class StoredStates:
         self._cached_chars = 0
 
     async def read(self, id: str, step: Step, version: int) -> StateText:
-        """Return a process manager's state as of the record `step`, which has the given `version`.
+        """Return a workflow instance's state at the given step. `version` is the version of the step's record.
 
-        `step` may also be a copy of that record from `carried`. The state is decrypted, and stored patches are applied
-        to it.
+        The state is decrypted, and stored patches are applied to it. The step may also be a copy made by `carried()`.
         """
         if not step.base:
             return await self._open(step.state, step.sealed)
@@ -92,9 +93,10 @@ class StoredStates:
         return structs.replace(step, state=plain, sealed=sealed, base=0, patched_chars=0)
 
     async def _seal(self, text: str, subjects: frozenset[str]) -> tuple[str, bytes]:
-        """Return `(plain, encrypted)` for `text`. It is encrypted if it has personal data of the people in `subjects`.
+        """Encrypt a text if it has personal data. Return the pair (plain text, encrypted bytes).
 
-        At most one of the two is set. Both are empty if a subject's encryption key has been erased.
+        At most one of the two is set. `subjects` identifies the people whose keys are used. If one of these keys has
+        been erased, both results are empty.
         """
         if subjects and self._parts.privacy is not None:
             return "", await self._parts.privacy.seal(subjects, text.encode()) or b""

@@ -1,4 +1,4 @@
-"""Runs a process manager on one partition: handles its events, and fires the timeouts that they have set.
+"""Runs a process manager on one partition. It handles the partition's events and fires their timeouts.
 
 A "process" here is one instance of the manager's workflow. An event or timeout is "parked" if it was set aside after a
 failure. A timeout fires at or after its time, by the clock of the host that owns the partition.
@@ -100,7 +100,7 @@ class ProcessPartition(Handling):
         await self._steps.discard(entry.lane, trigger, self._schedule)
 
     async def recover(self, start: Start) -> None:
-        """Undo any workflow progress that was based on records that the log has lost.
+        """Undo any workflow progress that depends on lost records.
 
         Each workflow instance that has run since the checkpoint is checked now. The check cannot wait for the
         instance's next event, because there may never be one.
@@ -123,7 +123,7 @@ class ProcessPartition(Handling):
     async def run(self) -> None:
         """Fire timeouts as they become due, and delete the stored history of finished workflow instances.
 
-        With `once`, handle only what is due now.
+        If the option `once` is set, handle only what is due now.
         """
         context = self._worker.context
         if context.once:
@@ -188,7 +188,7 @@ class ProcessPartition(Handling):
             self._remember(key, self._waiting.pop(key))
 
     def _may_be_of_any_process(self, hold: Hold) -> bool:
-        """Return whether it is unknown which workflow instance a failed (parked) event belongs to.
+        """Return whether a failed (parked) event could belong to any workflow instance.
 
         This happens if the user's `correlate` function could not determine the instance.
         """
@@ -262,7 +262,7 @@ class ProcessPartition(Handling):
         del self._firing[key]
 
     async def _schedule(self, id: str, added: Mapping[str, Timeout], removed: Mapping[str, Timeout]) -> None:
-        """Add and remove the timeouts of workflow instance `id` in the partition's stored list of pending timeouts."""
+        """Update a workflow instance's entries in the partition's table of pending timeouts."""
         if added:
             new = {
                 self._subject(id, name, timer.step).key: Reminder(id, name, timer.step, timer.due, timer.digest)

@@ -1,4 +1,4 @@
-"""Generates an example value of an Avro type, in the JSON form that the codec encodes."""
+"""Generates an example value of an Avro type, as JSON input for the codec."""
 
 from __future__ import annotations
 

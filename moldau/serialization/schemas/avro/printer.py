@@ -1,4 +1,4 @@
-"""Prints Avro types as JSON in the key order of Java's Avro, which is the text that registries store."""
+"""Prints Avro types as JSON. Keys are ordered as in Java's Avro, because registries store that text."""
 
 from __future__ import annotations
 

@@ -282,7 +282,7 @@ class _ReaderCompiler:
                 yield index, self._default(field, target.format(index), _place(reader, field), raw)
 
     def _default(self, field: AvroField, target: str, where: str, raw: bool) -> Lines:
-        """Return source lines that assign a field's default to `target`, or fail if it has none.
+        """Generate code that assigns a field's default to `target`. The code fails if there is no default.
 
         The default is decoded for each record, so that records do not share a list or dict.
         """

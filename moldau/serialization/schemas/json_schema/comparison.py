@@ -41,7 +41,7 @@ _MEMBER: Final = re.compile(r"/(?:properties|required)/([^/]+)|/(items)|/additio
 
 
 def differences(reader: SchemaNode, writer: SchemaNode, *, lenient: bool = False) -> list[SchemaDifference]:
-    """Return the reasons, if any, why the schema `reader` rejects values that `writer` allows.
+    """Return the reasons why the reader's schema may reject the writer's data. The list may be empty.
 
     `lenient` assumes that producers write only declared properties, and that consumers ignore unknown properties.
     """

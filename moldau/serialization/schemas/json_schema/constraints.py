@@ -76,7 +76,7 @@ def listed(schema: dict[str, Any]) -> list[Any] | None:
 
 
 def values(nodes: Iterable[SchemaNode]) -> list[Any] | None:
-    """Return the values that all these schemas allow, or None if no "const" or "enum" lists them."""
+    """Return the values allowed by all these schemas. Return None if no schema has a "const" or "enum" keyword."""
     common: dict[str, Any] | None = None
     for node in nodes:
         ours = listed(node.schema)

@@ -97,7 +97,7 @@ def _rejects(reader: PropertyValues, data: PropertyValues) -> bool:
 
 
 def _values(schema: dict[str, Any]) -> PropertyValues:
-    """Return the JSON types that a property's schema allows, and the allowed values if it lists them."""
+    """Return a property's allowed JSON types and values. The values are known only if the schema enumerates them."""
     types, listed = constraints.named_types(schema), constraints.listed(schema)
     if listed is None:
         return PropertyValues(types, None)

@@ -28,7 +28,7 @@ _lookups: ContextVar[list[int]] = ContextVar("lookups")
 
 
 def validation_error(document: SchemaDocument, value: Any, length: int) -> str | None:
-    """Return a message that says where and how a value violates the schema, or None if it is valid.
+    """Validate a value against the schema. Return a message with the error and its location, or None if valid.
 
     `length` is the size of the value's JSON. The larger it is, the more `$ref`s the validation may follow.
     """

@@ -78,7 +78,7 @@ def _mapped(message: Any, pool: Any) -> Any:
 
 
 def _nested(field: Any, content: Any, pool: Any) -> Any:
-    """Convert a field that holds a message, or a list or map of messages, to JSON."""
+    """Convert a Protobuf message field to JSON. The field may also be a list or map of messages."""
     if is_map(field):
         return {
             str(key).lower() if isinstance(key, bool) else str(key): _as_json(content[key], pool) for key in content

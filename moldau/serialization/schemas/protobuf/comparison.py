@@ -116,7 +116,10 @@ class _ProtobufComparison:
             yield _difference("FIELD_NUMERIC_LABEL_CHANGED", message, field, why, *types)
 
     def _named(self, field: Any, before: Any, message: str) -> Iterator[SchemaDifference]:
-        """Yield a difference if a field's message type changed, or else queue that type for comparison."""
+        """Yield a difference if a field now has another message type.
+
+        Otherwise queue the type for a later comparison.
+        """
         ours, theirs = self._ours[field.type_name], self._theirs[before.type_name]
         new, old = self._short(field.type_name, 0), self._short(before.type_name, 1)
         if ours.options.map_entry != theirs.options.map_entry or (not ours.options.map_entry and new != old):
@@ -155,7 +158,7 @@ def _groups(message: Any) -> dict[int, tuple[int, str]]:
 
 
 def _oneofs(ours: Any, theirs: Any, message: str) -> Iterator[SchemaDifference]:
-    """Yield differences for the fields that the reader's schema has merged into a oneof, or removed from one."""
+    """Yield differences in oneofs. The reader's schema may have moved fields into a oneof, or removed them from it."""
     new, old = _groups(ours), _groups(theirs)
     known = {field.number for field in theirs.field}
     kept = {field.number for field in ours.field}

@@ -1,4 +1,4 @@
-"""Generates an example of a Protobuf file's first message, in the JSON form that the codec encodes."""
+"""Generates an example of a Protobuf file's first message, as JSON input for the codec."""
 
 from __future__ import annotations
 

@@ -321,7 +321,7 @@ class _ProtoParser:
         self._tokens.expect(";")
 
     def _default(self, field: Any) -> str:
-        """Parse a field's default, and return it as the text that a descriptor stores."""
+        """Parse a field's default. Return it in the text form used in Protobuf descriptors."""
         tokens = self._tokens
         if tokens.next.kind == "string":
             data = tokens.data()

@@ -116,7 +116,7 @@ class TypedMessageReader:
         return self._loaders.setdefault(descriptor.full_name, load)
 
     def _field_loader(self, field: Any) -> Conversion | None:
-        """Return the converter for a whole field, which may be a map or a list, or None if it needs none."""
+        """Return the converter for a whole field, including a map or list. Return None if no conversion is needed."""
         if is_map(field):
             entry = self._item_loader(field.message_type.fields_by_name["value"])
             return dict if entry is None else lambda items: {key: entry(items[key]) for key in items}

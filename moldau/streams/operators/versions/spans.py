@@ -164,7 +164,10 @@ class VersionsOperator(ABC):
         self._queue.append(frame.with_columns(pl.lit(sender.input, pl.Int8).alias(INPUT)))
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
-        """Process the queued input, prune old versions, and return the time progress of the output."""
+        """Apply the queued changes to the history of a table's rows.
+
+        Also prune old row versions. Return the time progress of the output.
+        """
         history, known = self._rows.history, self._rows.history.prunable
         if self._options.backdating is Backdating.NONE and not self._options.is_exact:
             # Emit no changes for pruned times. The rows that were emitted for those times are no longer known, and a

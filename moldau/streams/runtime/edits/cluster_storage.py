@@ -82,8 +82,8 @@ class ClusterStorage:
         self._graph = ProgramGraph(plan)
         self._is_exclusive = False
         self._may_checkpoint = True
-        # A producer id may be missing from the manifest topic. The internal topics are then searched for such ids, but
-        # only once.
+        # Whether the internal topics were already scanned for this program's earlier producer ids. The scan runs at
+        # most once; see `_is_own`.
         self._has_searched = False
         self.replaced: Collection[str] = ()
         self._writer: TransactionalWriter | None = None
