@@ -1,4 +1,4 @@
-"""Upgrades the JSON form of a Protobuf message to what a consumer with the newest schema would see.
+"""Upgrades the JSON form of a Protobuf message to the newest schema.
 
 The upgrade adds the newest schema's field names and defaults. It turns each date, time or decimal message into a single
 value. It keeps fields that the newest schema has dropped, and the old names of renamed fields.

@@ -1,4 +1,4 @@
-"""Finds the records that make a batch computation fail, so that the other records can still be processed."""
+"""Finds the records that make a batch computation fail. The other records can then still be processed."""
 
 from __future__ import annotations
 

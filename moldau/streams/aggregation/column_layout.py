@@ -1,4 +1,4 @@
-"""Tracks the positions of an aggregation's columns in its stored rows when columns are added or removed.
+"""Tracks where each column of an aggregation is stored in a row, as columns are added and removed.
 
 A stored row has one or more cells for each column, which are identified by their positions:
 

@@ -118,7 +118,7 @@ class Arguments:
         self._takes_nan |= aggregate.nan_is_largest
 
     def selected(self, rows: GroupedRows) -> pl.DataFrame:
-        """Return the rows that pass the aggregate's filter and have a value that it can use."""
+        """Return the rows to aggregate. Each has passed the aggregate's filter and has a usable value."""
         frame = rows.frame if self._where is None else rows.frame.filter(self._where)
         if self._field is not None:
             return frame.filter(

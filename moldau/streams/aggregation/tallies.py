@@ -406,7 +406,10 @@ class ReduceTally(Tally):
         self._serde = ValueSerde(value)
 
     def changes(self, rows: GroupedRows) -> Mapping[int, list[bytes]]:
-        """Return each group's values, encoded so that the function cannot mutate a value that other windows share."""
+        """Return each group's values in encoded form.
+
+        Windows can share a value, so the user's function must not be able to mutate the original.
+        """
         values = defaultdict(list)
         for group, row in rows.frame.select(GROUP, ROW).iter_rows():
             values[group].append(self._serde.encode(rows.batch.rows[row]))

@@ -68,7 +68,11 @@ class WindowStore(Protocol):
         """
 
     def emit_early(self, starts: Sequence[int], *, every_group: bool) -> None:
-        """Emit early results for the groups that got records since the last call, or for every group."""
+        """Emit early results.
+
+        By default, only groups with new records since the last call are included. The flag `every_group` includes all
+        groups.
+        """
 
     def save_closing(self, window: int, closing: ClosedWindow | None) -> None:
         """Store the revision state of a closed window, or delete that state if `closing` is None."""
@@ -165,7 +169,7 @@ class WindowRules:
     # Methods that are called when time advances.
 
     def advance(self, progress: TimeProgress, now_ms: int) -> TimeProgress:
-        """Close, finalize and delete the windows that are due, and return how far the output's time has advanced.
+        """Close, finalize and delete the due windows. Return the time progress of the output.
 
         In the returned progress, `shown` is the timestamp of the first window that is not final. `closing` is the
         timestamp of the first window that has not emitted its results.

@@ -90,7 +90,10 @@ class AvroPlans:
         return self.instructions[-1]
 
     def _value(self, writer: AvroType, reader: mi.Type | None, column: int, depth: int) -> None:
-        """Emit the instructions that read a `writer` value as the type `reader`, or skip it if `reader` is None."""
+        """Emit the instructions to decode one Avro value into the reader's type.
+
+        If `reader` is None, the value is skipped.
+        """
         others, nullable = ([], True) if reader is None else shapes.alternatives(reader)
         wanted = shapes.bare(others[0]) if others else None
         if depth >= MAX_DEPTH or len(self.instructions) > self._limit:
@@ -114,7 +117,7 @@ class AvroPlans:
             self._emit(AvroOp.GIVE_UP)
 
     def _record(self, writer: AvroRecord, reader: mi.StructType | None, columns: Mapping[str, int], depth: int) -> None:
-        """Emit the instructions that read a record's fields, and that fill in the fields the writer lacks."""
+        """Emit the instructions to read an Avro record. They also fill in fields missing from the writer's schema."""
         if reader is not None and not is_plain(reader):
             self._emit(AvroOp.GIVE_UP)
             return
@@ -129,7 +132,7 @@ class AvroPlans:
             self._default(member, columns.get(member.attribute, _NO_COLUMN))
 
     def _default(self, member: shapes.StructMember, column: int) -> None:
-        """Emit the instruction that supplies the default of a field that the writer's schema lacks."""
+        """Emit the instruction for a field's default. The field is missing from the writer's schema."""
         others, nullable = shapes.alternatives(member.type)
         value = (None if nullable else msgspec.NODEFAULT) if member.required else member.default
         kind = (type(value), type(shapes.bare(others[0])) if others else None)
@@ -152,7 +155,10 @@ class AvroPlans:
         self.constants += text
 
     def _symbol(self, symbol: str, wanted: mi.Type | None, column: int) -> None:
-        """Emit the instruction that stores an enum symbol as a string, or GIVE_UP if the reader's type rejects it."""
+        """Emit the instruction to store an enum symbol as a string.
+
+        If the reader's type does not allow the symbol, emit the instruction GIVE_UP.
+        """
         if wanted == mi.StrType():
             self._constant(symbol.encode(), column)
         elif wanted is not None and symbol not in shapes.choices(wanted):

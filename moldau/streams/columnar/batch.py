@@ -1,4 +1,6 @@
-"""Defines the batch in which records pass through the steps, with columns for expressions and objects for functions.
+"""Defines the batch of records that passes through a program's steps.
+
+It offers columns to expressions, and Python objects to functions.
 
 `frame` has a column for each field that an expression has needed. It also has five internal columns: the key, the
 timestamp, the stream time on arrival, the index into `rows`, and the index of the input record (the "origin"). Steps
@@ -76,14 +78,14 @@ class ColumnBatch:
 
     @property
     def rows(self) -> Sequence[Any]:
-        """The value objects that the ROW column indexes, including those of filtered-out records."""
+        """The values as Python objects, including filtered-out records. The ROW column holds indexes into this list."""
         if callable(self._rows):
             self._rows = self._rows()
         return self._rows
 
     @property
     def has_rows(self) -> bool:
-        """Whether the values have been built as Python objects, which a user function may then have modified."""
+        """Whether the values exist as Python objects. If so, a user function may have modified them."""
         return not callable(self._rows)
 
     def selected(self) -> list[Any]:
@@ -123,7 +125,10 @@ class ColumnBatch:
         return numbered_batch(self.frame, self.value, self.value.copies(self.selected()))
 
     def materialized(self) -> ColumnBatch:
-        """Return a batch whose values are built as objects, so that later steps see how a function modifies them."""
+        """Return a batch with its values built as Python objects.
+
+        If a function modifies these objects, later steps see the change.
+        """
         return ColumnBatch(self.frame, self.value, self.rows)
 
     def having(self, frame: pl.DataFrame) -> ColumnBatch:

@@ -105,7 +105,7 @@ def _validated(field: str, kind: FieldType, values: Sequence[Any]) -> list[Any]:
 
 
 def to_cell(kind: FieldType, value: Any) -> Any:
-    """Convert a Python value to the form that a column of type `kind` stores.
+    """Convert a Python value to a column cell of the given type.
 
     Raise ValueError if it does not fit. The message starts with "holds", so that callers can prefix the field's name.
     """

@@ -210,7 +210,7 @@ def _cells(column: pl.Series) -> Numbers:
 
 
 def _run_starts(cells: Sequence[Numbers]) -> Numbers | None:
-    """Return the index at which each run of equal keys starts, or None if the runs are too short to help."""
+    """Return the start index of each run of equal keys. Return None if the runs are too short to speed up grouping."""
     starts = [np.zeros(1, np.int64)]
     for column in cells:
         if (column[:_SAMPLE_ROWS] != column[0]).any():

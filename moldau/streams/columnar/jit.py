@@ -132,7 +132,7 @@ def _prefetch(_typing: Any, data: Any, _at: Any) -> Any:
 
 
 def _rarely(_typing: Any, _condition: Any) -> Any:
-    """Define the intrinsic that returns a condition, and tells the compiler that it is usually false."""
+    """Define an intrinsic that marks a condition as unlikely for the compiler. It returns the condition."""
 
     def generate(_context: Any, builder: Any, _signature: Any, arguments: Any) -> Any:
         flag = ir.IntType(1)

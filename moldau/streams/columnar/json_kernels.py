@@ -129,7 +129,10 @@ def _plain_end(data: Any, at: int) -> int:
 
 @scanner
 def _text_end(data: Any, at: int) -> int:
-    """Return the position of the closing quote of the string that contains `at`, or -1 if it is invalid."""
+    """Return the position of a JSON string's closing quote, or -1 if the string is invalid.
+
+    The search starts at the position `at`, inside the string.
+    """
     while at >= 0:
         at = _plain_end(data, at)
         if byte_at(data, at) != _BACKSLASH:
@@ -353,9 +356,10 @@ def _field(data: Any, begin: int, end: int, names: Any, name_ends: Any, ignored:
 
 @scanner
 def _name(data: Any, at: int, expected: Any, names: Any, name_ends: Any, patterns: Any, flags: int) -> Any:
-    """Parse the member name at `at`, trying the `expected` field first.
+    """Parse the name of a JSON object member, starting at the position `at`.
 
-    Return the field's index, or -1 for an unknown name, and the position of the value, or -1 if the name is rejected.
+    The field in `expected` is tried first. Return (field index, position of the value). The index is -1 for an unknown
+    name. The position is -1 if the name is rejected.
     """
     if (
         expected < np.uint64(len(patterns))
@@ -392,7 +396,7 @@ def _repeated_members(
     ends: Any,
     present: Any,
 ) -> Any:
-    """Read consecutive object members on the fast path, and stop at the first that needs the general parser.
+    """Read consecutive members of a JSON object on the fast path. Stop when a member needs the general parser.
 
     A member qualifies if its value is plain ASCII or a small non-negative integer. The text before the value, such as
     `, "price": `, must also be the same as in an earlier object. The "layout" is the list of those earlier texts.

@@ -120,7 +120,7 @@ class JsonProjection:
 
 
 def projection_of(root: Step) -> JsonProjection | None:
-    """Return a decoder for the JSON fields that a source's steps read, or None if a full decode is needed."""
+    """Return a decoder for only the needed JSON fields of a source. Return None if a full decode is needed."""
     kernels = load_kernels("json_kernels")
     needed = needed_fields(root)
     if kernels is None or needed is None or not _is_flat(root.value):
@@ -131,7 +131,7 @@ def projection_of(root: Step) -> JsonProjection | None:
 
 
 def needed_fields(root: Step) -> list[str] | None:
-    """Return the fields that a source and its steps read, or None if whole values are needed."""
+    """Return the fields read by a source and its steps. Return None if whole values are needed."""
     assert isinstance(root.what, SourceNode)
     needed = _fields_before_processors(root) if passes_json(root) else fields_read_after(root)
     timestamp, schema = root.what.timestamp, root.value.schema

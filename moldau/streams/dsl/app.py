@@ -408,7 +408,7 @@ class App:
         return result
 
     def lifespan(self, function: Callable[[], AsyncIterator[None]]) -> Callable[[], AsyncIterator[None]]:
-        """Register a function that opens and closes the resources that the program's async functions share.
+        """Register a function that opens and closes shared resources for the program's async functions.
 
         Use it as a decorator. The function runs on the event loop of the async steps. The code before its `yield` runs
         before the first record, and the code after it runs when the program stops.

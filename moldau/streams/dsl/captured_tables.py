@@ -67,6 +67,9 @@ def read_captured_table(
 
 
 def captured_row(root: Step) -> ValueType | None:
-    """Return the row type of the table that `root` feeds with change events, or None if there is none."""
+    """Return the row type of a table built from change events.
+
+    `root` is the source step of these events. Return None if it feeds no such table.
+    """
     nodes = (operator.what for sending in root.next for operator in sending.next)
     return next((node.row for node in nodes if isinstance(node, CapturedRowsNode)), None)

@@ -50,7 +50,7 @@ def final_results(step: Step, reader: str, register: Callable[[str], None], inde
 
 
 def aggregation_input(step: Step, what: AggregationNode, register: Callable[[str], None]) -> Step:
-    """Return the step that the aggregation `what` should read.
+    """Return the input step for an aggregation.
 
     Normally this is `step` itself. An aggregation that cannot handle retractions needs final results, however. If the
     results of `step` eventually become final, insert a step that waits for them, and return that step.

@@ -89,7 +89,7 @@ def check_key_order(step: Step, key_type: type) -> None:
 
 
 def _key_names(step: Step) -> list[str]:
-    """Return the names of the group fields that form a step's keys, or an empty list if unknown."""
+    """Return the names of the group fields in a step's keys. Return an empty list if they are unknown."""
     what = getattr(step.what, "aggregation", step.what)
     if isinstance(what, AggregationNode) and what.group.by:
         return list(what.group.by)

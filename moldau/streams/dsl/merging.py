@@ -80,7 +80,10 @@ def _common_type(first: ValueType, second: ValueType) -> ValueType:
 def add_deduplication(
     step: Step, by: Sequence[str | Expr], within: timedelta, name: str, register: Callable[[str], None]
 ) -> Step:
-    """Add a step that drops records whose id was recently seen, and return it. The id is computed from `by`."""
+    """Add and return a deduplication step.
+
+    The step drops a record if its id was seen recently. The argument `by` defines the id.
+    """
     exprs = [inferred(as_expr(part), step.value.schema) for part in by]
     for expr in exprs:
         type_of(expr, step.value.schema)

@@ -374,7 +374,7 @@ class ExecutionPlan:
         return "\n".join(lines)
 
     def topic_notes(self, step: Step) -> Sequence[str]:
-        """Return a note that names a step's internal topics, or an empty list for a stateless step."""
+        """Return a note with the names of a step's internal topics. Return an empty list for a stateless step."""
         what = step.what
         if isinstance(what, AggregationNode | OperatorNode):
             stage = self.tables[what.name] if isinstance(what, AggregationNode) else self.operators[what.name]

@@ -107,7 +107,7 @@ def _check_clock_columns(table: Step, step: Step, columns: set[str]) -> None:
 
 
 def selectors_of(step: Step) -> Iterable[object]:
-    """Return the expressions or functions with which a stateless step computes conditions, keys, topics or columns."""
+    """Return a stateless step's expressions and functions. They compute its conditions, keys, topics or columns."""
     match step.what:
         case (
             FilterNode(predicate=selector)

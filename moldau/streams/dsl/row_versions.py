@@ -112,7 +112,7 @@ class VersionsNode(OperatorNode):
 
 @dataclass(frozen=True, eq=False)
 class TopicVersionsNode(VersionsNode):
-    """Describes a step that keeps the earlier row versions of a table that is read from a topic.
+    """Describes a step that keeps a table's earlier row versions. The table is read from a topic.
 
     `is_relayed` means that the input comes from a `TableRelay`, which first sends the rows that are already stored.
     """
@@ -192,7 +192,7 @@ def topic_table(step: Step) -> Step | None:
 
 
 def source_tables(step: Step) -> Iterator[TableSource | CapturedRowsNode]:
-    """Yield the options of each topic-backed table from which the table `step` is derived."""
+    """Yield the options of a derived table's source tables. A source table is read directly from a topic."""
     if isinstance(step.what, CapturedRowsNode):
         yield step.what
     elif step.table_source is not None:
@@ -203,7 +203,7 @@ def source_tables(step: Step) -> Iterator[TableSource | CapturedRowsNode]:
 
 
 def computes_versions(step: Step) -> bool:
-    """Return whether `step` computes row versions for a lookup, or follows a step that does."""
+    """Return whether this step, or a step before it, computes row versions for a lookup."""
     is_versions = isinstance(step.what, VersionsNode | RowVersionsNode)
     return is_versions or (step.previous is not None and computes_versions(step.previous))
 
@@ -227,7 +227,7 @@ def _has_versions(step: Step) -> bool:
 
 
 class _Builder:
-    """Copies the steps that lead to a table, so that the copy emits every version of its rows."""
+    """Copies the steps that compute a table. The copy emits every version of the table's rows."""
 
     def __init__(
         self, name: str, register: Callable[[str], None], history: tuple[int, int], *, is_exact: bool = False

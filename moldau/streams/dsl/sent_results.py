@@ -1,4 +1,4 @@
-"""Finds the results of user functions that must be stored, so that they can be retracted later.
+"""Decides which results of user functions must be stored for later retractions.
 
 A retraction must repeat the original result, but a second call of the function may return something else. So if the
 function's input can be updated, `engine/retractions.py` stores the results that were sent to the next step. Does not

@@ -71,7 +71,7 @@ class OutputKeysNode(OperatorNode):
 
     @property
     def shape(self) -> str:
-        """A description of this step's state, which is stored so that edits of the program can be detected.
+        """A description of this step's state. It is stored to detect edits of the program.
 
         "Routed topics" are output topics that are chosen per record.
         """
@@ -115,7 +115,7 @@ def add_sink(
 def created_topic(
     step: Step, partitions: int | None, retention: timedelta | None, *, create: bool, tombstones: bool
 ) -> NewTopic | None:
-    """Return the settings of the topic that `Stream.to` creates, or None without `create`."""
+    """Return the settings for creating the topic of `Stream.to`. Return None if its option `create` is not set."""
     if partitions is not None and not (create and isinstance(partitions, int) and partitions > 0):
         raise ValueError(f"partitions={partitions!r} must be a positive number, and needs create=True")
     is_table = step.is_table or (step.follows_table and step.is_rekeyed)

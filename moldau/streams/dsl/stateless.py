@@ -80,7 +80,7 @@ class SelectNode(StatelessNode):
     declared: str = ""
 
     def fields_read(self, given: ValueType, result: ValueType, later: list[str] | None, /) -> list[str] | None:
-        """Return the input fields that this step and later steps read, or None if whole values are needed.
+        """Return the input fields needed by this step and later steps. None means whole values.
 
         `later` lists the output fields that later steps read. Knowing the fields avoids decoding the others.
         """
@@ -108,7 +108,7 @@ class KeyNode(StatelessNode):
         return not isinstance(self.key, Expr)
 
     def fields_read(self, _given: ValueType, _result: ValueType, later: list[str] | None, /) -> list[str] | None:
-        """Return the input fields that this step and later steps read, or None if whole values are needed."""
+        """Return the input fields needed by this step and later steps. None means whole values."""
         return _with_fields_of([self.key], later)
 
     def __str__(self) -> str:
@@ -127,7 +127,7 @@ class FieldsKeyNode(StatelessNode):
     keeps_key = False
 
     def fields_read(self, _given: ValueType, _result: ValueType, later: list[str] | None, /) -> list[str] | None:
-        """Return the input fields that this step and later steps read, or None if whole values are needed."""
+        """Return the input fields needed by this step and later steps. None means whole values."""
         return None if later is None else [*later, *self.fields]
 
     def __str__(self) -> str:
@@ -145,7 +145,7 @@ class BranchNode(StatelessNode):
         return not all(isinstance(condition, Expr) for condition in self.conditions)
 
     def fields_read(self, _given: ValueType, _result: ValueType, later: list[str] | None, /) -> list[str] | None:
-        """Return the input fields that this step and later steps read, or None if whole values are needed."""
+        """Return the input fields needed by this step and later steps. None means whole values."""
         return _with_fields_of(self.conditions, later)
 
     def __str__(self) -> str:
@@ -208,7 +208,7 @@ class RouteNode(StatelessNode):
 
 
 def _with_fields_of(exprs: Iterable[Any], later: list[str] | None) -> list[str] | None:
-    """Return the field names in `later` plus the fields that `exprs` read, or None if `later` is None."""
+    """Extend a list of field names with the fields used in the expressions. Return None if the list is None."""
     return None if later is None else [*later, *(name for expr in exprs for name in fields_of(expr))]
 
 

@@ -4,8 +4,10 @@ Exactly one of `within`, `window` and `ttl` says how close in time two records m
 `JoinBound`.
 
 With `within` or `window`, an outer join emits an unmatched record only once it is too late for a match. With `ttl`, the
-join is eager: it emits the unmatched record at once, and retracts it if a match arrives. With `ttl=None`, a match can
-arrive at any time, so the results of an outer join, or with one side's timestamp, have no event time.
+join is eager: it emits the unmatched record at once, and retracts it if a match arrives.
+
+With `ttl=None`, a match can arrive at any time. The results then have no event time in two cases: the join is an outer
+join, or the results take the timestamp of one side.
 """
 
 from __future__ import annotations
@@ -81,7 +83,7 @@ class JoinOptions:
         return self.within is not None or self.window is not None or self.ttl is not NotGiven.NOT_GIVEN
 
     def check_for_table(self) -> None:
-        """Raise ValueError if an argument was given that applies only to a join of two streams."""
+        """Raise ValueError if a join with a table has an argument meant only for joins of two streams."""
         if self.is_bounded or self.right_on is not None or (self.grace is not None and self.as_of is None):
             raise ValueError("right_on, within, window, ttl and grace need two streams; a table is joined by its key")
         if self.where is not None or self.timestamp != "later":

@@ -137,7 +137,7 @@ def _history_limits(history: timedelta | None, rows: int | None) -> tuple[int, i
 
 
 def join_table(stream: Step, table: TableSource, options: JoinOptions, register: Callable[[str], None]) -> Step:
-    """Add and return a step that looks up each stream record in a table that is read from a topic."""
+    """Add and return a stream-table join. The table is read from a topic."""
     by, (value, combine) = _checked(stream, table.value, options, ())
     name = registered_name(options.name, checked_name(f"{table.topic}-join", "a join"), register)
     step = stream.then(JoinNode(name, table, by, options.how == "left", combine, is_named=bool(options.name)), value)
@@ -146,7 +146,7 @@ def join_table(stream: Step, table: TableSource, options: JoinOptions, register:
 
 
 def join_computed_table(stream: Step, table: Step, options: JoinOptions, register: Callable[[str], None]) -> Step:
-    """Add and return a step that looks up each stream record in a table that the program stores."""
+    """Add and return a stream-table join. The table is part of the program's state."""
     how, history, as_of = options.how, options.history, options.as_of
     history_ms, history_rows = _history_limits(*history)
     if history[0] is None:

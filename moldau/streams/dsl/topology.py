@@ -83,13 +83,16 @@ class Step:
 
     @property
     def label(self) -> str:
-        """This step's name or topic, or else that of the nearest earlier step. It is used in default names."""
+        """A label for use in default names.
+
+        It is this step's name or topic. A step with neither uses the label of the nearest earlier step.
+        """
         if isinstance(self.what, SourceNode):
             return self.what.topic
         return self.what.name if isinstance(self.what, AggregationNode | JoinNode | OperatorNode) else self.follows
 
     def then(self, what: TopologyNode, value: ValueType) -> Step:
-        """Append a step that applies `what` to this step's records, and return the new step."""
+        """Append a step after this step, and return it. The node `what` describes its operation."""
         keeps_key = not isinstance(what, StatelessNode) or what.keeps_key
         step = Step(what, value, is_updating=self.is_updating, is_keyed=self.is_keyed and keeps_key, follows=self.label)
         if isinstance(what, FilterNode | MapNode | StatelessNode | SinkNode):
@@ -101,7 +104,9 @@ class Step:
         return step
 
     def take_rows_of(self, source: Step, *, keeps_key: bool = True, many: bool = False) -> None:
-        """Copy the flags that describe table rows from `source`, whose records this step transforms one at a time.
+        """Derive this step's table flags, such as `is_table`, from its input step.
+
+        This is for steps that transform one record at a time.
 
         `many` means that one input record may produce several output records.
         """
@@ -267,7 +272,7 @@ class StatelessNode:
         return False
 
     def fields_read(self, _given: ValueType, _result: ValueType, later: list[str] | None, /) -> list[str] | None:
-        """Return the input fields that this step and later steps read, or None if whole values are needed.
+        """Return the input fields needed by this step and later steps. None means whole values.
 
         `later` lists the fields that later steps read from this step's output, and is None if they need whole values.
         This method is used only for steps that call no user function.
@@ -483,7 +488,7 @@ def calls_functions(step: Step) -> bool:
 
 
 def fields_read_after(step: Step) -> list[str] | None:
-    """Return the fields that the steps after `step` read, or None if any of them needs whole values."""
+    """Return the fields needed by all later steps. Return None if any of them needs whole values."""
     names: list[str] = []
     for following in step.next:
         what = following.what

@@ -120,7 +120,7 @@ def window_step(source: Step, what: AggregationNode, value: ValueType) -> Step:
 
 
 def late_step(source: Step, group: Grouping) -> Step:
-    """Add a step that emits the records of `source` that are too late for the windows of `group`."""
+    """Add a step that emits late records. These records have arrived too late for the grouping's windows."""
     if group.window is None or group.window.by_clock:
         raise ValueError("only a table with windows of event time has late records")
     if source.is_updating:

@@ -392,7 +392,7 @@ def early_interval(emit: str | timedelta) -> int | None:
 
 
 def milliseconds(time: timedelta, what: str, least: int = 0) -> int:
-    """Convert the duration argument named `what` to whole milliseconds.
+    """Convert a duration to whole milliseconds. `what` is the argument's name, for error messages.
 
     Raise TypeError if it is not a timedelta, and ValueError if it is shorter than `least` milliseconds.
     """

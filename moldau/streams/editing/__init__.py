@@ -1,1 +1,1 @@
-"""Detects the edits of a program that has stored state, and rebuilds the state that they affect."""
+"""Detects edits to a stateful program, and rebuilds the affected state."""

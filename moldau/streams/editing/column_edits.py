@@ -51,7 +51,7 @@ class ColumnEdit:
     """
 
     def __init__(self, stage: Stage, what: AggregationNode, old: StoredStage, new: StoredStage) -> None:
-        """Find the columns of an aggregation that an edit of the program has kept, renamed, added or removed."""
+        """Compare an aggregation's columns before and after an edit. Each column is kept, renamed, added or removed."""
         self._stage, self._what, self._old, self._new = stage, what, old, new
         (self._before, old_rest), (self._now, rest) = _parsed(old.shape), _parsed(new.shape)
         self._is_comparable = old_rest == rest and bool(self._before) and list(self._now) == list(what.aggregates)
@@ -149,7 +149,7 @@ class ColumnEdit:
         return (*cells, *[UPDATED] * (UPDATED in self._new.layout.cells), *remainders)
 
     def _reads_earlier_records(self) -> bool:
-        """Return whether the edited step can aggregate the records that the old version repartitioned.
+        """Return whether the edited aggregation can read the old version's repartition records.
 
         Those records may have only the fields that the old columns needed. See `with_added_fields`.
         """

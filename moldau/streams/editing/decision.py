@@ -153,7 +153,7 @@ def _include_all(comparison: Comparison) -> None:
 
 
 def _rebuilt_severity(comparison: Comparison, mode: OnEdit) -> Severity | None:
-    """Return how severe an edit must be for its step to be rebuilt in this mode, or None if nothing is rebuilt."""
+    """Return the lowest severity of an edit that causes a rebuild in this mode. None means no rebuilds."""
     # Watch mode rebuilds only after an edit. It does not rebuild state that merely lacks fingerprints.
     least = Severity.MEANING if mode is OnEdit.WATCH and not comparison.saved else Severity.UNKNOWN
     if mode not in (OnEdit.STOP, OnEdit.KEEP_STATE) and comparison.at_least(least):

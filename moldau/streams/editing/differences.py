@@ -216,7 +216,7 @@ class Comparison:
 
     @property
     def removed_outputs(self) -> list[str]:
-        """The topics to which the earlier version wrote a table, and which the program no longer writes."""
+        """The output topics removed by the edit. Only outputs that held a table are included."""
         tables = (topic for topic, output in self.stored.outputs.items() if output.meaning not in (None, _REMOVED))
         return sorted(topic for topic in tables if topic not in self.graph.sinks)
 
@@ -236,7 +236,7 @@ class Comparison:
 
     @property
     def unfilled_streams(self) -> set[str]:
-        """The stream outputs that may lack results of any age, so that a rebuild must fill them.
+        """The stream outputs that a rebuild must fill. They may lack results of any age.
 
         These are the new or deleted topics with `create=True`, and all stream outputs after a forced promotion.
         """
@@ -462,7 +462,10 @@ class Comparison:
         return self.has_unread_records(filter(None, [stage.repartition]))
 
     def _of_new_stage(self, stage: Stage) -> Difference | None:
-        """Return a difference that says what a new stage would miss by starting empty, or None."""
+        """Describe what a newly added stateful step would miss by starting empty.
+
+        Return None if it would miss nothing.
+        """
         if self._existing.intersection(topics_of(stage), self.stored.retired):
             return Difference(Severity.UNUSABLE, "it was removed and added again, so its state is outdated")
         if isinstance(stage, JoinPlan):
@@ -517,7 +520,7 @@ class Comparison:
         return Difference(Severity.MEANING, "its rows were computed in another way", loss) if old else _UNKNOWN
 
     def _loss_after_table(self, receivers: list[Step]) -> str:
-        """Return the text that says what `--keep-state` does to steps that receive updated rows."""
+        """Explain the effect of `--keep-state` on steps that receive updated rows."""
         stored = {sent.path[-1] for topic, sent in self.graph.plan.sent.items() if topic not in self.partly_sent}
         return _OLD_RESULTS if all(step in stored for step in receivers if step.is_updating) else _WRONG_RETRACTIONS
 
@@ -533,7 +536,7 @@ class Comparison:
         return difference._replace(severity=Severity.UNUSABLE)
 
     def from_stored_tables(self, stages: list[Step], outputs: list[str]) -> RebuildScope | None:
-        """Return the scope of a rebuild that reads only stored tables, or None if they are not enough.
+        """Return the scope for rebuilding from stored tables alone. Return None if those tables are not enough.
 
         A new aggregation counts as an empty table.
         """

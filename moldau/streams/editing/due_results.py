@@ -70,7 +70,9 @@ def due_since(topic: str, comparison: Comparison, storage: ProgramStorage, *, se
 
 
 def written_times(topics: Collection[str], comparison: Comparison, storage: ProgramStorage) -> dict[Step, int]:
-    """Return, for each step that leads to these outputs, the time before which its results were emitted.
+    """Return the time up to which each step has emitted its results.
+
+    The time is exclusive. Only steps that lead to the given output topics are included.
 
     After a rebuild has replayed the input, a step may still be holding back some of those results. For example, its
     grace period may now be longer, or its inputs may never have become idle. The returned times keep the step from

@@ -21,11 +21,13 @@ from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, TimeProgress, com
 
 
 def incomplete_until(step: Step, time: int, closed: int, scope: RebuildScope) -> Iterator[tuple[Step, int]]:
-    """Yield (step, time) for `step` and each rebuilt step after it. Results up to that time are incomplete.
+    """Yield (step, time) pairs that say up to which time each step's results are incomplete.
 
-    Results are incomplete if retention has deleted some of their input records. The results of `step` itself are
-    incomplete up to the argument `time`. `closed` is the time up to which the program has closed its windows. A yielded
-    time of FUTURE means that even the step's current state would be incomplete.
+    The pairs cover the given step and all rebuilt steps after it. Results are incomplete if retention has deleted some
+    of their input records. If a pair has the time FUTURE, even the step's current state would be incomplete.
+
+    The argument `time` is that time for the given step. The argument `closed` is the time up to which the program has
+    closed its windows.
     """
     yield step, time
     graph = scope.graph

@@ -38,9 +38,10 @@ class ComparedProgram(Protocol):
 
 
 class FieldEdits:
-    """Finds the differences between two versions of a program that are caused by edited fields.
+    """Finds how edits to fields affect a program.
 
-    `dropped` maps each processor to the fields of its stored state that its state class no longer has.
+    A processor's stored state may have fields that were removed from its state class. The attribute `dropped` holds
+    these fields, by processor.
     """
 
     def __init__(self, comparison: ComparedProgram, fields: FieldUse, storage: ProgramStorage) -> None:
@@ -124,7 +125,10 @@ class FieldEdits:
         return {path: lacking[path] for path in lacking if path in held}
 
     def _of_rows(self, step: Step, difference: Difference | None) -> Difference | None:
-        """Return `difference`, which says how a step has changed, extended by the fields that its stored rows lack."""
+        """Check whether a step's stored rows lack fields after an edit.
+
+        `difference` describes the step's changes found so far. Return it, updated for any missing fields.
+        """
         lacking = {path for path, is_accepted in self._lacking[step].items() if not is_accepted}
         if step.is_table and (required := ", ".join(sorted(lacking & self._fields.required_by(step)))):
             return Difference(Severity.UNUSABLE, f"its stored rows lack the field {required} (give it a default)")
@@ -163,7 +167,7 @@ class FieldEdits:
 
 
 def _lost_fields(processor: OperatorPlan, storage: ProgramStorage) -> list[str]:
-    """Return the fields in a processor's stored states that its state class no longer has.
+    """Return the fields that were removed from a processor's state class, but are still stored.
 
     Raise InvalidState if a state cannot be read at all.
     """

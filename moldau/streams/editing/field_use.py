@@ -127,7 +127,7 @@ class FieldUse:
         return names
 
     def stored_by(self, stage: Step) -> list[list[DeclaredField]]:
-        """Return, for each input of a stateful step, the declared fields of the values that the step receives.
+        """Return the declared fields of each input of a stateful step.
 
         If the step takes only some columns from an input, the list for that input is empty.
         """
@@ -136,7 +136,7 @@ class FieldUse:
         return [self._fields(sent.value) if _columns(stage, sent) is None else [] for sent in self._graph.inputs[stage]]
 
     def needed_by(self, stage: Step) -> set[str]:
-        """Return the paths of the stored fields that a stage (a stateful step) needs.
+        """Return the paths of the stored fields needed by a stage (a stateful step).
 
         A field is needed if it has no default, or if the stage or a later step uses it. A table without later steps
         needs all its fields, because it exists only for queries.
@@ -147,7 +147,7 @@ class FieldUse:
         return {field.path for field in fields if field.is_required or field.outer in names or is_only_queried}
 
     def required_by(self, stage: Step) -> set[str]:
-        """Return the top-level fields that a stored value must have, so that the step `stage` can read it."""
+        """Return the required top-level fields of a step's stored values. A value without them cannot be read."""
         fields = (field for fields in self.stored_by(stage) for field in fields)
         return {field.path for field in fields if field.is_required and "." not in field.path} - {ANY_FIELD}
 
@@ -205,7 +205,7 @@ def renamed_fields(select: SelectNode) -> dict[str, str]:
 
 
 def _columns(step: Step, sent: Step) -> Iterable[str] | None:
-    """Return the columns that a step takes from its input `sent`, or None if the step takes whole values."""
+    """Return the columns that a step takes from one input. Return None if the step takes whole values."""
     if isinstance(sent.what, InputNode):
         return sent.what.fields
     return step.what.fields if isinstance(step.what, AggregationNode) else None

@@ -1,4 +1,4 @@
-"""Computes the fingerprints (hashes) that reveal edits of a program, and builds the manifest that stores them.
+"""Computes fingerprints (hashes) to detect edits of a program. Also builds the manifest, in which they are stored.
 
 Each step has two fingerprints, which also cover its upstream steps:
 
@@ -154,9 +154,10 @@ def program_manifest(graph: ProgramGraph, program: ProgramFingerprints | None = 
 
 
 class _Fingerprints:
-    """Computes fingerprints. `names` maps the names of steps to the names under which their state is stored.
+    """Computes the fingerprints of a program's steps.
 
-    If `used` is given, only the fields that it names are included.
+    The mapping `names` gives, for each step, the name under which its state is stored. If the argument `used` is given,
+    the fingerprints cover only the fields in it.
     """
 
     def __init__(self, program: ProgramFingerprints, names: Mapping[str, str], used: set[str] | None = None) -> None:

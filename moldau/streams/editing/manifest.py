@@ -1,4 +1,4 @@
-"""Defines the manifest, which records the code and inputs that produced a program's state and outputs.
+"""Defines the manifest. It describes which code and inputs have produced a program's state and outputs.
 
 It is stored in the topic `APP-program-manifest`.
 """

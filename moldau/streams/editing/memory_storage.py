@@ -37,7 +37,7 @@ class MemoryStorage:
     sent: Collection[tuple[Partition, int]]
 
     def manifest(self) -> Manifest | None:
-        """Return the saved description of the program, which is used to detect edits, or None."""
+        """Return the manifest, or None. The manifest is a saved description of the program, used to detect edits."""
         return self.stored
 
     def save(self, manifest: Manifest) -> None:

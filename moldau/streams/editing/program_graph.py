@@ -1,4 +1,4 @@
-"""Describes a program's topology as a graph, which is used to find the steps that an edit affects."""
+"""Describes a program's topology as a graph, for finding the steps affected by an edit."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ class ProgramGraph:
         return self.inputs[step][1:] if isinstance(step.what, TableLookupNode) else self.inputs[step]
 
     def before(self, ends: Iterable[Step], stop: Callable[[Step], bool] = lambda _: False) -> set[Step]:
-        """Return `ends` and all steps that lead to them.
+        """Return the given steps and all their upstream steps.
 
         A step for which `stop` is true is included, but its inputs are not followed.
         """
@@ -121,7 +121,7 @@ def state_topic(stage: Stage) -> str:
 
 
 def topic_read_by(step: Step) -> str:
-    """Return the topic that a source reads, or the topic of a join's table. Return "" for other steps."""
+    """Return the topic of a source step or of a join's table. Return "" for other steps."""
     if isinstance(step.what, JoinNode):
         return step.what.table.topic
     return step.what.topic if isinstance(step.what, SourceNode) else ""

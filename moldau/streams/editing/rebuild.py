@@ -140,7 +140,7 @@ class Rebuild:
         return is_trimmed and not self._storage.is_only_compacted(topic)
 
     def _continued_streams(self) -> list[str]:
-        """Return the output streams that the rebuild affects and that already have results from the old program."""
+        """Return the stream outputs that the rebuild continues. They already have results from the old program."""
         filled = self._comparison.stored.outputs.keys() - self._comparison.unfilled_streams
         return sorted(self.scope.stream_outputs & filled)
 

@@ -1,4 +1,4 @@
-"""Finds the records that a rebuild replays, and checks that the topics still hold them.
+"""Finds the input records for a rebuild, and checks that they still exist.
 
 A rebuild is rejected if retention or compaction has removed needed records, or if the records' topic was recreated. It
 is also rejected if a step depends on the clock, because the time at which a record was processed is not stored.
@@ -45,7 +45,7 @@ class History:
         return sum(len(offsets) for ranges in (self.tables, self.streams) for offsets in ranges.values())
 
     def check_gaps(self, chunk: Chunk) -> None:
-        """Raise HistoryMissing if compaction has removed records of this chunk that the rebuild needs."""
+        """Raise HistoryMissing if compaction has removed needed records from this chunk."""
         topic, partition = chunk.place
         if chunk.has_gap and topic in self.gapless:
             raise HistoryMissing(f"compaction has removed records of {topic}-{partition} that the results include")

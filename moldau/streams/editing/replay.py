@@ -237,7 +237,9 @@ class Replay:
         self._settle()
 
     def _catch_up(self, written: Mapping[Step, int], since: Mapping[Step, int]) -> None:
-        """Emit the results that the old version had already emitted, but that the replay still holds back.
+        """Let the replay catch up with the old version of the program.
+
+        The replay may still hold back results that the old version had already emitted. These results are emitted now.
 
         The steps are advanced in topological order.
         """
@@ -297,7 +299,7 @@ class Replay:
         self._on_settled()
 
     def _has_tables(self, place: Partition) -> bool:
-        """Return whether the tables that a partition is joined with have caught up, so that it can be processed.
+        """Return whether a partition's joined tables have caught up. Only then can the partition be processed.
 
         The result can be False only for the input of a stateful operator. For any other join, either the tables were
         loaded first, or the join does not run in this replay.
@@ -359,7 +361,7 @@ def _writing_steps(scope: RebuildScope, topic: str) -> list[Step]:
 
 
 def _first_times(writers: Mapping[str, list[Step]], since: Mapping[str, int | None]) -> dict[Step, int]:
-    """Return, for each step that writes an output, the time before which its results are discarded."""
+    """Return a start time for each output step. Results before that time are discarded."""
     times: dict[Step, int] = {}
     for topic, time in since.items():
         for step in writers[topic]:

@@ -188,7 +188,7 @@ class ReplayEngine(StreamEngine):
         ]
 
     def _flow(self, root: Step, topic: str, partition: int, time: int, logs: Logs) -> Subtopology:
-        """Create the steps that follow `root`, restricted to the work that a rebuild of the state needs."""
+        """Create the steps that follow `root`. Work is left out if the rebuild of the state does not need it."""
         flow = super()._flow(root, topic, partition, time, logs)
         flow.runner.replay = self._admitted
         return flow

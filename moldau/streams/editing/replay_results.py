@@ -1,4 +1,4 @@
-"""Collects the records that a replay writes, and finds the records that the output topics lack.
+"""Collects the output of a replay, and finds out which records are missing from the output topics.
 
 If an output topic holds a table, it needs the changed rows and tombstones for the removed keys. If an output topic
 holds a stream, its existing records stay. A replayed result is added only if no existing record has the same key and
@@ -47,7 +47,7 @@ class ReplayResults:
     """
 
     def __init__(self, scope: RebuildScope, store: ReplayStore) -> None:
-        """Prepare to collect the changelog records and output records that a rebuild of the state produces."""
+        """Prepare to collect the changelog records and output records of a state rebuild."""
         graph, plan = scope.graph, scope.graph.plan
         self._store, self._position = store, store.position
         self._changelogs = {state_topic(graph.stages[step]) for step in scope.running.intersection(graph.stages)}

@@ -1,4 +1,4 @@
-"""Holds the data of a replay, which runs an edited program over its earlier input, within a memory budget.
+"""Holds the data of a replay within a memory budget. A replay runs an edited program over its earlier input.
 
 Each key starts with a letter for its kind, and a topic name. The topic is omitted in this list of keys and values:
 

@@ -22,7 +22,9 @@ from moldau.streams.operators.factory import OPERATORS
 
 
 class RebuildScope:
-    """The steps and topics that are involved in rebuilding the stages `changed` and the topics `outputs`.
+    """The steps and topics involved in a rebuild.
+
+    The argument `changed` has the stages to rebuild, and `outputs` has the topics to rebuild.
 
     A stage is a step with stored state. A stored table can replay its rows, so the steps before it need not run. Any
     other stage that feeds a rebuilt step must run again. Its state is then replaced too, because the new run may hold
@@ -72,9 +74,10 @@ class RebuildScope:
 
     @property
     def sent(self) -> set[str]:
-        """The changelogs that record which results were sent to the steps that run again. They must be replaced.
+        """The changelogs of sent results that the rebuild must replace.
 
-        A stored table's other receivers keep their changelogs.
+        Such a changelog holds the results sent to one receiving step. It is replaced only if that step runs again. A
+        stored table's other receivers keep their changelogs.
         """
         return {topic for topic, sent in self.graph.plan.sent.items() if sent.path[-1] in self.running}
 

@@ -67,7 +67,7 @@ class ProgramStorage(Protocol):
         """
 
     def forced_epoch(self) -> int:
-        """Return the leader epoch of the latest forced promotion of the topics that the program writes, or 0."""
+        """Return the leader epoch of the latest forced promotion, or 0. Only topics written by the program count."""
 
     def is_consistent_after(self, forced_epoch: int) -> bool:
         """Return whether the program's topics and offsets are known to fit together after a forced promotion."""

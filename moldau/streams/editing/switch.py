@@ -58,7 +58,7 @@ class Switch:
         return self._comparison.stored.rebuilds + 1
 
     def _mark(self, names: list[str], since: Mapping[str, int | None]) -> None:
-        """Store a note that these steps are being rebuilt, so that the program cannot start until that is finished."""
+        """Mark these steps as being rebuilt. The stored mark keeps the program from starting until the rebuild ends."""
         stored = self._comparison.stored
         earlier = stored.unfinished or UnfinishedRebuild([], [], {})
         outputs = sorted({*earlier.outputs, *self._scope.table_outputs, *self._scope.stream_outputs})

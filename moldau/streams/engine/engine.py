@@ -107,7 +107,7 @@ class StreamEngine:
         self._sides = self.join_tables.joins
 
     def _tables_in(self, topic: str) -> list[TablePlan]:
-        """Return the aggregations whose state is kept by the tasks that read `topic`."""
+        """Return the aggregations that keep their state in this topic's tasks."""
         return [table for table in self.plan.tables.values() if (table.repartition or table.source) == topic]
 
     def logs(self, topic: str) -> list[str]:
@@ -228,7 +228,10 @@ class StreamEngine:
                 self._flows[topic, partition][plan.path[0]].runner.sent[plan.path[-1]] = sent
 
     def close(self, topic: str, partition: int) -> None:
-        """Discard the task of a partition that was reassigned, or whose changes were not committed."""
+        """Discard a partition's task.
+
+        This is done after a reassignment, or if the task's changes were not committed.
+        """
         self._tasks.pop((topic, partition), None)
         self._flows.pop((topic, partition), None)
         for log in self.logs(topic):

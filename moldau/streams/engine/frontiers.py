@@ -41,7 +41,7 @@ Frontiers = dict[str, Frontier]  # by `frontier_key`
 
 
 def flow_name(root: Step) -> str:
-    """Return the name of the stateful step at which a task begins, or "" if the task begins at a source."""
+    """Return the name of a task's first step if that step is stateful. Return "" for a source."""
     return "" if isinstance(root.what, SourceNode) else root.label
 
 

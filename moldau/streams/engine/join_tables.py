@@ -294,7 +294,7 @@ class JoinTables:
         return [place for join in self._waiting.get(topic, ()) for place in self._sources(join, partition)]
 
     def source_ends(self, topic: str, partition: int) -> dict[Partition, int]:
-        """Return the offsets up to which a join operator must receive table rows before it joins stream records.
+        """Return the table offsets that a join operator must reach. Stream records are joined only after that.
 
         `have_rows` updates the returned dict in place.
         """
@@ -357,7 +357,7 @@ class JoinTables:
         return (table for source, table in self._globals.items() if source.topic == topic)
 
     def _sources(self, join: JoinPlan, partition: int) -> list[Partition]:
-        """Return the partitions of the table's source topic that this partition of the join needs."""
+        """Return the table's source partitions for one partition of a join."""
         table = join.what.table
         is_whole = join.copied or table.is_global
         return [(table.topic, at) for at in (range(self._partitions[table.topic]) if is_whole else [partition])]

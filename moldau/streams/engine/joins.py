@@ -1,4 +1,4 @@
-"""Implements the stream-table join, which looks up the row version that was valid at each record's time."""
+"""Implements the stream-table join. Each record is joined with the row version that was valid at its time."""
 
 from __future__ import annotations
 

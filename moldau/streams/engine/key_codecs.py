@@ -1,4 +1,4 @@
-"""Converts between the keys in topics and a program's internal keys, which `key_of` produces.
+"""Converts between the keys in topics and a program's internal keys. See `key_of` for the internal form.
 
 Keys are compared as bytes, so equal values must get the same bytes. `key_format` says how a topic encodes its keys. A
 key with fields is reduced to the values of those fields, so their order matters. `key_type` also normalizes each value:

@@ -88,7 +88,10 @@ class KeyForms:
 
 
 def _spelling(key: bytes) -> str | None:
-    """Return the name of the `key_type` that would normalize this key, as `int` turns `007` into `7`, or None."""
+    """Suggest a `key_type` option to normalize this key, or return None.
+
+    For example, the type `int` turns "007" into "7".
+    """
     return match.lastgroup if (match := _SPELLING.search(key)) and _form(key) != _BINARY else None
 
 
@@ -115,7 +118,7 @@ def _form(key: bytes) -> str:
 
 
 def _advice(key: bytes) -> str:
-    """Return advice on the option with which to read a topic that has keys like this one."""
+    """Return advice for a join whose keys do not match. The sample key decides which option is suggested."""
     form = _form(key)
     if form == _OBJECT:
         return 'read that topic with changes="debezium" if it has change events, or else with key_format="json"'

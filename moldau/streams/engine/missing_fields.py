@@ -62,7 +62,7 @@ class _FieldSearch:
 
 
 class MissingFields:
-    """Detects that an aggregation reads a field that is missing from all of the first records."""
+    """Detects an aggregated field that is missing from all of the first records."""
 
     def __init__(self) -> None:
         self._searches: dict[Step, list[_FieldSearch]] = {}
@@ -89,7 +89,7 @@ class MissingFields:
 
 
 def _searches_for(step: Step) -> list[_FieldSearch]:
-    """Return a search for each undeclared field that a step's aggregation reads from dicts."""
+    """Return the checks for missing fields in an aggregation's dict input. Each undeclared field gets one check."""
     node = getattr(step.what.operator.what, "aggregation", None) if isinstance(step.what, InputNode) else step.what
     if not isinstance(node, AggregationNode) or not node.of.schema.is_open:
         return []

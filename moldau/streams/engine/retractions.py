@@ -70,7 +70,7 @@ class SentResults:
     """
 
     def __init__(self, plan: SentPlan, place: tuple[str, int], write: RecordWriter, memory: MemoryBudget) -> None:
-        """Create a store for the rows that a task sends to a later step, so that they can be retracted."""
+        """Create a store for the rows sent to a later step. The stored rows are needed for retractions."""
         self.plan, self.place, self._write = plan, place, write
         self.store = KeyedStore(memory)
         self.results = RowResults(self.store, plan.path[0])
@@ -121,7 +121,9 @@ class SentResults:
         return frame[[*internal_columns(frame), *self._fields]], values, records
 
     def release(self, changes: pl.DataFrame, ids: Sequence[bytes]) -> ColumnBatch:
-        """Empty the buffer of `hold`, store its records for new rows, and return the batch for the receiving step.
+        """Empty the buffer filled by `hold()`, and return the batch for the receiving step.
+
+        The records for new rows are also stored.
 
         For each new row, the batch has the buffered records. For each retracted row, it has the records that were
         stored when that row was added.

@@ -147,7 +147,7 @@ class Aggregator:
         return ", ".join(f"{name}={expr!r}" for name, expr in self.what.group.by.items()) or "key"
 
     def check(self, parts: pl.DataFrame) -> None:
-        """Raise Broken if a stored result of `reduce` does not have the type that the program declares."""
+        """Raise Broken if a stored result of `reduce()` does not have its declared type."""
         if self.what.reduces:
             for values in parts.select(self.parts[0].name).iter_slices():
                 self._format.decode(values.to_series().to_list())

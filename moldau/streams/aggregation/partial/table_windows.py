@@ -51,7 +51,7 @@ class TableWindows:
         self.retire(UNKNOWN, FUTURE)
 
     def commit(self, parts: pl.DataFrame | None, progress: TimeProgress, now_ms: int) -> TimeProgress:
-        """Merge partial aggregates, close the windows that are due, and return the time progress of the results."""
+        """Merge partial aggregates and close the due windows. Return the time progress of the results."""
         self.has_backlog = False
         if parts is not None and self._group.fixed_window.by_clock:
             now = np.asarray([progress.shown])

@@ -182,10 +182,10 @@ class HoppingView(WindowView):
         return rows.replace_column(rows.get_column_index(WINDOW), constant_column(WINDOW, start, pl.Int64, rows.height))
 
     def touched(self, keys: pl.DataFrame, starts: Sequence[int]) -> pl.DataFrame:
-        """For each window in `starts`, return the rows of the groups that have an entry in `keys` for that window.
+        """Return the rows of the affected groups, for each window in `starts`.
 
-        `keys` has groups and panes (the time slices that windows consist of). The result has a row for each of a
-        group's panes in the window.
+        A window consists of time slices, called panes. `keys` holds (group, pane) pairs. A group is affected if one of
+        its pairs lies in the window. The result has a row for each of the group's panes in the window.
         """
         group, frames = self._aggregator.group, [self._empty]
         first, last = pane_bounds(self._window, keys[WINDOW].to_numpy())

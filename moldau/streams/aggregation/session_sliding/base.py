@@ -238,7 +238,7 @@ class DynamicWindows(ABC):
         return time._replace(shown=shown, closing=closing)
 
     def closing_time(self, time: int) -> int:
-        """Return the time that the input must reach before all results earlier than `time` are emitted."""
+        """Return how far the input's time must advance to emit all results before `time`."""
         return time + self._backdated_ms + self._group.grace_ms + self._final_delay_ms * self._waits_until_final
 
     @cached_property
@@ -469,5 +469,5 @@ class DynamicWindows(ABC):
 
 
 def _per_record(frame: pl.DataFrame) -> pl.DataFrame:
-    """Repeat each pre-aggregated row once per record that it stands for, so that all records are counted."""
+    """Repeat each pre-aggregated row once per original record, so that all records are counted."""
     return frame[np.repeat(np.arange(frame.height), frame[RECORDS].to_numpy())] if RECORDS in frame.columns else frame

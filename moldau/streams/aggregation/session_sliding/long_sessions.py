@@ -1,4 +1,4 @@
-"""Stores the values that a long session window collects for count_distinct, quantile and collect.
+"""Stores the values of long session windows, for the aggregates `count_distinct`, `quantile` and `collect`.
 
     "v" + id + place + element     the element's count; `place` (u16) is the aggregate's position in the row
     "x" + end + id                 marks a closed session, whose values are deleted when the horizon reaches `end`

@@ -142,7 +142,10 @@ class SlidingWindows(DynamicWindows):
         )
 
     def _next_end(self, entries: list[Entry], after: int) -> int:
-        """Return the earliest time later than `after` at which an entry enters or leaves the window, or NEVER."""
+        """Return the next time at which an entry enters or leaves the window, or NEVER.
+
+        Only times greater than the argument `after` count.
+        """
         return min(self._ends(entries, after + 1, NEVER, self._entry_life_ms), default=NEVER)
 
     @staticmethod

@@ -118,7 +118,10 @@ class StoredAggregation(QueryableOperator):
         return times
 
     def finish_replay(self) -> None:
-        """Make sure that a global aggregate has a result row after a replay, even if all its input was deleted."""
+        """Make sure that a global aggregate has a result row after a replay.
+
+        This holds even if all input was deleted.
+        """
         self._needs_initial_row |= self._node.is_total and not self._what.reduces
 
     def _add_initial_row(self) -> None:
@@ -134,7 +137,10 @@ class StoredAggregation(QueryableOperator):
         return [] if self._windows is None else self._windows.committed_starts()
 
     def closed_before(self) -> int | None:
-        """Return a time such that all windows that start before it have closed, or None if the input is idle."""
+        """Return the boundary of the closed windows, or None if the input is idle.
+
+        Every window with an earlier start has closed.
+        """
         if self._windows is None:
             return UNKNOWN
         return None if self._is_idle else self._windows.rules.closed_before
@@ -226,7 +232,7 @@ class StoredAggregation(QueryableOperator):
     def _by_record(
         self, groups: list[GroupChange], rows: GroupedRows
     ) -> Iterator[tuple[int | None, list[GroupChange]]]:
-        """Yield pairs of an input record's number and the changes that this record makes to groups.
+        """Yield (record number, changes to groups) for each input record.
 
         If the table does not emit a result per record, yield a single pair: None and all changes.
         """

@@ -81,7 +81,7 @@ class OverNode(OperatorNode):
 
     @property
     def columns(self) -> list[str]:
-        """The names of the input fields that the sort keys and the window functions need as columns."""
+        """The names of the input fields needed as columns, for sorting and for the window functions."""
         names = [name for key in self.order for name in fields_of(key.of)]
         for function in self.functions.values():
             names += function.aggregate.columns(self.of) if function.aggregate is not None else []

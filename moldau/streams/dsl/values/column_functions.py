@@ -13,7 +13,7 @@ from moldau.streams.dsl.values.field_types import FieldType, field_type
 
 @dataclass(frozen=True, slots=True, eq=False)
 class ColumnFunctionExpr(OperationExpr):
-    """An expression that calls `function` with whole columns, and whose result has the type `kind`.
+    """An expression that calls a function with whole columns. The field `kind` is the result type.
 
     If `text` is set, messages show it instead of the call. `find_failures` takes the same arguments as the function,
     and returns a column with the reason for each row that fails.

@@ -260,7 +260,7 @@ def inferred(expr: Expr, schema: FieldTypes, wanted: str = "") -> Expr:
 
 
 def _operand_type(name: str, operands: list[Expr], schema: FieldTypes) -> str:
-    """Return the name of the type that an operation's undeclared operands get, or "" if it is unknown."""
+    """Infer the type of an operation's undeclared operands. Return the type's name, or "" if it is unknown."""
     if name in ("&", "|", "~", "is_null") or name.startswith("dt."):
         return PRESENCE if name == "is_null" else "datetime" if name.startswith("dt.") else "bool"
     last = operands[-1]

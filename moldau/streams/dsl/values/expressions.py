@@ -597,7 +597,10 @@ class Then(OperationExpr):
 
 
 def _chosen(cases: tuple[tuple[Expr, Expr], ...], otherwise: object) -> OperationExpr:
-    """Return nested `when` operations that pick the result of the first true case, or `otherwise`."""
+    """Convert (condition, result) pairs to nested `when` operations.
+
+    The first true condition wins. The argument `otherwise` is the default result.
+    """
     return OperationExpr("when", (*cases[0], _chosen(cases[1:], otherwise) if cases[1:] else _expr(otherwise)))
 
 
@@ -714,7 +717,7 @@ def _integer(value: int, name: str, least: int | None = None) -> int:
 
 
 def _portable(pattern: str) -> str:
-    """Rewrite the regex syntax that only polars supports, so that Python's `re` can check the pattern."""
+    """Rewrite polars-only regex syntax, so that Python's `re` module can check the pattern."""
     return re.sub(r"\\[pP](\{[^}]*\}|\w)|\\z", "x", pattern).replace("(?<", "(?P<")
 
 

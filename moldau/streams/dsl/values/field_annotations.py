@@ -20,7 +20,7 @@ def annotation_of(value: ValueType, field: str) -> Any:
 
 
 def is_stored_field(expr: Expr, value: ValueType) -> TypeGuard[FieldExpr]:
-    """Return whether an expression is a plain field reference, so that the field's value can be passed on unchanged."""
+    """Return whether an expression is a plain field reference. Its value can then be passed on unchanged."""
     return type(expr) is FieldExpr and not value.schema.split(expr.name)[1]
 
 

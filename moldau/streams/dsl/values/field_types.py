@@ -190,7 +190,7 @@ def trimmed(number: Decimal) -> Decimal:
 
 
 def _loader(kind: FieldType) -> Callable[[Any], Any] | None:
-    """Return a function that converts a non-null cell to its Python value, or None if none is needed."""
+    """Return a converter from non-null cells to Python values. Return None if no conversion is needed."""
     family = kind.family
     if family in ("enum", "uuid"):
         return kind.python  # type: ignore[no-any-return]

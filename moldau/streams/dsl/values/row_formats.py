@@ -64,7 +64,7 @@ class RowFormat(Protocol):
         """
 
     def captured_types(self) -> Mapping[str, mi.Type]:
-        """Return the types to which a change event's columns must be converted before `row` is called."""
+        """Return the required types of a change event's columns. Convert the columns before calling `row()`."""
 
     def to_json(self, row: Any) -> bytes: ...
 
@@ -72,7 +72,7 @@ class RowFormat(Protocol):
         """Return the names and paths that the header `moldau.json.strings` may list."""
 
     def typed_form(self, form: str) -> tuple[type, Callable[[Any], Any]]:
-        """Return the Struct class for a format other than JSON, and a function that converts a row to that class."""
+        """Return a Struct class and a converter from rows to that class. They are for formats other than JSON."""
 
     def queried(self, row: Any) -> dict[str, Any]:
         """Convert a row to the dict that an interactive query returns."""

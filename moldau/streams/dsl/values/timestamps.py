@@ -1,4 +1,4 @@
-"""Reads the event time of a value from the field or function that `timestamp=` names."""
+"""Reads the event time of a value. The option `timestamp=` gives the field or function to use."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ TimestampSource = str | Callable[[Any], Any]
 
 
 def check_timestamp(source: TimestampSource, value: ValueType) -> None:
-    """Raise an error unless `source` is a synchronous function, or a field that can hold a time."""
+    """Validate the source of event times. It must be a synchronous function, or a field that can hold a time."""
     if callable(source):
         require_sync(source, "the function of timestamp")
         return
