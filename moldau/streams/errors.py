@@ -143,7 +143,7 @@ class WriteFailed(Exception):
 
 
 class SpillFailed(MoldauError):
-    """State that exceeds the memory budget cannot be written to disk, or read from it."""
+    """Spilled state cannot be written to disk or read back. State spills when it exceeds the memory budget."""
 
     def __init__(self, directory: str, error: Exception) -> None:
         super().__init__(

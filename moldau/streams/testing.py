@@ -339,7 +339,7 @@ class TestDriver:
             self._saved[place] = LoadedSnapshot(taken.offset, taken.times, list(taken.frames()), spilled)
 
     def read(self, topic: str) -> list[DriverRecord]:
-        """Return a topic's records that earlier calls have not returned, in the order in which they were written.
+        """Return a topic's new records since the last call, in the order of writing.
 
         Args:
             topic: The name of the topic. A topic that nothing has written to gives an empty list.

@@ -493,7 +493,7 @@ class _Interceptor:
         self._table.set_handler(self._key, self._handler)
 
     def __call__(self, ctx: Any, request: Any, version: int) -> Any:
-        """Handle a request with the oldest fault that applies to it, or else with the real handler."""
+        """Handle a request with the oldest matching fault. If no fault matches, call the real handler."""
         asked = InterceptedRequest(self._handler, ctx, request, version)
         for fault in self._faults:
             if fault.meets(asked):

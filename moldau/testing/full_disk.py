@@ -11,7 +11,7 @@ from moldau.embedded import UnsyncedFiles
 
 
 class FullDisk(OsFiles):
-    """A broker's access to the real disk, with a switch that simulates that the disk is full.
+    """A broker's access to the real disk, with a switch to simulate a full disk.
 
     Pass it to `moldau.Broker` as `files`, so that `Faults.fill_disk` works. A `ThreadedBroker` already has one.
 

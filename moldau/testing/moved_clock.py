@@ -6,7 +6,7 @@ from moldau.core.base.clock import SystemClock
 
 
 class MovedClock(SystemClock):
-    """A broker's clock that runs like the system's, and that a test can also move forward.
+    """A broker's clock that follows the system clock. A test can also move it forward.
 
     Pass it to `moldau.Broker` as `clock`, so that `Faults.advance` works. A `ThreadedBroker` already has one.
     """

@@ -47,7 +47,7 @@ _MAY_DESCRIBE = (ErrorCode.NONE, ErrorCode.COORDINATOR_NOT_AVAILABLE)
 
 
 def uses_sasl(connection: Connection) -> bool:
-    """Return whether the connection uses SASL, so that its listener can check logins."""
+    """Return whether the broker connection uses SASL. Only then can the broker check logins."""
     return connection.settings.get("security.protocol", "").lower().startswith("sasl")
 
 

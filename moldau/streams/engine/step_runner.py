@@ -1,4 +1,4 @@
-"""Runs the stateless steps (filters, maps, sinks) on batches, and passes aggregations and joins to their task.
+"""Runs the stateless steps (filters, maps, sinks) on batches. Aggregations and joins are left to the task.
 
 A record that fails is reported, and the other records continue. A user's function runs once per record. To retract the
 old value of an updated row, the function's stored result is used if there is one; see `retractions` and `removed_rows`.
@@ -138,7 +138,7 @@ class StepRunner:
                 self._apply(step, following, piece, rejections)
 
     def _apply(self, step: Step, following: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
-        """Run the step `following`, and all steps after it, on a batch that `step` has produced."""
+        """Pass a step's output batch to the next step (`following`), and on through all later steps."""
         what = following.what
         if self.replay is not None and following not in self.sent:
             if (admitted := self.replay(following, batch)) is None:
@@ -242,7 +242,7 @@ class StepRunner:
             yield piece.having(piece.frame.with_columns(topics.alias(TARGET)))
 
     def _route_problem(self, topic: str | None, declared: Collection[str]) -> str:
-        """Return why a topic that was chosen at run time may not be written to, or "" if it may."""
+        """Check an output topic that was chosen at run time. Return the problem, or "" if writing is allowed."""
         if declared:
             return "" if topic in declared else f"the topic {topic!r} is not one of topics={sorted(declared)}"
         if topic is None or not _TOPIC.fullmatch(topic) or topic in (".", ".."):
@@ -292,7 +292,7 @@ def _sinks_of(route: Step) -> list[SinkNode]:
 
 
 def _settled(batch: ColumnBatch, step: Step) -> ColumnBatch:
-    """Mark the table rows that a filter or another stateless step, up to `step`, has removed.
+    """Mark the table rows removed by stateless steps, such as filters. `batch` is the output of `step`.
 
     The output of a stateful step is returned unchanged, because it already has these marks.
     """

@@ -301,7 +301,7 @@ class StreamReader:
         return without(records, list(kinds))
 
     def _projected(self, records: RecordColumns) -> ColumnBatch | None:
-        """Return a batch with only the columns that the steps need, or None if whole values must be decoded."""
+        """Decode only the needed columns into a batch. Return None if whole values must be decoded."""
         columns = self._projection(records)
         if columns is None:
             return None
@@ -428,7 +428,10 @@ class SourceTask:
             stream.time.wait(fetched_ms)
 
     def reached(self, offset: int) -> None:
-        """Tell the writers of this task's internal topics that all records before `offset` were processed."""
+        """Report that all records before `offset` were processed.
+
+        The report goes to the writers of this task's internal topics.
+        """
         for copy in self.copies:
             copy.reached(offset)
         for stream in self.streams:

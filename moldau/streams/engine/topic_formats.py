@@ -210,7 +210,7 @@ class TopicFormats:
         return RecordDecoder(partial(_from_msgpack, decoder.decode))
 
     def projection(self, root: Step) -> Projection:
-        """Return a function that reads only the columns that a source's steps need.
+        """Return a function that decodes only the needed columns of a source.
 
         The function returns None if whole values must be decoded.
         """

@@ -123,7 +123,7 @@ class Evaluator:
         source = batch.having(inputs)
 
         def rows() -> list[Any]:
-            """Build the values that a `select` returns, from its computed fields and the fields that it passes on."""
+            """Build the output values of a `select` step. They combine computed fields and unchanged input fields."""
             exact = [*compiled, *(name for name, field in known.items() if source.value.schema[field].is_exact)]
             fields: dict[str, Sequence[Any]] = {
                 name: value.schema[name].from_cells(frame[name].to_list()) for name in exact
@@ -297,7 +297,7 @@ def _clear_same_results(frame: pl.DataFrame, results: list[Any]) -> None:
 
 
 def _record_row(record: object, fixed_time: int | None) -> tuple[Any, ...]:
-    """Validate a record that `map_record` has returned, and return its key, value, time and headers."""
+    """Validate a result of the user's `map_record` function. Return its key, value, time and headers."""
     if not isinstance(record, StreamRecord):
         raise TypeError(f"the function of map_record must return a StreamRecord or a list of them, not {record!r:.60}")
     time = to_milliseconds(record.timestamp)

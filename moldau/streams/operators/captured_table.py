@@ -71,10 +71,10 @@ class CapturedTable(StoredTable):
         return TimeProgress(idle=True)
 
     def _release(self, most: int) -> int:
-        """Process a batch of up to `most` rows from the backlog, and return the number of rows.
+        """Process a batch of rows from the backlog, and return their number. `most` limits the batch size.
 
-        The backlog starts with the rows that a truncate or snapshot has removed, which must be deleted. The change
-        events that had to wait come after them.
+        A truncate or snapshot can remove rows. The backlog starts with the deletions of these rows. The waiting change
+        events come after them.
         """
         if swept := self._sweep(most):
             return swept

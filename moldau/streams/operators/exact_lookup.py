@@ -1,4 +1,4 @@
-"""The operator for lookups with `as_of=`, which join each record with the table row of exactly that time.
+"""The operator for lookups with the option `as_of`. Each record is joined with the table row of exactly that time.
 
 Row versions are stored with times in microseconds. An integer `as_of` time is in milliseconds, and stands for the end
 of that millisecond.
@@ -123,7 +123,7 @@ class ExactLookup(TableLookupOperator):
         return times.dt.epoch("us").to_list()
 
     def _outlasts_pruning(self, key: bytes, time: int) -> bool:
-        """Return whether the key's row at `time` is still known, although versions of that age have been pruned.
+        """Return whether a key's row at `time` is still known despite pruning.
 
         This is the case if the row did not change between `time` and the end of the pruned period.
         """

@@ -1,4 +1,4 @@
-"""Stores the results of a table lookup, so that they can be retracted even after the table has changed.
+"""Stores the results of a table lookup. They can then be retracted even after the table has changed.
 
     time + digest of the key and the left value     msgpack: the results that have not been retracted
 

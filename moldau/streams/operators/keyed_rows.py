@@ -1,4 +1,4 @@
-"""Defines the operators that store rows whose keys were changed, for a table or for an output topic.
+"""Defines the operators that store re-keyed rows, for a table or for an output topic.
 
 Their stores use the format of `key_claims`. For window results, `time_key(timestamp)` is appended to the stored key. If
 the output topic is chosen per record, the topic and TOPIC_END are prepended.
@@ -88,7 +88,7 @@ class KeyedRows(_ClaimedKeys):
     """
 
     def __init__(self, node: KeyedRowsNode, context: OperatorContext) -> None:
-        """Set up the operator that builds a table from rows that were given new keys."""
+        """Set up the operator that builds a table from re-keyed rows."""
         super().__init__(context)
         self._node = node
         self._results = RowChanges(context, ChangeKind.RETRACT if node.is_windowed else ChangeKind.DELETE)

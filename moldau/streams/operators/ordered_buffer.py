@@ -110,7 +110,7 @@ class OrderedBuffer:
         return min((queue.first_time for queue in self._queues.values() if queue), default=FUTURE)
 
     def expired_before(self, progress: InputProgress) -> int:
-        """Return the time before which no more records are expected, so that older state may be deleted.
+        """Return the time before which no more records are expected. Older state may be deleted.
 
         An idle input partition may still deliver old records, so it holds this time back, but by at most REVISE_FOR.
         """

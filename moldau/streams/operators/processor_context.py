@@ -145,7 +145,7 @@ class CallContext:
 
 
 def key_decoder(kinds: Sequence[FieldType]) -> Callable[[bytes], Any]:
-    """Return a function that decodes a group key into its Python value, or a tuple for several fields."""
+    """Return a decoder for group keys. The decoder gives a Python value, or a tuple if the key has several fields."""
     if list(kinds) == [FieldType.STR]:
         return bytes.decode
     types = [kind.stored for kind in kinds]

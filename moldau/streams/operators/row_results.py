@@ -23,7 +23,7 @@ from moldau.streams.state.row_timelines import FOREVER
 
 
 class RowResults:
-    """Stores what was computed from each row that `step` emits, so that it can be retracted later.
+    """Stores the results computed from each of a step's rows, for later retractions.
 
     The operator that owns `store` must expire old entries, by calling `expire` with the watermark.
     """

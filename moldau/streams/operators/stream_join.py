@@ -291,7 +291,7 @@ class StreamJoinOperator:
     # Retractions in the input.
 
     def _retract(self, side: int, frame: pl.DataFrame) -> pl.DataFrame:
-        """Apply the retractions in `frame`, and return the inserts that they have not cancelled."""
+        """Apply the retractions in `frame`, and return the remaining inserts."""
         is_retraction = pl.col(CHANGE) < 0
         retractions, added = frame.filter(is_retraction), frame.filter(~is_retraction)
         if not retractions.height:
@@ -307,7 +307,7 @@ class StreamJoinOperator:
         return added.filter(~np.isin(added[SEQUENCE].to_numpy(), sequences))
 
     def _originals(self, side: int, retractions: pl.DataFrame, known: pl.DataFrame) -> Iterator[int]:
-        """Yield the sequence number of the row that each retraction refers to, or -1 if there is none.
+        """Yield the sequence number of each retraction's original row. Yield -1 if that row is not found.
 
         A retraction refers to the latest equal row before it. The times need not be equal, because a table without
         windows retracts a row at a later time.

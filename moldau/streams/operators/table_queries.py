@@ -19,7 +19,7 @@ class QueryableOperator(ABC):
         return []
 
     def closed_before(self) -> int | None:
-        """Return a time such that all windows that start before it have closed.
+        """Return the boundary of the closed windows. Every window with an earlier start has closed.
 
         Return None if the input has always been idle.
         """

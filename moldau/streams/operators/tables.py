@@ -257,7 +257,7 @@ class ForeignKeyJoin(_Join):
     """
 
     def __init__(self, node: ForeignKeyJoinNode, context: OperatorContext) -> None:
-        """Set up the operator that combines each left row with the right row that its foreign key refers to."""
+        """Set up a foreign-key join. Each left row is combined with the referenced right row."""
         super().__init__(node, context)
         self._on = [to_polars(expr, node.sides[0].schema).alias(str(at)) for at, expr in enumerate(node.on)]
         self._fields = list(dict.fromkeys(name for expr in node.on for name in fields_of(expr)))

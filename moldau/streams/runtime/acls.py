@@ -1,4 +1,4 @@
-"""Derives the ACLs that a stream program needs from its name and its topics."""
+"""Derives a stream program's required ACLs from its name and its topics."""
 
 from __future__ import annotations
 

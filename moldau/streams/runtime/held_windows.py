@@ -23,7 +23,10 @@ _LAG_MINUTES = 10  # smaller lags cause no warning, because partitions always en
 
 
 def warn_of_held_windows(engine: StreamEngine) -> None:
-    """Warn about partitions that end so much earlier than the others that they hold back results."""
+    """Warn about partitions that hold back results.
+
+    Their records end at a much earlier time than in the other partitions.
+    """
     graph, times = ProgramGraph(engine.plan), engine.partition_times()
     lags: dict[Partition, int] = {}
     for step in filter(_waits_for_event_time, graph.stages):

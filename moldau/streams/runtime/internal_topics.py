@@ -42,7 +42,7 @@ def require_inputs(cluster: Admin, plan: ExecutionPlan) -> None:
 
 
 def prepare_topics(cluster: Admin, plan: ExecutionPlan, deleted: Collection[str] = ()) -> dict[str, int]:
-    """Create missing internal topics, and return the partition count of each topic that the program reads.
+    """Create missing internal topics. Return the partition counts of all topics read by the program.
 
     `deleted` names topics that were just deleted, but that brokers may still list. Raise MissingSourceTopic if an input
     is missing, KeysMoved or StateMismatch if partition counts do not fit, and KafkaException if a request fails.
@@ -57,7 +57,7 @@ def prepare_topics(cluster: Admin, plan: ExecutionPlan, deleted: Collection[str]
 
 
 def planned_partitions(cluster: Admin, plan: ExecutionPlan, deleted: Collection[str]) -> dict[str, int]:
-    """Return the partition counts of the program's topics, assuming that the topics in `deleted` are recreated.
+    """Predict the partition counts of the program's topics. The topics in `deleted` are assumed to be recreated.
 
     This changes nothing, but raises the same errors as `prepare_topics`.
     """

@@ -28,7 +28,7 @@ _FRONTIER, _WRITTEN = ">", "<"
 
 
 class OffsetMetadataCodec:
-    """Writes offset metadata, and uses it to detect topics that were recreated or have gained partitions.
+    """Writes and checks offset metadata. The check detects recreated topics and added partitions.
 
     The metadata has the ids of these topics: the offset's own topic, the internal topics, and the topics that are read
     as tables for joins.

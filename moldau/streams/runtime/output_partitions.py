@@ -47,7 +47,7 @@ class OutputPartitionWatch:
         self._due_s = -math.inf
 
     def check(self, now_s: float) -> None:
-        """If a check is due, warn about the topics whose added partitions have moved keys."""
+        """Warn if an output topic has gained partitions and its keys have moved. The check runs only at intervals."""
         if not self._checked or now_s < self._due_s:
             return
         self._due_s = now_s + _INTERVAL_S

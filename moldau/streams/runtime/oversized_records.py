@@ -1,4 +1,4 @@
-"""Recognizes records that cannot fit a topic's `max.message.bytes`, so that they do not each abort a transaction.
+"""Detects records that exceed a topic's `max.message.bytes`. Each would otherwise abort a transaction.
 
 The limit applies after compression. This module underestimates the compressed size, and leaves borderline records to
 the broker.

@@ -100,7 +100,7 @@ class _WorkerSupervisor(ProcessSupervisor):
     def __init__(
         self, spawn: Callable[[], _WorkerProcess], stopping: ShutdownFlag, failures: list[PipelineError]
     ) -> None:
-        """Set up the supervision of one worker process, which is restarted if it is killed."""
+        """Set up the supervision of one worker process. A killed process is restarted."""
         super().__init__(RestartBackoff(_RESTART_WAIT_S, _RESTART_WAIT_S, _STABLE_S))
         self.ended: list[ProgramReport] = []  # the counters of killed children, which still count in the totals
         self._spawn = spawn

@@ -42,7 +42,7 @@ def with_headers(record: int, headers: Headers | None) -> int:
 
 
 class RejectedRecords:
-    """Remembers the records that the broker has rejected, even when the process restarts its clients.
+    """Remembers which records the broker has rejected. This survives a restart of the process's Kafka clients.
 
     `suspects` has the records of rejected batches. `rejected` has the records that also failed when sent alone.
     `findings` grows with each new entry, so that a caller can tell whether an attempt has revealed anything.

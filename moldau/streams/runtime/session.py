@@ -254,11 +254,13 @@ class WorkerSession:
         return 1 if place in self._engine.repartition_partitions() else _TIGHT_RECORDS
 
     def _check_history(self) -> bool:
-        """After an interrupted fetch, raise KafkaError if the group has lost offsets that this session committed.
+        """Check for lost offset commits after an interrupted fetch.
 
-        This detects a disk snapshot, which does not raise the leader epochs. Checking the input records is not enough,
-        because they may have survived while their results were lost. Return False if the check must be repeated,
-        because the group's coordinator is moving.
+        Raise KafkaError if the group has lost offsets that this session committed. This detects a restore from a disk
+        snapshot, which does not raise the leader epochs. Checking the input records is not enough, because they may
+        have survived while their results were lost.
+
+        Return False if the group's coordinator is moving. The check must then be repeated.
         """
         if self._checked_interruptions != self._reader.interruptions:
             try:

@@ -126,7 +126,7 @@ class StateRestorer:
         return changelogs
 
     def _epoch_end(self, log: Partition, epoch: int) -> tuple[int, int]:
-        """Return a changelog's highest leader epoch up to `epoch`, and the offset at which that epoch ends."""
+        """Return (leader epoch, end offset) for a changelog. The result is for its highest epoch up to `epoch`."""
         self._reader.offsets([log], LATEST)  # finds the leader
         return self._reader.epoch_ends({log: epoch})[log]
 

@@ -128,7 +128,7 @@ class ProgramStatus:
         )
 
     def _is_past(self, record: RecordPosition | None) -> bool:
-        """Return whether the program is running, and has passed the record at which an earlier process failed."""
+        """Return whether the program is running and is past `record`. An earlier process failed on that record."""
         session = self._worker.session
         if session is None or not session.has_run or not session.group.is_running:
             return False

@@ -35,9 +35,10 @@ _PARTITIONS_S = 30.0  # how often global tables are checked for added partitions
 
 @dataclass(slots=True)
 class TableEnds:
-    """The offsets that the tables must reach before a stream's records up to `stream_end` are joined.
+    """The table offsets that a join must wait for.
 
-    `offsets` are the tables' end offsets, looked up after those records were written. `offsets` is None until then.
+    They apply to the stream's records up to the offset `stream_end`. The field `offsets` holds the tables' end offsets,
+    looked up after those records were written. It is None until that lookup.
     """
 
     stream_end: int

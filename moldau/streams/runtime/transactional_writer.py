@@ -209,7 +209,7 @@ class TransactionalWriter:
         return timestamps
 
     def _flush(self, alone: int | None = None, timestamp: int | None = None) -> None:
-        """Wait for all delivery reports, and raise WriteFailed if a record was rejected or is still in flight.
+        """Wait for all delivery reports. Raise WriteFailed if a record was rejected or is still in flight.
 
         If only one record is in flight, pass its fingerprint as `alone`. If the broker rejects that record, the error
         is remembered, so that the record is not sent again.

@@ -107,11 +107,12 @@ class Filter(Node):
 
 @dataclass(frozen=True, eq=False)
 class Lookup(Node):
-    """Provides a subquery's rows for a join, with at most one row for each value of the fields `key`.
+    """Provides a subquery's rows for a join. There is at most one row per key.
 
-    `names` maps the input's fields to their new names. If the keys are known to be unique, `unproven` is None.
-    Otherwise the input's own key must prove this when the steps are built, and `unproven` holds the parsed subquery for
-    the error message.
+    `key` holds the key fields. `names` maps the input's fields to their new names.
+
+    If the keys are known to be unique, `unproven` is None. Otherwise, uniqueness is checked against the input's own key
+    when the steps are built. `unproven` then holds the parsed subquery, for the error message.
     """
 
     input: Node

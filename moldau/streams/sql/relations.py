@@ -32,7 +32,7 @@ class WindowBound(NamedTuple):
 
 @dataclass(frozen=True)
 class Relation:
-    """A stream of SQL rows, with the facts about them that decide how later steps are built.
+    """A stream of SQL rows, with its known properties. The properties decide how later steps are built.
 
     The values of `stream` are Structs with the query's fields. A retraction carries the old value of its row.
 

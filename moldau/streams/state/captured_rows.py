@@ -69,7 +69,10 @@ class CapturedRows:
             self._count(message)
 
     def is_new_cutoff(self, message: ChangeMessage) -> bool:
-        """Return whether the message is a truncate, or the end of a snapshot that has not been applied yet."""
+        """Return whether a message starts a new removal of rows.
+
+        A truncate always does. The end of a snapshot does only if it was not applied before.
+        """
         if isinstance(message, SnapshotProgress):
             return message.total is not None and not self._is_cut_off(message.origin)
         return isinstance(message, Truncate)
@@ -157,7 +160,10 @@ class CapturedRows:
         return None
 
     def _cutoff_after(self, origin: EventOrigin) -> EventOrigin | None:
-        """Return a truncate or snapshot end that removes the row with this origin, or None."""
+        """Return a later truncate or snapshot end that removes a row, or None.
+
+        `origin` is the row's position in the table's history.
+        """
         return next((cutoff for cutoff in self._removals.cutoffs if _precedes(origin, cutoff)), None)
 
     def _count(self, progress: SnapshotProgress) -> None:

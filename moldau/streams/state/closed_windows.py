@@ -1,4 +1,4 @@
-"""Tracks which windows of a table partition have emitted a result, and which of those can still be corrected."""
+"""Tracks the closed windows of a table partition. Their results are emitted, but some can still be corrected."""
 
 from __future__ import annotations
 
@@ -29,7 +29,9 @@ class ClosingCursor(NamedTuple):
 
 
 class ClosedWindows:
-    """Tracks which windows are final, can still be corrected (`revisable`), or have lost their state (`expired`).
+    """Tracks the status of closed windows: final, revisable or expired.
+
+    A revisable window can still be corrected. An expired window has lost its state.
 
     A window is identified by its start. The windows before `final_before` are final, because event time has passed them
     in every source partition.
@@ -50,7 +52,7 @@ class ClosedWindows:
         expired: list[tuple[int, int]],
         cursor: ClosingCursor | None,
     ) -> None:
-        """Restore the record of which windows are final, can still be corrected, or have expired."""
+        """Restore the status of the closed windows: final, still correctable, or expired."""
         self.final_before, self.expired, self.cursor = final_before, expired, cursor
         for window in sorted(revisable, key=lambda window: (revisable[window].closed_ms, window)):
             self.put(window, revisable[window])

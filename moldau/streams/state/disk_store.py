@@ -1,4 +1,4 @@
-"""Keeps the state that does not fit into memory in a RocksDB database, which is written as whole sorted files.
+"""Keeps state in RocksDB when it does not fit into memory. The database is written as whole sorted files.
 
 It holds committed state only and is never recovered after a crash: a snapshot or the changelog replaces it.
 """

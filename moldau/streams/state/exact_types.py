@@ -84,7 +84,7 @@ class ExactTypes:
         self.declared_fields = {name for cls in self._classes.values() for name in _field_names(cls) or ()}
 
     def patch(self, original: Any, read: Any) -> Any:
-        """Return the patch that turns the decoded value `read` into `original`, or None if they are the same."""
+        """Return a patch that restores the original value from its decoded copy. Return None if they are the same."""
         cls = type(original)
         if cls is type(read):
             if cls in _PLAIN and original == read:
@@ -99,7 +99,7 @@ class ExactTypes:
         return [type(read).__name__, self._tagged(original)]
 
     def patched(self, read: Any, patch: Any) -> Any:
-        """Apply a patch to a decoded value, partly in place. Raise TypeError if it names a class that is gone.
+        """Apply a patch to a decoded value, partly in place. Raise TypeError if a class in the patch no longer exists.
 
         If the declared type of a field or item has changed since the patch was made, that field or item is not patched.
         """

@@ -237,6 +237,6 @@ def key_prefix(key: bytes) -> bytes:
 
 
 def prefix_end(prefix: bytes) -> bytes | None:
-    """Return the exclusive upper bound of the keys that start with `prefix`, or None if there is none."""
+    """Return the exclusive upper bound of a key prefix's range, or None if the range has no end."""
     kept = prefix.rstrip(b"\xff")
     return kept[:-1] + bytes([kept[-1] + 1]) if kept else None

@@ -135,7 +135,10 @@ class ProcessorStates:
         return next((key_time(key[1:]) for key, _ in self._store.range(index, index + time_key(NEVER))), NEVER)
 
     def due(self, index: bytes, time: int, most: int) -> list[tuple[int, bytes]]:
-        """Return up to `most` (time, key) entries of an index that are due by `time`, and load their keys."""
+        """Return the (time, key) entries of a time index that are due.
+
+        The argument `most` limits their number. The states of these keys are loaded too.
+        """
         entries = islice(self._store.range(index, index + time_key(time + 1)), most)
         due = [(key_time(entry[1:]), entry[9:]) for entry, _ in entries]
         self.load(key for _, key in due)
@@ -172,7 +175,7 @@ class ProcessorStates:
             raise StateMismatch(self._name, f"its state has another type: {error}") from None
 
     def lost_fields(self) -> set[str]:
-        """Return the paths of stored fields that the current type would drop, even after migrations.
+        """Return the paths of stored fields that are missing from the current state type, even after migrations.
 
         "*" stands for the items of a list or dict. Raise InvalidState if a state cannot be read.
         """
@@ -264,7 +267,7 @@ class ProcessorStates:
 
 
 def _split(data: bytes) -> Sequence[Any]:
-    """Split a stored entry into its msgpack data and the patch that restores its exact Python types, or None."""
+    """Split a stored entry into (msgpack data, patch). The patch restores exact Python types, and may be None."""
     return msgspec.msgpack.decode(data[1:]) if data.startswith(_PATCHED) else (data, None)
 
 

@@ -1,4 +1,4 @@
-"""Stores the rows of a joined table with their earlier versions, so that they can be looked up as of a time.
+"""Stores the rows of a joined table with their earlier versions, for lookups by time.
 
     "l" + key                       the key's latest version: time + flag + value
     "h" + key prefix + time         an earlier version: when it was replaced + flag + value

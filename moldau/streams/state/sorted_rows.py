@@ -287,7 +287,9 @@ class SortedRows:
         return next((tier[:FANOUT] for tier in tiers.values() if len(tier) >= FANOUT), [])
 
     def _overlapping_chunks(self) -> list[int]:
-        """Return FANOUT chunks to merge because their ranges of codes (lookup keys) overlap, or an empty list.
+        """Choose chunks to merge because their ranges of codes (lookup keys) overlap.
+
+        Return exactly `FANOUT` chunks, or an empty list.
 
         The chunks have the same level, which means that they were merged equally often. Chunks with a single code are
         ignored, because merging them would not speed up lookups.

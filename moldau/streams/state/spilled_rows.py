@@ -57,7 +57,7 @@ class SpilledRows:
             most = min(4 * most, _LARGEST_SLICE)
 
     def pages(self, after: bytes, size: int) -> Iterator[pl.DataFrame]:
-        """Yield pages of the rows whose sort key is above `after`, with that key in the ORDER column.
+        """Yield pages of spilled rows, starting above the given sort key. The ORDER column has each row's sort key.
 
         No disk cursor stays open between pages.
         """

@@ -258,7 +258,10 @@ class _Description:
         return None
 
     def _library_callable(self, value: Any) -> str:
-        """Describe a library's callable by its name, or by the user's functions that it wraps."""
+        """Describe a library's callable for a fingerprint.
+
+        The description is its name. If it wraps user functions, these functions are described instead.
+        """
         self._uses_getattr |= value is getattr or value is vars
         attributes = {} if isinstance(value, type) else getattr(value, "__dict__", {})
         if "__wrapped__" in attributes:  # ignore a wrapper such as a cache or a retry, which does not change results

@@ -94,7 +94,7 @@ def _only_calls(expression: ast.AST, names: set[str]) -> bool:
 
 
 def _name_pattern(node: ast.AST) -> str:
-    """Return a glob pattern that matches every string that an expression can evaluate to."""
+    """Return a glob pattern for all possible string values of an expression."""
     match node:
         case ast.Constant(str(text)):
             return text
@@ -106,7 +106,7 @@ def _name_pattern(node: ast.AST) -> str:
 
 
 def argument(function: object, parameter: str | int, value: object) -> UsedValue:
-    """Return an argument's value together with the function's parameter that receives it.
+    """Return an argument's value, linked to its parameter in the function.
 
     The value is a default, or an argument of `functools.partial`. The parameter is needed to find out from the source
     code whether the function changes the value, for example by using it as a cache.
@@ -253,7 +253,7 @@ class _Writer:
         return f"${self._locals.setdefault(variable, len(self._locals))}"
 
     def _resolve(self, node: ast.AST) -> UsedValue | None:
-        """Return the value of a global or closure name, or of a member such as `settings.limit`, or else None."""
+        """Return the value of a global or closure variable, or None. Members such as `settings.limit` work too."""
         if isinstance(node, ast.Name):
             variable = self._file.lookup(node.id, node)
             if variable.scope in self._outer_scopes:

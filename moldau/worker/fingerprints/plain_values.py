@@ -42,7 +42,10 @@ def plain_text(value: Any) -> str | None:
 
 
 def arguments_of(value: Any) -> tuple[Any, ...] | None:
-    """Return the values that define a library constant, such as a regex, or None for objects such as clients."""
+    """Return the defining values of a library constant, such as a regex.
+
+    Return None for other objects, such as clients.
+    """
     match value:
         case re.Pattern():
             return value.pattern, int(value.flags)

@@ -33,7 +33,7 @@ class SetupCode:
         self._importers: dict[SourceFile, list[_Module]] = {}
 
     def traits(self, used: UsedValue) -> Trait:
-        """Return the combined flags, such as `Trait.MUTATED`, that describe the variables which hold this value."""
+        """Return the combined flags of all variables that hold this value. An example of a flag is `Trait.MUTATED`."""
         traits = Trait.NONE
         for holder in used.holders:
             if holder not in self._traits:

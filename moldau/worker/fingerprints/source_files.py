@@ -40,7 +40,10 @@ _HOST_VARIABLES = {"HOSTNAME", "POD_NAME"}
 
 
 class Trait(Flag):
-    """Facts about a variable that decide how its value affects the hash that detects code edits."""
+    """Facts about a variable.
+
+    They decide how its value enters a fingerprint, which is a hash for detecting code edits.
+    """
 
     NONE = 0
     REASSIGNED = auto()  # a function reassigns the variable while the program runs
@@ -328,7 +331,7 @@ class SourceFile:
                 self.changes[self.any_element.member(node.attr)].append((change, site))
 
     def _mutate(self, node: ast.AST, site: ast.AST | None, seen: set[ast.AST]) -> None:
-        """Mark the container that an expression refers to as mutated, following aliases and arguments."""
+        """Mark an expression's container as mutated. The container is traced through aliases and arguments."""
         if node in seen:
             return
         seen.add(node)
@@ -358,7 +361,7 @@ class SourceFile:
         return is_constructor or block in (variable.scope, self.tree)
 
     def _variable(self, node: ast.AST) -> Variable | None:
-        """Return the variable that a name, attribute or constant subscript refers to, or None."""
+        """Resolve a name, attribute or constant subscript to its variable. Return None if that fails."""
         if isinstance(node, ast.Name):
             variable = self.lookup(node.id, node)
             outer = self._scope.get(variable.scope)

@@ -1,4 +1,4 @@
-"""Links the globals and closure values that a function uses to the source variables that hold them."""
+"""Links a function's globals and closure values to their variables in the source code."""
 
 from __future__ import annotations
 
@@ -53,7 +53,10 @@ class UsedValue:
         return UsedValue(value, tuple(holders))
 
     def with_classes(self, classes: list[type]) -> UsedValue:
-        """Return a copy whose `holders` also include the variable `self` in the methods of these classes."""
+        """Return a copy that is also linked to these classes.
+
+        The variable `self` in their methods is added to `holders`, the variables that hold this value.
+        """
         holders = list(self.holders)
         for cls in classes:
             methods = [member for member in vars(cls).values() if isinstance(member, FunctionType)]

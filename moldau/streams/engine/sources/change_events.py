@@ -281,7 +281,7 @@ class TableChanges:
         return [_message(record, key, RowChange(origin, event.row, list(event.unchanged), event.is_read and not mark))]
 
     def _skipped(self, record: _Record) -> list[_Record]:
-        """Return a message that tells the table that an event of this key was skipped.
+        """Return a message for the table, to report a skipped change event for this key.
 
         The stored row is now out of date. A later update that omits an unchanged large column must not take that
         column's value from the stored row.

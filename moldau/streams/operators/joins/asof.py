@@ -1,4 +1,4 @@
-"""Implements the as-of join, which pairs each left row with the nearest right row before it in sort order.
+"""Implements the as-of join. Each left row is paired with the nearest preceding right row in sort order.
 
 Rows are sorted by a byte string, their "place". The store's keys are made from it as follows.
 
@@ -117,9 +117,9 @@ class AsofJoin:
         return TimeProgress(min([time.shown, *pending]), min([time.closing, *pending]))
 
     def _work(self, time: TimeProgress, final: int, most: int) -> int:
-        """Process queued input, or else emit due results, or else delete old state.
+        """Do one batch of the as-of join's work, and return the number of rows. `most` limits the batch size.
 
-        Handle up to `most` rows, and return their number.
+        Queued input has priority, then emitting due results, and then deleting old state.
         """
         count = self._take(RIGHT, most) or self._take(LEFT, most)
         if self._is_timed and not count:
@@ -229,7 +229,10 @@ class AsofJoin:
     # Results.
 
     def _nearest(self, key: bytes | None, identity: bytes) -> bytes | None:
-        """Return the value of the last right row with this join key that sorts before `identity`, or None."""
+        """Return the value of the nearest preceding right row, or None.
+
+        That row must have the same join key, and sort before `identity`.
+        """
         earlier = self._store.range(_RIGHT + key_prefix(key or b""), _RIGHT + identity, reverse=True)
         return next((value for _, value in earlier), None)
 
@@ -295,9 +298,10 @@ class AsofJoin:
         return row
 
     def _prune(self, final: int, most: int) -> int:
-        """Delete the right rows that were superseded by a newer row more than `history_ms` before the time `final`.
+        """Delete outdated right rows of the as-of join.
 
-        Return the number of superseding rows that were handled, which is at most `most`.
+        A row is outdated if a newer row replaced it before `final - history_ms`. Return how many of these newer rows
+        were handled. The argument `most` limits their number.
         """
         due = list(islice(self._before(_REPLACING, final - self._node.history_ms), most))
         for entry, key in due:

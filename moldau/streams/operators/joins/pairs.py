@@ -1,4 +1,4 @@
-"""Evaluates expressions inside a join, so that a failure affects only the row or pair that caused it."""
+"""Evaluates expressions inside a join. A failure affects only its own row or pair of rows."""
 
 from __future__ import annotations
 

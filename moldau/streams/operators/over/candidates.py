@@ -41,7 +41,7 @@ class CandidateFilter:
     """Drops the rows of a batch that cannot be among the top N of their group."""
 
     def __init__(self, node: OverNode, kind: str, limit: int) -> None:
-        """Build a filter that drops the rows that cannot be among the top `limit` rows of their group."""
+        """Build a filter for a top-N query. It drops rows that cannot be in their group's top N. `limit` is N."""
         self._node = node
         self._limit = limit
         self._groups = [name for expr in node.by for name in fields_of(expr)]
@@ -133,7 +133,9 @@ def _is_constant(column: pl.Series) -> bool:
 
 
 def candidate_filter_of(node: TopologyNode, *, of_results: bool) -> CandidateFilter | None:
-    """Return a filter that drops input rows outside the node's top N, or None if filtering would be unsafe.
+    """Return a filter for the input of a top-N step, or None if filtering would be unsafe.
+
+    The filter drops rows outside the top N.
 
     `of_results` says whether the input consists of window results rather than stream records.
     """

@@ -93,7 +93,7 @@ def _frame_parts(bounds: Bounds, rows: Sequence[Row], affected: range) -> list[l
 
 
 def _edges(offset: float | None, unit: str, rows: Sequence[Row], affected: range, *, is_end: bool) -> list[int]:
-    """Return the index at which the frame of each affected row starts or stops."""
+    """Return the start index of each affected row's window frame. With `is_end`, return the stop indexes instead."""
     if offset is None:
         return [len(rows) * is_end] * len(affected)
     if unit == "rows":

@@ -88,7 +88,7 @@ class Fold(NamedTuple):
 
 
 def term_builder(function: WindowFunction, value: ValueType) -> Callable[[bytes, Any], Any]:
-    """Return a function that gives the state of one row, from its sort key and its argument."""
+    """Return a function that computes one row's aggregate state. It takes the row's sort key and argument."""
     assert function.aggregate is not None
     match function.kind:
         case "count":

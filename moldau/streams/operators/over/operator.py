@@ -1,4 +1,6 @@
-"""The operator for window functions. It holds changes until they are due, applies them by group, and deletes old rows.
+"""The operator for window functions.
+
+It holds changes until they are due, and then applies them by group. It also deletes old rows.
 
     "p" + due + group key + a row's key     a `_Pending` change in msgpack
     "r" + window + group key + ...          the rows; see `sorted_groups`
@@ -158,9 +160,10 @@ class OverOperator:
         return changes
 
     def _forget(self, closed: int, now_ms: int, most_groups: int) -> int:
-        """Delete rows whose results are final, or whose time for corrections (`revise_ms`) has passed.
+        """Delete the rows whose results can no longer change. Return the number of groups handled.
 
-        Rows that the window frames of later rows need are kept. Return the number of groups that were handled.
+        A result cannot change once it is final, or once its time for corrections (`revise_ms`) has passed. A row is
+        kept while it is still in the window frame of a later row.
         """
         count = 0
         stop = _APPLIED + time_key(max(closed, self._expired_before))

@@ -1,4 +1,4 @@
-"""Turns input records into the rows that `over` stores.
+"""Turns input records into the stored rows of an `over` step.
 
     a row's key     the encoded sort columns, the encoded tiebreak, and a hash of the value (16 bytes)
     its value       a `Row` in msgpack
@@ -92,7 +92,7 @@ class RowBuilder:
         return evaluated(frame, [to_polars(expr, self._node.of.schema).alias("value")]).to_series()
 
     def _terms(self, function: WindowFunction, frame: pl.DataFrame, values: Sequence[Any]) -> list[Any]:
-        """Return the aggregate state of each row on its own, or None for a row that the function skips.
+        """Return a separate aggregate state for each row. A row gets None if the window function skips it.
 
         The module `folds` describes these states.
         """
@@ -125,7 +125,7 @@ class RowBuilder:
 
 
 def order_keys(column: pl.Series, *, descending: bool = False, nulls_first: bool = False) -> list[bytes]:
-    """Encode a column that may have nulls as bytes that sort in the requested order."""
+    """Encode a column as sortable bytes, in the requested order. The column may have nulls."""
     present = iter(sort_keys(column.drop_nulls(), descending=descending))
     null = b"\0" if nulls_first else b"\2"
     return [null if is_null else b"\1" + next(present) for is_null in column.is_null().to_list()]

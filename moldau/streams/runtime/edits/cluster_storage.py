@@ -262,7 +262,7 @@ class ClusterStorage:
         self.record_producer(f"{app}-rebuild")
 
     def record_producer(self, transactional_id: str) -> None:
-        """Record in the manifest topic that a producer writes the program's table outputs."""
+        """Register a producer in the manifest topic, as a writer of the program's table outputs."""
         outputs = [] if ANY_TOPIC in self._graph.sinks else self._graph.table_outputs
         self.manifests.record_producer(transactional_id, outputs)
 

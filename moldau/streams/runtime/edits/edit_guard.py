@@ -55,7 +55,9 @@ class EditPolicy:
 
 
 class EditGuard:
-    """Makes sure that the stored state fits the program before a worker runs tasks, and rebuilds it if asked.
+    """Checks that the stored state fits the program, before a worker runs tasks.
+
+    The state is rebuilt if the user has asked for a rebuild.
 
     Other threads may read `progress`, the progress of a rebuild. `on_accepted` is called once, as soon as the state is
     known to be compatible.
@@ -87,7 +89,7 @@ class EditGuard:
         return self._editor.graph.table_outputs
 
     def prepare(self, cluster: Admin, user_loop: UserLoop, delayed: Event) -> bool:
-        """Check the stored state before the worker joins its group, and rebuild it if the user asked for that.
+        """Check the stored state before the worker joins its group. Run a rebuild if the user has requested one.
 
         The event `delayed` is set when a rebuild runs. Return False if a stop request has interrupted the rebuild.
         Raise StateMismatch if the state does not fit the program.
@@ -182,7 +184,7 @@ class EditGuard:
         )
 
     def _route_check(self) -> Callable[[str], bool]:
-        """Return a function that checks whether an output topic exists, for topics that are chosen at run time.
+        """Return a function that checks whether an output topic exists. It is for topics chosen at run time.
 
         A rebuild of the state must know all output topics. If a stateful program does not declare them, the returned
         function therefore saves each topic's name.

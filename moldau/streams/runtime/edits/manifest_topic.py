@@ -106,9 +106,10 @@ class ManifestTopic:
             self.routes.add(topic)
 
     def record_producer(self, transactional_id: str, outputs: Collection[str]) -> None:
-        """Record a producer's id before its first write, so that a rebuild can recognize the program's records.
+        """Store a producer's id before its first write. A rebuild uses the id to recognize the program's records.
 
-        The id counts only until `outputs` are restored or promoted. Without `outputs`, it counts for ever.
+        The id is valid until the topics in `outputs` are restored or promoted. If `outputs` is empty, the id stays
+        valid.
         """
         # Old brokers, such as Kafka 2, cannot report the producer id. A rebuild then finds the id in the changelogs.
         with suppress(MoldauError), BulkReader(self._connection) as reader:

@@ -40,9 +40,10 @@ def require_writable(connection: Connection, plan: ExecutionPlan) -> None:
 
 
 def store_idle_digest(connection: Connection, cluster: Admin, plan: ExecutionPlan) -> None:
-    """Store a hash of a program's offsets and end offsets, if it has a manifest and its topics are not being written.
+    """Store a hash of an idle program's offsets and end offsets.
 
-    Errors are ignored. Without the hash, the program only needs a rebuild after a forced promotion.
+    Nothing is stored if the program has no manifest, or if its topics are being written. Errors are ignored. A missing
+    hash means only that a forced promotion requires a rebuild.
     """
     manifests = ManifestTopic(plan.app, connection, cluster)
     with suppress(KafkaException, MoldauError, WriteFailed):

@@ -127,7 +127,7 @@ def _add_source(origin: ColumnOrigin, source: SourceNode | TableSource, value: V
 
 
 def _input_fields(step: Step, name: str, inputs: list[ValueType]) -> Iterable[str]:
-    """Return the input fields from which a step computes its field `name`, or [_ANYTHING] if unknown."""
+    """Return the input fields behind one of a step's output fields. Return `[_ANYTHING]` if they are unknown."""
     what = getattr(step.what, "stored", step.what)  # treat the versions of a table like the table itself
     what = getattr(what, "aggregation", what)
     if isinstance(what, ProcessNode) and name == RECORD_KEY:
@@ -158,7 +158,7 @@ def _input_fields(step: Step, name: str, inputs: list[ValueType]) -> Iterable[st
 
 
 def _key_fields(step: Step) -> Iterable[str]:
-    """Return the input fields from which a step computes its record key, or [_ANYTHING] if unknown."""
+    """Return the input fields behind a step's record key. Return `[_ANYTHING]` if they are unknown."""
     what = step.what
     if isinstance(what, KeyNode) and isinstance(what.key, Expr):
         return _read_by(what.key)

@@ -66,7 +66,10 @@ def http_routes(
         return table_query
 
     def share(request: RestRequest) -> QueryResponse:
-        """Return this process's part of the result, for a table query that another process has forwarded."""
+        """Answer a table query forwarded by another process.
+
+        The response has only this process's part of the result.
+        """
         if peers is None:
             return asked(request).share(request.query)
         peers.require_peer(request)
@@ -122,7 +125,7 @@ class TableQuery:
         return dict(named_floats(row))
 
     def share(self, given: Mapping[str, str]) -> QueryResponse:
-        """Return this process's part of the result, for a query that another process has forwarded."""
+        """Answer a query forwarded by another process. The response has only this process's part of the result."""
         with _as_http_errors():
             return self._view.share(parse_query(given, self._table))
 

@@ -325,7 +325,7 @@ class _AggregatePartition:
 
 
 def _readable(row: Row, kinds: Sequence[tuple[str, FieldType]]) -> Row:
-    """Convert a stored row's decimals and its `reduce` result to the values that a query returns."""
+    """Convert a stored row for a query response. This affects decimals and the result of `reduce()`."""
     for name, kind in kinds:
         if kind.family == "decimal" and name in row:
             (row[name],) = kind.from_cells([row[name]])
@@ -360,7 +360,7 @@ class _OperatorPartition:
         return operator.closed_before() if isinstance(operator := self._task.operator, QueryableOperator) else None
 
     def pages(self, query: RowQuery, window: int) -> Iterator[list[Row]]:
-        """Yield pages of the rows that have the query's key, or are in its range of keys."""
+        """Yield pages of the rows that match the query's key or key range."""
         table = self._table
         if query.key:
             if _has_ranges_per_key(self._task.plan):
@@ -391,7 +391,7 @@ class _OperatorPartition:
         return (self._as_row(key, row) for key, row in rows)
 
     def _as_row(self, key: bytes, row: Any) -> Row:
-        """Convert a stored key and value to the dict that a query returns."""
+        """Convert a stored key and value to a dict for a query response."""
         what, table = self._task.plan.what, self._table
         if isinstance(what, StoredAggregationNode) and what.aggregation.reduces:
             plain = plain_key(key) if table.has_nulls else key

@@ -1,4 +1,4 @@
-"""Manages the key with which a program's processes sign their queries to each other.
+"""Manages the signing key for queries between a program's processes.
 
 The key is used only if the HTTP listeners require logins. Any member of the group can advertise any address, so a
 forwarded query must not carry a password. Instead it carries a signature, which is valid only for one path and one

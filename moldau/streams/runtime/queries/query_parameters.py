@@ -46,7 +46,7 @@ def parse_query(given: Mapping[str, str], table: QueriedTable) -> RowQuery:
 
 
 def parameters_of(query: RowQuery, table: QueriedTable) -> dict[str, str]:
-    """Return the URL parameters with which a query is forwarded to another process."""
+    """Return the URL parameters for forwarding a query to another process."""
     keys = {"key": query.key, "start": query.start, "stop": query.stop}
     times = {"window": query.window, "since": query.since, "until": query.until}
     return {

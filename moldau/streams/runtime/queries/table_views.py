@@ -61,7 +61,7 @@ class TableView:
         return next((window for window in reversed(self.windows()) if window < before), None)
 
     def closed_before(self) -> int:
-        """Return a time such that all windows that start before it have closed."""
+        """Return the closed windows' boundary: every window with an earlier start has closed."""
         times = (reader.closed_before() for reader in self._partitions())
         return min((time for time in times if time is not None), default=_NEVER)
 
@@ -241,7 +241,7 @@ class WholeTableView(TableView):
         return self.merged(query, self.shares(query))
 
     def merged(self, query: RowQuery, shares: Sequence[QueryResponse]) -> list[Row]:
-        """Merge the responses of several processes into the rows that a query returns."""
+        """Merge the responses of several processes into the query's result rows."""
         table = self._running()[1]
         rows = (row for share in shares for row in share.rows)
         return _first_rows(table, query, [_with_types(row, table.columns) for row in rows])

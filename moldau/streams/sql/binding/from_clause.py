@@ -84,7 +84,7 @@ def _aliased(columns: list[Column], table: exp.Expr) -> list[Column]:
 
 
 def _time_windows(binder: QueryBinder, call: WindowCall, at: exp.Expr) -> Rows:
-    """Resolve a call of `tumble`, `hop` or `session`, which adds window bounds to a table's columns."""
+    """Resolve a call of `tumble`, `hop` or `session`. The call adds window bounds to a table's columns."""
     node, columns = _table(binder, call.source)
     names, translation = Names(binder, Scope(columns)), binder.translation
     time = None if call.time is None else bare(names.resolved(call.time))
@@ -155,7 +155,7 @@ def _on(binder: QueryBinder, join: exp.Join, columns: Sequence[Column]) -> list[
 
 
 def _using(join: exp.Join, left: Scope, right: Scope) -> list[tuple[Column, Column]]:
-    """Return the pairs of left and right columns that a USING or NATURAL join compares."""
+    """Return the (left, right) column pairs of a USING or NATURAL join."""
     names = [column.name for column in join.args.get("using") or ()]
     if join.method == "NATURAL":
         names = [

@@ -70,7 +70,10 @@ class Names:
         return value.transform(replace)
 
     def full_window(self, window: exp.Window) -> exp.Window:
-        """Return a copy of a window that includes the clauses of the named window that it refers to."""
+        """Return a copy of a SQL window with all its clauses.
+
+        If the window refers to a named window, the clauses of the named window are added.
+        """
         full = window.copy()
         if name := full.args.pop("alias", None):
             if name.name.lower() not in self.windows:

@@ -18,7 +18,7 @@ _NAMES_SHOWN = 30
 
 
 class Column(NamedTuple):
-    """A column that a query can name, and the field that holds its value.
+    """A column that is available to a query, and the field with its value.
 
     A hidden column is not part of `*`. A merged column is one of the two columns that a USING join has combined. It can
     still be used, but only with its table name.
@@ -71,7 +71,7 @@ class BoundQuery:
 
 
 class Rows(NamedTuple):
-    """A node, with the columns by which a query can refer to its fields."""
+    """A node of the query plan, with the SQL columns for its fields."""
 
     node: Node
     columns: list[Column]

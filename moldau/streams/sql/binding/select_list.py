@@ -43,7 +43,7 @@ def select_items(select: exp.Select, scope: Scope, names: Names, translation: Tr
 
 
 def _default_name(entry: exp.Expr, value: exp.Expr) -> str:
-    """Return the name that DuckDB gives a selected expression that has no alias."""
+    """Return DuckDB's column name for a selected expression without an alias."""
     if isinstance(column := bare(entry), exp.Column):
         declared: str = value.meta.get("name", "")
         return declared if declared.lower() == column.name.lower() else column.name

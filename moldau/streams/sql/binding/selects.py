@@ -175,7 +175,7 @@ class SelectBinder:
         return [self._term(term, prefers_items=False) for terms in lists for term in terms]
 
     def _empty_result(self, calls: AggregateCalls) -> exp.Expr:
-        """Return the value that a correlated aggregate has for an outer row without matching rows."""
+        """Return a correlated aggregate's value for the case that no rows match the outer row."""
         value = self._items[0].value
         has_more = any(self._select.args.get(name) for name in ("having", "qualify", "limit", "offset"))
         if has_more or value.find(exp.Window, SubqueryUse) or not fields_in(value) <= set(calls.calls):

@@ -144,7 +144,10 @@ class Subqueries:
     def _look_up(
         self, node: Node, keys: Sequence[exp.Expr], values: Sequence[exp.Expr], at: exp.Expr, *, is_single: bool = True
     ) -> list[exp.Expr]:
-        """Left-join a subquery that has at most one row per key, and return the fields that hold `values`."""
+        """Left-join a subquery, which must have at most one row per key.
+
+        Return a field for each expression in `values`.
+        """
         node, names = as_fields(node, [("found", value) for value in values], self._translation)
         # Give the fields new names, because a subquery may be joined twice and the sides of a join must not share a
         # field.

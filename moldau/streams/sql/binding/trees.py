@@ -85,7 +85,7 @@ def _unplaced(text: str) -> exp.Expr:
 
 
 def reject_other_clauses(node: exp.Expr, known: Iterable[str]) -> None:
-    """Raise SqlError if `node` has a clause that is not in `known`, so that none is silently ignored."""
+    """Raise SqlError if a syntax node has an unexpected clause. The clause would otherwise be silently ignored."""
     for name, value in node.args.items():
         if value and name not in known:
             first = value[0] if isinstance(value, list) else value

@@ -36,7 +36,7 @@ class UnboundedStateWarning(UserWarning):
 
 
 def start_of(node: exp.Expr) -> int | None:
-    """Return the index in the SQL text at which a node starts, or None if it is unknown.
+    """Return a node's start index in the SQL text, or None if it is unknown.
 
     A generated node gets the position of its nearest ancestor that contains parsed text.
     """

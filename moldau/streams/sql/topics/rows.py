@@ -238,7 +238,7 @@ def _canonical(key: Collection[Any]) -> list[Any]:
 
 
 def _captured_type(kind: DuckDBPyType) -> Any:
-    """Return the Python type to which a change event's column of this SQL type is converted."""
+    """Map a SQL type to the Python type for a change event's column."""
     if kind.id in LISTS:
         return list[_captured_type(members(kind)["child"])]  # type: ignore[misc]
     if is_json(kind) or members(kind):

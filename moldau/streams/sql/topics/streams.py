@@ -114,7 +114,7 @@ def _changes(step: Step) -> Changes:
 
 
 def _aggregation(step: Step) -> AggregationNode | None:
-    """Return the aggregation that a step computes, or None for a `reduce` or any other step."""
+    """Return a step's aggregation. Return None for a `reduce()` step, and for steps that do not aggregate."""
     what = getattr(step.what, "aggregation", step.what)
     return what if isinstance(what, AggregationNode) and not what.reduces else None
 

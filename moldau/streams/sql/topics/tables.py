@@ -1,4 +1,7 @@
-"""Implements CREATE TABLE, which reads a topic as a stream of rows, or as a table if it has a primary key."""
+"""Implements CREATE TABLE.
+
+The topic is read as a table if there is a primary key, and otherwise as a stream of rows.
+"""
 
 from __future__ import annotations
 
@@ -198,7 +201,10 @@ class DeclaredTable:
         raise SqlError(f"{self._statement.name} has no column {name}; it has {', '.join(self.columns)}{advice}", start)
 
     def _time_column(self, name: str, start: int | None) -> str | None:
-        """Check that a column can hold event time, and return its declared name, or None for `_timestamp`."""
+        """Check that a column can hold event time, and return its declared name.
+
+        Return None for the built-in column `_timestamp`.
+        """
         if folded(name) == TIMESTAMP and TIMESTAMP in self.hidden_columns:
             return None
         if not name.isidentifier() and folded(name) not in map(folded, self.columns):

@@ -65,7 +65,9 @@ class WrittenTopics:
         self._check_tables()
 
     def _check_tables(self) -> None:
-        """Raise SqlError if a table reads a view's topic and would keep outdated rows after a rebuild.
+        """Check the tables that read a view's topic.
+
+        Raise SqlError if a table would keep outdated rows after a rebuild.
 
         A rebuild recomputes a view, and then writes updates and tombstones for the rows that have changed. A table that
         reads the topic can apply them only if the view is an updating view and the table has a primary key.

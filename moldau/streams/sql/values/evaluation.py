@@ -115,7 +115,7 @@ class DuckDbFunction:
         return carried_column(self._run(self._results_query, columns), self._kind)
 
     def find_failures(self, *columns: pl.Series) -> list[str | None]:
-        """Return the reason why each row fails, or None for a row that does not.
+        """Return an error message for each row. A row that succeeds gets None.
 
         Raise ValueError for an error that SQL's TRY cannot catch.
         """

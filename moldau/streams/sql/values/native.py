@@ -252,7 +252,9 @@ class _Translator:
 
 
 def _is_short_number(kind: DuckDBPyType) -> bool:
-    """Return whether `kind` is a signed integer up to BIGINT, or a decimal that fits into DECIMAL(38, 18).
+    """Return whether a SQL type is a short number.
+
+    Short numbers are signed integers up to BIGINT, and decimals that fit into DECIMAL(38, 18).
 
     Any two such types can be compared without rounding.
     """

@@ -65,7 +65,7 @@ class Scalars:
         return True
 
     def type_of(self, value: exp.Expr, types: Types) -> DuckDBPyType:
-        """Return the type that DuckDB gives an expression, which may have aggregates and window functions."""
+        """Return an expression's DuckDB type. The expression may contain aggregates and window functions."""
         if isinstance(value, exp.Column) and value.name in types:
             return types[value.name]
         try:
@@ -189,7 +189,7 @@ class Scalars:
         return _applied(normalized("value", kind), value) if "interval" in type_ids(kind) else value
 
     def sort_key(self, value: exp.Expr, types: Types) -> exp.Expr:
-        """Return an expression that the DSL sorts exactly as SQL sorts `value`, including ties."""
+        """Return a sort key for a SQL expression. Sorting by this key in the DSL gives SQL's order, including ties."""
         key = self.equality_key(value, types)
         if not members(self.type_of(value, types)):
             return key

@@ -70,7 +70,7 @@ def _groups(groups: Mapping[str, exp.Expr], columns: AggregateColumns) -> tuple[
 
 
 def _with_exact_times(closing: GroupWindow, columns: AggregateColumns) -> GroupWindow:
-    """Add aggregates for a session's first and last time, so that its bounds keep their microseconds.
+    """Add aggregates for a session's first and last time. They preserve the microseconds of the session's bounds.
 
     Other windows, and sessions over integers or dates, are returned unchanged.
     """

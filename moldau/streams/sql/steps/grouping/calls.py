@@ -90,7 +90,7 @@ class AggregateCall:
         return self.input(exp.Anonymous(this="create_sort_key", expressions=arguments))
 
     def comparable(self, value: exp.Expr) -> Expr:
-        """Return a field that replaces `value` in comparisons, so that the DSL gets the same order as DuckDB.
+        """Return a field to compare in place of `value`. With this field, the DSL gets the same order as DuckDB.
 
         The field is null where the value is null, and is never NaN.
         """

@@ -59,7 +59,7 @@ class AggregateColumns:
         return col(self._inputs_by_text[text])
 
     def equality_key(self, value: exp.Expr) -> exp.Expr:
-        """Return a normalized form of `value`, in which values that SQL treats as equal are identical."""
+        """Normalize an expression for equality tests. Values that are equal in SQL become identical."""
         return self.translation.scalars.equality_key(value, self.translation.types)
 
     def add(self, aggregate: Aggregate, kind: DuckDBPyType) -> exp.Column:

@@ -1,4 +1,4 @@
-"""Builds the input of a GROUP BY, and chooses the DSL window that decides when its groups are complete.
+"""Builds the input of a GROUP BY, and chooses its DSL window. The window decides when a group is complete.
 
 Usually the DSL window is the same as the query's window, and the bounds are computed once for each result.
 
@@ -86,7 +86,7 @@ def _inherited_window(node: Aggregation, relation: Relation) -> GroupWindow | No
 
 
 def _grouped_bounds(node: Aggregation, source: TimeWindows, steps: Sequence[RowStep]) -> dict[str, str]:
-    """Map each group key that is a window bound, possibly renamed, to the field of that bound."""
+    """Find the group keys that are window bounds, even if renamed. Map each such key to the bound's field."""
     bounds = {source.start: source.start, source.end: source.end}
     for step in steps:
         for name, value in step.values.items() if isinstance(step, Computation) else ():

@@ -205,7 +205,7 @@ def _with_source(node: Node, source: _Versions) -> Node:
 
 
 def _version_time(order: Comparison, left: Relation, scan: _KeyedScan, translation: Translation) -> str:
-    """Return the table column that holds the time from which a row version is valid.
+    """Return the table column with the start time of each row version.
 
     Raise SqlError unless the ASOF JOIN compares that column with the left side's event time.
     """

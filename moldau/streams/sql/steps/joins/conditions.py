@@ -81,7 +81,7 @@ def reads_only(value: exp.Expr, fields: Iterable[str]) -> bool:
 
 
 def _common_type(left: exp.Expr, right: exp.Expr, translation: Translation) -> DuckDBPyType | None:
-    """Return the type in which DuckDB compares values of different types, or None if it is not certain."""
+    """Return DuckDB's common type for comparing two expressions. Return None if that type is not certain."""
     kinds = translation.type_of(left), translation.type_of(right)
     others = [kind for kind in kinds if kind.id not in ("varchar", "enum")]
     if "JSON" in map(str, kinds):

@@ -80,7 +80,7 @@ def _partition(node: Over, columns: WindowColumns) -> list[str]:
 
 
 def _window(partition: Sequence[str], source: Relation) -> Tumbling | None:
-    """Return a tumbling window that contains all rows of each SQL partition, or None if there is none.
+    """Return a tumbling window for an OVER clause, or None. Each SQL partition must fit entirely into one window.
 
     Usually PARTITION BY names a window bound, which gives the window's size. If the input consists of window results,
     PARTITION BY may name an event-time field instead. All rows of a partition then have the same timestamp, so a window
