@@ -35,7 +35,7 @@ class TimestampAndOffset(NamedTuple):
 
 
 def find_by_timestamp(log: LogReader, timestamp: int, upto: int, since: int = 0) -> TimestampAndOffset | None:
-    """Return the first record in the offsets [since, upto) that is not older than `timestamp`, or None.
+    """Return the first record at or after a timestamp, or None. Only the offsets [since, upto) are searched.
 
     Raise OSError or CorruptData if the log cannot be read.
     """

@@ -1,1 +1,1 @@
-"""Cluster metadata: its records, the immutable image built from them, and the controller that writes them."""
+"""Cluster metadata: the records, the controller that writes them, and the immutable image built from them."""

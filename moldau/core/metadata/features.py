@@ -228,7 +228,7 @@ def unsupported_features(levels: Mapping[str, int]) -> dict[str, int]:
 
 
 def downgrade_hint(image: MetadataImage) -> str:
-    """Return a message suffix that says how to downgrade unsupported features, or an empty string."""
+    """Return a hint on downgrading unsupported features, or an empty string. The caller appends it to a message."""
     wanted = [f"--feature {name}={level}" for name, level in unsupported_features(image.features).items()]
     if not wanted:
         return ""

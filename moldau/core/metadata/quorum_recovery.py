@@ -1,4 +1,4 @@
-"""Builds the metadata with which a quorum continues after it was recovered from one surviving node.
+"""Builds the metadata for a quorum that was recovered from one surviving node.
 
 The survivor may lack the last committed changes. So producer ids, epochs and node ids jump past any value that the old
 quorum may have used. No leader or ISR is trusted: every broker is fenced, and `log_comparison` elects the leaders.

@@ -339,7 +339,10 @@ class NetworkClient:
         self._closed = False
 
     def tick(self, now_ms: int) -> None:
-        """Close connections that have long been unused, such as those to nodes that are gone or have moved."""
+        """Close connections that have been idle for a long time.
+
+        For example, the node may be gone or may have moved.
+        """
         if self._looked_ms is not None and now_ms - self._looked_ms < IDLE_MS:
             return
         self._looked_ms = now_ms

@@ -1,4 +1,4 @@
-r"""A server-side TLS connection with the subset of asyncio's transport interface that sessions use.
+r"""A server-side TLS connection. It implements as much of asyncio's transport interface as sessions need.
 
 OpenSSL works on memory buffers (BIOs). One read from the socket can therefore fetch many TLS records, which matters
 because librdkafka sends records of only 2 KB. They are decrypted straight into the protocol's buffer. An incomplete

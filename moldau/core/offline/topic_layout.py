@@ -45,7 +45,10 @@ class _StoredTopic(NamedTuple):
 
 
 def topic_layout(topic: str, roots: Iterable[str]) -> TopicLayout | None:
-    """Return a topic's layout from the newest metadata log in `roots` that has the topic, or None if none has."""
+    """Read a topic's layout from the metadata logs in the given directories.
+
+    The newest log that has the topic is used. Return None if no log has it.
+    """
     stored = _newest(topic, roots)
     if stored is None:
         return None

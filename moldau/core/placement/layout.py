@@ -146,7 +146,7 @@ class Layout:
         return used / broker.disk_bytes if broker.disk_bytes else 0
 
     def final_used_bytes(self, broker_id: int) -> int:
-        """Return the bytes that a broker's disks will hold after the planned moves."""
+        """Return a broker's disk usage after the planned moves, in bytes."""
         broker = self.brokers[broker_id]
         return broker.used_bytes - broker.releasing_bytes + self.bytes[broker_id] - self._initial_bytes[broker_id]
 

@@ -35,9 +35,9 @@ class CompressionCodec(NamedTuple):
 
 
 def decompress(number: int, data: Buffer, max_bytes: int = MAX_DECOMPRESSED) -> bytes:
-    """Decompress `data` with the codec `number`.
+    """Decompress data. `number` is the id of the codec.
 
-    Raise CorruptData if it is malformed, and DecompressedSizeExceeded if it expands beyond `max_bytes`.
+    Raise CorruptData if the data is malformed, and DecompressedSizeExceeded if it expands beyond `max_bytes`.
     """
     codec = BY_NUMBER.get(number)
     if codec is None:

@@ -220,7 +220,7 @@ class DecoderSource:
     # --- structs
 
     def _struct(self, cls: type[Any]) -> str:
-        """Emit code that reads the fields of one struct, and return the expression that builds it."""
+        """Emit code to read the fields of one struct. Return the expression that builds the struct."""
         schema = schema_of(cls)
         self.names[cls.__name__] = cls
         arguments: list[str] = []
@@ -405,7 +405,10 @@ class DecoderSource:
         self.depth -= 1
 
     def _octets(self, field: FieldSpec, target: str, length: str) -> None:
-        """Emit code that reads the content of a string, bytes or records field whose length is known."""
+        """Emit code to read a field's content, once its length is known.
+
+        The field's type is `string`, `bytes` or `records`.
+        """
         stop = self._local("stop")
         self._write(f"{stop} = p + {length}")
         if field.type == "string":

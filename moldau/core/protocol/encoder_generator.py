@@ -231,8 +231,8 @@ class EncoderSource:
     def _is_usually_empty(self, field: FieldSpec) -> bool:
         """Return whether a field is nearly always empty.
 
-        That is assumed for arrays that are nullable or were added in a later version, and for strings and bytes that
-        default to null.
+        An array is assumed to be empty if it is nullable, or was added in a later version. A string or bytes field is
+        assumed to be empty if its default is null.
         """
         if field.type == "array":
             return field.versions.low > self.first or field.nullable.covers(self.version)
@@ -249,7 +249,10 @@ class EncoderSource:
         return ("B", "1") if self.flexible else ("i", "0")
 
     def _absent(self, name: str, field: FieldSpec, source: str) -> None:
-        """Emit code that raises CannotEncode if a field is set although this version lacks it."""
+        """Emit a check for a field that does not exist in this version.
+
+        The check raises CannotEncode if the field is set.
+        """
         self._write(f"if {self._differs(field, f'{source}.{field.name}')}:")
         self._write(f'    raise CannotEncode("{self.title} cannot carry {name}.{field.name}")')
 

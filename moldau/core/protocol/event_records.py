@@ -32,7 +32,7 @@ _PARTITION_DIGITS_MAX = 9
 
 
 def receipt_name(partition: int, id: str, stream: str = "") -> str:
-    """Return the key of a receipt, which is a record that stores the id of a command or transaction.
+    """Return the key of a receipt. A receipt is a record with the id of a command or transaction.
 
     `stream` is the command's stream, and is empty for a transaction. The key includes the id's length, because ids and
     stream names may contain colons.
@@ -41,7 +41,7 @@ def receipt_name(partition: int, id: str, stream: str = "") -> str:
 
 
 def id_in_receipt(name: str) -> str:
-    """Return the command or transaction id in a key that `receipt_name` has built, or "" for any other key."""
+    """Extract the command or transaction id from a key built by `receipt_name()`. Return "" for any other key."""
     length, _, rest = name.removeprefix(RECEIPT_PREFIX).partition(":")[2].partition(":")
     return rest[: int(length)] if name.startswith(RECEIPT_PREFIX) and length.isdecimal() else ""
 

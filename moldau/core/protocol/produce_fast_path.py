@@ -1,4 +1,6 @@
-"""Fast path for a Produce request with a single batch: one struct reads it and one writes the response.
+"""The fast path for a Produce request with a single batch.
+
+One `struct` format decodes the request, and another encodes the response.
 
 The generic codec builds four nested objects for the request and four for the response, which takes a quarter of such a
 request's CPU time. The fast path needs a flexible version (9 or later). The generic codec still handles requests with

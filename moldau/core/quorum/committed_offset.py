@@ -1,4 +1,4 @@
-"""Remembers, across restarts, the offset up to which a replica's metadata log is committed.
+"""Stores the committed offset of a replica's metadata log, so that the offset survives a restart.
 
 In Raft, a follower truncates any records that the leader lacks. This assumes that a majority of the voters never loses
 committed records. But if a majority loses its disks, it starts a new log that reuses the same epochs and offsets. So a

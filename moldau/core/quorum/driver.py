@@ -276,7 +276,7 @@ class QuorumDriver(QuorumReplica):
             self._send(sending)
 
     def _roles_changed(self) -> None:
-        """Tell the state machine, the request handlers and the fetcher that the role, epoch or leader has changed."""
+        """Announce a change of role, epoch or leader to the state machine, the request handlers and the fetcher."""
         raft = self.raft
         self._sync_voters()
         if raft.role is not RaftRole.LEADER:
@@ -459,7 +459,7 @@ class QuorumDriver(QuorumReplica):
     # --- loading -----------------------------------------------------------------------------------------------------
 
     def _load_self_formatted(self) -> None:
-        """Check for the marker file which says that this node formatted its own directory.
+        """Check whether this node formatted its own directory, as shown by a marker file.
 
         The file may also say that another cluster counts this node as a member. In that case, raise StorageError.
         """

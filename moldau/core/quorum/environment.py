@@ -18,7 +18,7 @@ log = logging.getLogger("moldau.quorum")
 
 
 def _no_choice(_count: int) -> int:
-    """Return 0. This is the default source of random numbers, which a single-node quorum does not need."""
+    """Return 0. This is the default random number source, because a single-node quorum needs no randomness."""
     return 0
 
 

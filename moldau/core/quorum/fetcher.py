@@ -162,7 +162,10 @@ class QuorumFetcher:
             return None
 
     def _voter_request(self, mine: Voter) -> Any | None:
-        """Return the UpdateRaftVoter, AddRaftVoter or RemoveRaftVoter request that this controller needs, or None."""
+        """Return this controller's next request to change the voter set, or None.
+
+        The request is an UpdateRaftVoter, AddRaftVoter or RemoveRaftVoter.
+        """
         quorum = self._quorum
         voters, cluster_id = quorum.voters, quorum.nodes.cluster_id
         known = voters.find(mine.key.id)
@@ -348,7 +351,7 @@ class QuorumFetcher:
         self._quorum.snapshots.write(id, content)
 
     def _written(self, round: int, id: SnapshotId, content: bytes, _none: None, error: BaseException | None) -> None:
-        """Install the leader's snapshot after it was written to the disk, or back off if that failed."""
+        """Install the leader's snapshot once it is on disk. If the write has failed, back off instead."""
         if round != self._round:
             return
         self._snapshot = None

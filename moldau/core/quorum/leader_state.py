@@ -69,7 +69,10 @@ class LeaderState:
         return max(matches, key=lambda replica: replica.fetched_ms, default=None) or QuorumReplicaState(key)
 
     def observers(self, voters: VoterSet, now_ms: int) -> list[QuorumReplicaState]:
-        """Return the replicas that fetch but do not vote, after dropping observers whose session has expired."""
+        """Return the observers: the replicas that fetch but do not vote.
+
+        Observers with expired sessions are dropped first.
+        """
         for key, replica in list(self._others.items()):
             if now_ms - replica.fetched_ms >= OBSERVER_SESSION_MS and not voters.includes(key):
                 del self._others[key]

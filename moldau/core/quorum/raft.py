@@ -280,7 +280,7 @@ class Raft:
         self._deadline_ms = now_ms + self._timing.fetch_timeout_ms
 
     def _become_prospective(self, now_ms: int) -> None:
-        """Start a pre-vote, so that an election that cannot be won does not disrupt the quorum."""
+        """Start a pre-vote. It keeps a node that cannot win an election from disrupting the quorum."""
         if self.alone:
             self._become_candidate(now_ms)
             return
@@ -427,7 +427,7 @@ class Raft:
             self._retry_ms[sent.to.key.id] = now_ms + self._timing.fetch_timeout_ms // 2
 
     def _is_current(self, sent: RaftRequest) -> bool:
-        """Return whether a request was sent in the current epoch and role, so that its outcome still matters."""
+        """Return whether a request was sent in the current epoch and role. Only then does its outcome matter."""
         return sent.epoch == self.epoch and _REQUEST_OF_ROLE.get(self.role) is sent.ask
 
     # --- messages from other replicas --------------------------------------------------------------------------------
@@ -510,7 +510,7 @@ class Raft:
             self._deadline_ms = now_ms + self._timing.fetch_timeout_ms
 
     def on_leader_exited(self, now_ms: int) -> None:
-        """Schedule an early election after the leader has refused a connection, which means that it has exited.
+        """Schedule an early election, because the leader has exited. A refused connection is the sign of that exit.
 
         The other voters notice the exit too, so no pre-vote is needed. They become candidates one after another, to
         avoid a split vote.
@@ -548,13 +548,13 @@ class Raft:
     # --- leading -----------------------------------------------------------------------------------------------------
 
     def synced(self, end_offset: int) -> None:
-        """Record that the leader's own log is durable below `end_offset`, and commit what a majority now has."""
+        """Note that the leader's own log is durable below `end_offset`. Commit the records now held by a majority."""
         if self.progress is not None:
             self.progress.me.end_offset = end_offset
             self._maybe_commit(self.progress)
 
     def replica_fetched(self, key: ReplicaKey, offset: int, now_ms: int) -> None:
-        """Record that a replica has everything below `offset`, and commit what a majority now has."""
+        """Note that a replica has all records below `offset`. Commit the records now held by a majority."""
         if self.progress is not None:
             self.progress.fetched(key, offset, self._log_end().offset, now_ms)
             self.on_replica_contact(key, now_ms)

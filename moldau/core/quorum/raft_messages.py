@@ -44,15 +44,15 @@ class QuorumLeadership(NamedTuple):
         return next(((self.leader_id, endpoint.host, endpoint.port) for endpoint in same or self.endpoints), None)
 
     def as_reported_to(self, asker: int, led: int = -1) -> QuorumLeadership:
-        """Return the epoch and leader to report to the node `asker`.
+        """Return the epoch and leader to report to another node. `asker` is that node's id.
 
         In two cases the leader is reported as unknown, because an Apache Kafka node would crash otherwise:
 
         - The leader's endpoints are unknown.
-        - The leader is `asker` itself, but `asker` may not know this, for example because it has lost its disk.
+        - The asking node is itself the leader, but may not know this. For example, it may have lost its disk.
 
-        If the request shows that `asker` remembers leading an epoch, pass that epoch as `led`. The second case does not
-        apply to that epoch.
+        The request may show that the asking node remembers leading an epoch. Pass that epoch as `led`. The second case
+        does not apply to that epoch.
         """
         is_known = self.endpoints and (asker != self.leader_id or led == self.epoch)
         return self if is_known else QuorumLeadership(self.epoch, -1)
@@ -132,7 +132,10 @@ def update_voter_request(cluster_id: str | None, epoch: int, voter: Voter) -> up
 
 
 def partition_of(message: Any) -> Any:
-    """Return the metadata partition of a request or response, or None if that is not its only partition."""
+    """Return the metadata partition's entry in a request or response.
+
+    Return None if the entry is missing, or if the message has other partitions too.
+    """
     topics = message.responses if type(message) is fetch.FetchResponse else message.topics
     if len(topics) != 1 or len(topics[0].partitions) != 1:
         return None

@@ -59,12 +59,12 @@ def recovery_of(header: LogEntry) -> Recovery | None:
 
 
 def encode_rejoin(last_epoch: int, end_offset: int) -> bytes:
-    """Encode the `rejoin` file, which permits dropping a metadata log that ends at this epoch and offset."""
+    """Encode the `rejoin` file. The file permits dropping the metadata log if the log ends at this epoch and offset."""
     return f"{last_epoch} {end_offset}\n".encode()
 
 
 def ahead_message(node_id: int, last_epoch: int, end_offset: int) -> str:
-    """Return the message for a node that stops because it has metadata that the recovered quorum lacks."""
+    """Return the error message for a node that must stop because its metadata is ahead of the recovered quorum."""
     return (
         f"the metadata quorum was recovered without node {node_id}. This node's metadata log has changes that the "
         f"cluster lacks (it ends at offset {end_offset} in epoch {last_epoch}). Nothing was removed. To drop those "

@@ -92,7 +92,9 @@ class QuorumReplica(ABC):
 
     @abstractmethod
     def _snapshot_taken(self, id: SnapshotId) -> None:
-        """Delete the log and snapshots that are obsolete now that this node has written the snapshot `id`."""
+        """Delete the obsolete parts of the log and the obsolete snapshots, after this node has written a new
+        snapshot.
+        """
 
     def _prepare_log(self) -> None:
         """Give the metadata log its topic id and config."""
@@ -273,7 +275,7 @@ class QuorumReplica(ABC):
 
     @property
     def rejoins(self) -> bool:
-        """Whether the operator has allowed this node to drop the metadata that a recovered quorum lacks."""
+        """Whether the operator has allowed this node to drop its extra metadata and join a recovered quorum."""
         return self.host.files.exists(self._rejoin_path)
 
     def finish_rejoin(self) -> None:

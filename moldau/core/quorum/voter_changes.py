@@ -33,7 +33,10 @@ CAUGHT_UP_MS = 3_600_000
 
 
 class _PendingVoterChange(NamedTuple):
-    """A change in progress. `end` is the end offset of its record, or -1 before that is appended."""
+    """A change of the voter set in progress.
+
+    `end` is the end offset of its record, or -1 until the record is appended.
+    """
 
     answer: Pending[Any]
     response: type[Any]
@@ -169,7 +172,7 @@ class VoterChangeHandler:
         return ErrorCode.NONE
 
     def _known_voters(self) -> VoterSet:
-        """Return the static voters, with the directory ids and endpoints that they have reported."""
+        """Return the static voters, with their reported directory ids and endpoints."""
         quorum = self._quorum
         return self._updates or quorum.voters.with_voter(Voter(quorum.me, quorum.nodes.endpoints))
 

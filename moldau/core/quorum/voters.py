@@ -117,7 +117,7 @@ class VoterHistory:
         return self._sets[-1][0]
 
     def at(self, end_offset: int) -> VoterSet:
-        """Return the voter set that is in effect for a log that ends at `end_offset`."""
+        """Return the voter set in effect at the given log end offset."""
         return next((voters for offset, voters in reversed(self._sets) if offset < end_offset), self._sets[0][1])
 
     def names(self, replica: ReplicaKey, high_watermark: int) -> bool:

@@ -178,7 +178,7 @@ class FetchSession:
         return sorted(due, key=_BY_TURN) if len(due) > 1 else list(due)
 
     def must_send(self, part: SessionPartition, answer: PartitionData) -> bool:
-        """Return whether `answer` belongs in the incremental response, and record its offsets as sent.
+        """Return whether a partition's result belongs in the incremental fetch response. Also note its offsets as sent.
 
         A partition that returns records moves to the end of the order, so that no partition starves. A partition that
         is caught up is not checked again until it changes.

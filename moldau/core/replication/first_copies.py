@@ -60,7 +60,7 @@ class FirstCopies:
 
 
 def _mark(files: Files, directory: str) -> None:
-    """Create the marker file which shows that a new replica has not been in sync yet."""
+    """Create the marker file for a new replica. The file means that the replica has never been in sync."""
     files.make_directory(directory)
     files.write_file(f"{directory}/{FIRST_COPY_FILE}", b"")
 

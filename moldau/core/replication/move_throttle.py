@@ -1,4 +1,4 @@
-"""Limits how fast data is copied to the replicas that the balancer adds. No topic configs are needed.
+"""Throttles the copying of data to replicas added by the balancer. No topic configs are needed.
 
 A new replica must copy faster than producers write, or it would never catch up. The partition's produce traffic is
 therefore allowed in addition to the configured rate. The leader measures this traffic. The new replica uses the
@@ -39,7 +39,10 @@ class MoveThrottle:
             self._add_traffic()
 
     def note(self, key: tuple[bytes, int], state: PartitionImage | None) -> None:
-        """Start or stop throttling a partition according to its new `state`, which is None if it was deleted."""
+        """Start or stop throttling a partition after a metadata change.
+
+        `state` is None if the partition was deleted.
+        """
         if state is not None and state.is_balancing and self._node_id in (state.leader, *state.adding):
             self.moves[key] = state
         elif not self.moves or self.moves.pop(key, None) is None:

@@ -398,7 +398,7 @@ class Partition(LocalReplica):
         self.notify_fetchers()
 
     def on_failed(self, error: ErrorCode) -> None:
-        """Fail the requests whose records were rolled back, or all waiting appends if the log is offline."""
+        """Fail the requests whose records were rolled back. If the log is offline, fail all waiting appends."""
         if self.refused is not None and not self.log.offline:
             self.refused.note_rolled_back((self.topic, self.topic_id), self.index, error, self.log.producers)
         valid_end = -1 if self.log.offline else self.log.end_offset
@@ -460,9 +460,10 @@ class Partition(LocalReplica):
                 log.exception(FAILED, self.topic, self.index)
 
     def _settle(self, waits: list[Wait], code: ErrorCode) -> None:
-        """Complete each of `waits` with `code`.
+        """Complete the waiting requests with the given error code.
 
-        A waiter's exception is only logged. It must not reach the other waiters, or the log's writer that calls this.
+        A waiter's exception is only logged. It must not reach the other waiters or the caller, which is the log's
+        writer.
         """
         for _, who, part in waits:
             if code and isinstance(who, DelayedProduce):

@@ -103,7 +103,10 @@ class PeerBrokers:
         return broker is not None and broker.live and epoch in (UNKNOWN, broker.epoch)
 
     def preferred_read_replica(self, partition: LocalReplica, rack: str, offset: int) -> int:
-        """Return the id of an in-sync follower in `rack` that has `offset` (KIP-392), or -1 for this broker."""
+        """Choose a follower for a consumer to read from (KIP-392). Return its id, or -1 for this broker.
+
+        The follower must be in sync, be in the consumer's rack, and have the requested offset.
+        """
         in_sync, brokers = partition.in_sync, self._brokers
         here = brokers.get(self._reader.node_id)
         if not self.config.replica_selector or in_sync is None or here is None or here.rack == rack:

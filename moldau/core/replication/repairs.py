@@ -110,7 +110,7 @@ class ReplicaRepairs:
             self._forget(key)
 
     def _step_handover(self, key: Key, partition: Partition | None, state: PartitionImage) -> None:
-        """Give up leadership once the successor is in the ISR, or forget a handover that has ended."""
+        """Give up a partition's leadership once the successor is in the ISR. If the handover has ended, forget it."""
         in_sync = None if partition is None else partition.in_sync
         if in_sync is None or not in_sync.handing_over:
             self.handovers.discard(key)
@@ -156,7 +156,10 @@ class ReplicaRepairs:
         return damage
 
     def _is_copying(self, key: Key) -> bool:
-        """Return whether the replica's damaged files are set aside, which means that it is being copied again."""
+        """Return whether a damaged replica is being copied again.
+
+        That is the case if its damaged files are set aside.
+        """
         return any(key in directory.damaged_copies for directory in self._directories.online)
 
     def _assign(self, key: Key, directory: bytes) -> None:

@@ -178,7 +178,7 @@ class ReplicaManager:
         return True
 
     def count_failure(self, code: int) -> None:
-        """Count a batch that was rejected because it is not authorized, or its partition is not led here."""
+        """Count a rejected batch. Either the client is not authorized, or this broker does not lead the partition."""
         self.failures[code] = self.failures.get(code, 0) + 1
 
     def all(self) -> list[Partition]:
@@ -245,7 +245,9 @@ class ReplicaManager:
             self.peers.tick(now_ms)
 
     def _read_versions(self) -> None:
-        """Continue indexing the versions of event streams in the partitions that this broker follows or mirrors."""
+        """Continue indexing the versions of event streams in this broker's follower partitions and mirrored
+        partitions.
+        """
         for key, standby in list(self._standbys.items()):
             replica = self.replica_by_name_or_id(*key)
             if replica is None:
@@ -276,7 +278,7 @@ class ReplicaManager:
                 self.peers.flush()
 
     def _note_outdated(self, image: MetadataImage, topic: TopicImage, before: TopicImage | None) -> None:
-        """Mark the topic's local logs that may have missed tombstones, so that they are deleted and copied again.
+        """Mark a topic's local logs if they may have missed tombstones. Marked logs are deleted and copied again.
 
         There are two cases. In the first, the log is left over from an earlier assignment, and the leader may have
         removed tombstones since. In the second, the leader has changed while the replica was first being copied. The

@@ -1,4 +1,4 @@
-"""Writes the checkpoints of one log directory, which limit how much must be scanned after a crash.
+"""Writes the checkpoints of one log directory. They limit how much must be scanned after a crash.
 
 A checkpoint records two offsets, called points, for each log. The recovery point is stored in Kafka's file, covers only
 synced offsets, and survives a power loss. The written point also covers offsets that are not synced, so it is trusted
@@ -173,7 +173,10 @@ def remove_all(parts: Sequence[PartitionPaths]) -> None:
 
 
 def sync_paths(files: Files, parts: list[PartitionPaths], filesystem: int | None) -> None:
-    """Sync the files one by one, or with one syncfs if the handle `filesystem` is given. May raise OSError."""
+    """Sync the files of partitions to disk. May raise OSError.
+
+    If a handle is passed as `filesystem`, one syncfs call covers all files. Otherwise they are synced one by one.
+    """
     if filesystem is not None:
         files.sync_filesystem(filesystem)
         return
@@ -542,7 +545,7 @@ class Checkpointer:
             self.take()
 
     def _next_due(self) -> int:
-        """Return the byte count at which the next checkpoint starts, early enough that writes need not wait."""
+        """Return the byte count that triggers the next checkpoint. It is low enough that writes need not wait."""
         return self._captured_cost + min(self._apart_bytes, self._config.scan_bytes_max // 2)
 
 

@@ -66,7 +66,7 @@ def take_segment_list(files: Files, root: str) -> dict[tuple[str, int], dict[int
 
 
 def lost_segments(listed: SegmentSizes, present: SegmentSizes) -> list[int]:
-    """Return the base offsets of the `listed` segments that have disappeared.
+    """Return the base offsets of segments that are in the saved list but have disappeared.
 
     A missing segment is not reported if the segment before it has changed, because compaction may have merged the two
     during shutdown.

@@ -55,7 +55,7 @@ from moldau.core.log.remote.object_store import (
 class Writer(NamedTuple):
     """Identifies a cluster that wants to write to remote storage.
 
-    The *claim* is the file that names the owner of the storage location.
+    The *claim* is a file that identifies the owner of the storage location.
 
     - `is_restored`: the cluster was restored from a backup or snapshot, and has not taken ownership since.
     - `has_seen_claim`: the cluster has seen the claim since it last took ownership.
@@ -95,9 +95,9 @@ def require_known_stamp(claim: Claim, writer: Writer) -> None:
 def may_delete(claim: Claim, writer: Writer) -> bool:
     """Return whether this node may delete objects from remote storage.
 
-    Deleting is allowed if the cluster has created or timestamped the storage's ownership file (`claim`) since this node
-    started. Before that, the node might be a clone started from a disk snapshot, and the original cluster might still
-    need the objects.
+    `claim` is the storage's ownership file. Deleting is allowed if the cluster has created or timestamped that file
+    since this node started. Before that, the node might be a clone started from a disk snapshot. The original cluster
+    might then still need the objects.
     """
     return claim.stamp >= writer.started_ms or claim.generation >= writer.started_ms // 1000
 
@@ -120,7 +120,7 @@ class Bucket:
     # -- the claim
 
     def claim(self, writer: Writer, *, uploads: bool = True) -> Claim:
-        """Check that this cluster owns the storage location, and return the claim (the file that names the owner).
+        """Check that this cluster owns the storage location. Return the claim, which is the location's ownership file.
 
         A new claim is written if the location is unused, or if this cluster is taking it over.
 
@@ -136,7 +136,7 @@ class Bucket:
         return self._claim(writer, uploads)
 
     def stored_claim(self, writer: Writer) -> tuple[Claim | None, str | None]:
-        """Return the claim (the file that names the storage's owner) and its version, or two Nones if there is none.
+        """Read the claim, which is the storage's ownership file. Return it with its version, or (None, None).
 
         Raise RemoteError if the claim is missing although the controller has seen it. This node is then probably
         configured with the wrong store.
@@ -206,7 +206,7 @@ class Bucket:
         self.store.put(f"{path}/{ABANDONED}{manifest.generation}-{manifest.revision}/{MANIFEST}", encode(manifest))
 
     def abandoned(self, path: str, manifest: Manifest) -> list[Manifest]:
-        """Return the old manifests that `set_aside` has saved.
+        """Return a partition's old manifests, as saved by `set_aside()`.
 
         They hold the encryption keys of the segments in `manifest.kept`, which are still stored but are no longer part
         of the log.

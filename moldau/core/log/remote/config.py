@@ -203,7 +203,7 @@ class RemoteConfig:
 
     @property
     def s3_endpoint(self) -> str:
-        """The S3 endpoint from the settings, or else from the environment variables that the AWS tools read."""
+        """The S3 endpoint from the settings. The fallback is the standard AWS environment variables."""
         return self.endpoint or os.environ.get("AWS_ENDPOINT_URL_S3") or os.environ.get("AWS_ENDPOINT_URL") or ""
 
     @property

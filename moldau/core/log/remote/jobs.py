@@ -25,7 +25,7 @@ from moldau.core.log.remote.object_store import Conflict, RemoteError
 
 
 class Job(msgspec.Struct, frozen=True, tag=True):
-    """An operation on remote storage. `result` is the type that `run` returns.
+    """An operation on remote storage. The attribute `result` is the return type of `run()`.
 
     Jobs with `writes = True` run in their own process, so that they do not delay downloads for consumers.
     """
@@ -125,7 +125,7 @@ class UploadRuns(Job, frozen=True):
     piece_bytes: int
 
     def run(self, bucket: Bucket, files: Files) -> run_transfer.UploadedRuns:
-        """Upload the stream index files that the manifest does not list yet, and return the entries for all files."""
+        """Upload the stream index files that are not in the manifest yet. Return the manifest entries for all files."""
         known = _current_manifest(bucket, self.path, self.version).runs
         return run_transfer.upload_runs(bucket, files, self.path, self.sources, known, self.piece_bytes)
 
@@ -139,7 +139,7 @@ def _current_manifest(bucket: Bucket, path: str, version: str) -> Manifest:
 
 
 class ClaimPrefix(Job, frozen=True):
-    """Renews the claim, the object that says that this cluster owns its location in the bucket.
+    """Renews this cluster's claim. The claim is the ownership file of the cluster's location in the bucket.
 
     The active controller runs this job.
     """

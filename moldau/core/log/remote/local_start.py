@@ -1,4 +1,4 @@
-"""Saves the state that a tiered log needs before its oldest local segments can be deleted.
+"""Saves a tiered log's state, so that its oldest local segments can be deleted.
 
 Two files must be durable first:
 
@@ -59,7 +59,10 @@ class LocalStart:
     def _stored(
         self, offset: int, files: FencedFiles, retry: Callable[[], None], _: object, failure: BaseException | None
     ) -> None:
-        """Record that the producer state at `offset` is saved and call `retry`, or log the failure."""
+        """Handle the result of saving the producer state at an offset.
+
+        On success, note the offset and call the function `retry`. On failure, log the error.
+        """
         log, self._is_running = self._log, False
         log.checkpoint.unblock()
         if files.gone:

@@ -57,7 +57,7 @@ class Deletion(msgspec.Struct, frozen=True):
 
 
 class Claim(msgspec.Struct, frozen=True):
-    """The content of cluster.json, which names the one cluster that may write below the bucket's key prefix.
+    """The content of cluster.json. The file identifies the only cluster that may write below the bucket's key prefix.
 
     `generation` rises each time that a cluster takes over the prefix. `replaces` holds the `token` of the previous
     cluster.json.
@@ -82,7 +82,7 @@ class Claim(msgspec.Struct, frozen=True):
 
     @property
     def token(self) -> str:
-        """The value that an operator must configure so that another cluster can take over these remote logs."""
+        """The takeover token. An operator must configure it to let another cluster take over these remote logs."""
         return f"{self.cluster_id}.{self.generation}"
 
 
@@ -146,8 +146,9 @@ class Manifest(msgspec.Struct, frozen=True):
     """Lists the remote segments of one partition. They are consecutive, and the first contains `start_offset`.
 
     `generation` (the takeover counter in cluster.json) and `leader_epoch` identify the manifest's writer. `epochs` has
-    each leader epoch with its start offset. `kept` names folders that are not part of the log, but stay until the topic
-    is deleted. `stream_indexes` lists the uploaded indexes of event streams by end offset. They may share files.
+    each leader epoch with its start offset. The field `kept` has folders that are not part of the log. They stay until
+    the topic is deleted. `stream_indexes` has the uploaded indexes of event streams, by end offset. These indexes may
+    share files.
 
     `used_by` is set to the topic id once the partition has committed a record. If the local log is then lost before its
     first upload, this field shows that the partition was not empty.

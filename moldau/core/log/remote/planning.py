@@ -18,7 +18,7 @@ from moldau.core.protocol.batch import HEADER, HEADER_SIZE, NO_TIMESTAMP
 
 
 def anchor_before(log: PartitionLog, end: int) -> int:
-    """Return a checksum that identifies the local batch ending at `end`, or 0 if no batch ends there.
+    """Return a checksum of the local batch that ends at the given offset. Return 0 if no batch ends there.
 
     May raise OSError or CorruptData.
     """

@@ -1,4 +1,4 @@
-"""Reads and encodes the local file that records where a tiered log begins.
+"""Reads and encodes the local file with a tiered log's start offsets.
 
 With this file, a starting broker knows the log start offset without asking the object store.
 

@@ -16,7 +16,10 @@ from moldau.core.log.remote.manifest import IndexCopy, Manifest, RemoteRun
 
 
 def describes(copy: IndexCopy, log: PartitionLog) -> bool:
-    """Return whether an uploaded stream index matches this log and covers records that are not deleted."""
+    """Return whether an uploaded stream index is valid for this log.
+
+    The index must match the log, and cover records that are not deleted yet.
+    """
     return (
         copy.topic_id == uuid_text(log.index_id)
         and log.earliest_offset < copy.end_offset <= log.written_offset

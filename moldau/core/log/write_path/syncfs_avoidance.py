@@ -26,7 +26,9 @@ class SyncfsAvoidance:
         self._credit = 0
 
     def admit(self, syncs: int, *, has_metadata: bool) -> bool:
-        """Return whether the dirty files may be flushed with `syncs` separate syncs instead of one syncfs.
+        """Return whether to sync the dirty files separately, instead of with one syncfs.
+
+        `syncs` is the number of separate calls that this would take.
 
         Each call earns a little credit, as in a token bucket, and separate syncs spend it. They are charged even if
         this method returns False, so that a steady load on many files keeps using syncfs. A sync of the metadata log

@@ -47,7 +47,7 @@ _FENCED = 1
 
 
 class LocalRegistration(NamedTuple):
-    """The data with which a broker registers at the controller in its own process."""
+    """A broker's registration data, for a controller that runs in the same process."""
 
     broker_id: int
     incarnation_id: bytes
@@ -85,7 +85,7 @@ def decide_registration(registration: LocalRegistration, offset: int) -> Decisio
 def decide_startup_leaders(
     image: MetadataImage, broker_id: int, settings: TopicConfigLookup = default_settings
 ) -> Iterator[Decision[None]]:
-    """Yield, in chunks, the leader and ISR changes that are needed after this broker has started.
+    """Yield the leader and ISR changes needed after this broker's start. They are yielded in chunks.
 
     The broker may have lost the end of its logs, so leadership goes to another in-sync replica wherever one exists. The
     broker leads its remaining partitions in a new leader epoch. It also takes over a leaderless partition if the broker

@@ -65,7 +65,8 @@ SECURITY_PROTOCOLS = range(4)  # Kafka's numbers, from PLAINTEXT to SASL_SSL
 class ControllerTakeover(NamedTuple):
     """What this controller has seen since it became active.
 
-    It holds the metadata image from that moment, and the id and epoch of each broker that has sent a heartbeat since.
+    It holds the metadata image from the moment of activation. It also holds the id and epoch of each broker that has
+    sent a heartbeat since then.
     """
 
     image: MetadataImage
@@ -127,7 +128,7 @@ def _directories_problem(image: MetadataImage, request: BrokerRegistrationReques
 
 
 def _features_problem(image: MetadataImage, request: BrokerRegistrationRequest) -> Refusal | None:
-    """Return an error if a registering broker does not support a feature level that the cluster uses."""
+    """Return an error if a registering broker does not support one of the cluster's feature levels."""
     ranges = {
         feature.name: (feature.min_supported_version, feature.max_supported_version) for feature in request.features
     }

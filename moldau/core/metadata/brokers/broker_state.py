@@ -128,7 +128,7 @@ def transition(broker: BrokerImage, state: BrokerControlState, settings: TopicCo
 def directory_records(
     image: MetadataImage, request: BrokerHeartbeatRequest, settings: TopicConfigLookup
 ) -> Iterator[MetadataRecord]:
-    """Yield the records for the offline and cordoned log directories that a heartbeat reports."""
+    """Yield the metadata records for a broker's offline and cordoned log directories, as reported in a heartbeat."""
     broker = image.brokers[request.broker_id]
     failed = set(request.offline_log_dirs) & set(broker.directories)
     if failed:

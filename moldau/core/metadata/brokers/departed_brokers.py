@@ -102,6 +102,6 @@ def _items(image: MetadataImage, resource: str, name: str) -> list[str]:
 
 
 def _record(resource: str, name: str, items: Iterable[str]) -> ConfigRecord:
-    """Return the record that sets a broker config to a list, or deletes it if the list is empty."""
+    """Return the record that sets a broker config to a list. For an empty list, the record deletes the config."""
     value = ",".join(items) or None
     return ConfigRecord(resource_type=ResourceType.BROKER, resource_name=resource, name=name, value=value)

@@ -108,7 +108,7 @@ class BrokerHeartbeatManager:
         return broker.live and session is not None and session.metadata_offset >= offset
 
     def lowest_offset(self, image: MetadataImage) -> int | None:
-        """Return the lowest metadata offset that a live broker has reached, or None if none is live."""
+        """Return the lowest metadata offset among the live brokers, or None if no broker is live."""
         offsets = [
             session.metadata_offset
             for (broker_id, epoch), session in self._sessions.items()

@@ -67,7 +67,7 @@ class LivenessProbe:
         self._links.send(address, ApiVersionsRequest("moldau", "1"), heard, timeout_ms, "evidence")
 
     def _address(self, broker: BrokerImage) -> NodeAddress | None:
-        """Return the address at which to probe a broker, or None if it is not usable from this node."""
+        """Return the address for probing a broker. Return None if this node cannot use the address."""
         endpoint = broker.endpoints.get(self._listener) or next(iter(broker.endpoints.values()), None)
         if endpoint is None:
             return None

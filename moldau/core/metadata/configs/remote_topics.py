@@ -1,4 +1,4 @@
-"""Validates the configs of tiered topics, and tracks which folders in the bucket must be deleted.
+"""Validates the configs of tiered topics. Also tracks which folders in the bucket must be deleted.
 
 Objects are deleted only if the metadata records a deletion. It is not enough that a topic is missing from the metadata,
 because the metadata may have been restored from an older backup. When a tiered topic is deleted or its tiering is
@@ -52,10 +52,11 @@ def topic_folder(name: str, topic_id: bytes, settings: Mapping[str, str]) -> str
 
 
 def own_folder(image: MetadataImage, name: str, after: Mapping[str, str]) -> dict[str, str]:
-    """Return the config that gives a topic a unique folder, if `after` enables tiering and the topic may be a copy.
+    """Return the config that gives a topic its own folder in remote storage, if one is needed.
 
-    A mirror's copy has the same id as its source and as earlier copies, so the id must not name its folder. Every copy
-    has a high leader epoch, also after its promotion.
+    A folder is needed if the new configs (`after`) enable tiering, and the topic may be a mirror's copy. Such a copy
+    has the same topic id as its source and as earlier copies, so the id cannot serve as the folder's name. Every copy
+    has a high leader epoch, even after its promotion.
     """
     is_enabled = is_tiered(after) and not is_tiered(image.config(ResourceType.TOPIC, name))
     if not is_enabled or origin(after) or image.topics_by_name[name].partitions[0].leader_epoch < HISTORY_GAP:
@@ -182,7 +183,10 @@ def note_deletion(draft: MetadataDelta, name: str, topic_id: bytes, settings: Ma
 
 
 def restore_records(image: MetadataImage, name: str, settings: Mapping[str, str]) -> list[ConfigRecord]:
-    """Return the records that cancel the deletion of the objects from which a new topic is restored."""
+    """Return the records that cancel a pending deletion in remote storage.
+
+    They are needed when a new topic is restored from the objects to be deleted.
+    """
     folder = topic_folder(name, b"", settings) if RESTORE_ID in settings else ""
     return [remote_record(DELAYED, folder, None)] if folder in image.config(*DELAYED) else []
 

@@ -1,4 +1,4 @@
-"""Keeps shadow copies of Moldau-only topic configs, in a form that Apache Kafka's nodes preserve.
+"""Keeps shadow copies of Moldau-only topic configs, so that Apache Kafka nodes do not drop them.
 
 Apache Kafka skips unknown topic configs, so they are missing from its snapshots. A Moldau node that starts from such a
 snapshot would lose them, and would for example stop checking appends to an event store. However, Kafka keeps all broker

@@ -121,7 +121,10 @@ class MetadataWriter:
         return loader.image()
 
     def initial(self, stored: MetadataImage) -> MetadataImage | None:
-        """Return the image that a new cluster starts with, or None if `stored` is already bootstrapped."""
+        """Return the initial metadata image of a new cluster.
+
+        Return None if the stored image is already bootstrapped.
+        """
         if features.METADATA_VERSION in stored.features:
             return None
         loader = MetadataLoader(MetadataImage(cluster_id=stored.cluster_id))
@@ -162,7 +165,10 @@ class MetadataWriter:
         return None
 
     def accept_all(self, decisions: Iterable[Decision[None]]) -> Pending[Refusal | bool]:
-        """Append decisions one by one. Return a `Pending` that gets the first error, or True once all are committed."""
+        """Append decisions to the metadata log one by one.
+
+        The returned `Pending` completes with the first error, or with True once all decisions are committed.
+        """
         return self.respond(self.append_all(decisions), True)
 
     def append(self, new: Sequence[MetadataRecord]) -> Refusal | None:

@@ -187,7 +187,7 @@ class MetadataImage:
         return topic_image.partitions[index]
 
     def config(self, resource_type: int, name: str) -> Mapping[str, str]:
-        """Return the dynamic configs that are set on a resource, which may be empty."""
+        """Return a resource's dynamic configs. The result may be empty."""
         return self.configs.get((resource_type, name), NO_SETTINGS)
 
     def live_brokers(self) -> list[BrokerImage]:

@@ -109,7 +109,7 @@ class AclSync:
         return self._without(acls, on_cluster, text)
 
     def _is_related(self, acl: AclBinding) -> bool:
-        """Return whether a local ACL grants rights in the part of this cluster that the mirror fills."""
+        """Return whether a local ACL grants rights in the mirrored part of this cluster."""
         tenant = self._config.tenant
         if _denies(acl) or (tenant and Tenant(name=tenant).own_principal(acl.principal) is None):
             return False
@@ -131,7 +131,10 @@ def _denies(acl: AclBinding) -> bool:
 
 
 def _confining_tenant(acl: AclBinding) -> str:
-    """Return the tenant in an ACL's principal if the ACL grants rights outside that tenant's prefix, or else ""."""
+    """Check whether an ACL gives a tenant's user rights outside the tenant's prefix.
+
+    If so, return the tenant's name. Otherwise return "".
+    """
     tenant, separator, _ = acl.principal.partition(":")[2].partition(USER_SEPARATOR)
     return tenant if separator and not _denies(acl) and not acl.name.startswith(tenant + NAME_SEPARATOR) else ""
 

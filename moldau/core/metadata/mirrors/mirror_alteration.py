@@ -98,7 +98,7 @@ def _login_to_store(
 
 
 def _creation_problem(image: MetadataImage, name: str) -> Refusal | None:
-    """Return the error that prevents creating a mirror with this name, or None."""
+    """Check whether a mirror with this name can be created. Return an error, or None."""
     if not _NAME.fullmatch(name):
         return invalid_request("A mirror's name has up to 64 letters, digits, dots, dashes and underscores.")
     if image.config(MIRROR_RESOURCE, name):
@@ -132,7 +132,7 @@ def _validated(image: MetadataImage, before: Mapping[str, str], after: Mapping[s
 
 
 def _delete(image: MetadataImage, name: str) -> list[MetadataRecord] | Refusal:
-    """Return the records that delete a mirror, or an error if it still writes topics."""
+    """Return the records that delete a mirror. Return an error if the mirror still writes topics."""
     if topics := sorted(topic.name for topic in topics_of(image, name)):
         text = f"Mirror {name} still has read-only topics: {some_of(topics)}. Promote it first."
         return Refusal(ErrorCode.POLICY_VIOLATION, text)

@@ -35,7 +35,10 @@ def without_copies(image: MetadataImage, tenant: str) -> MetadataImage:
 
 
 def inherited_settings(image: MetadataImage, tenant: str) -> dict[str, str]:
-    """Return the setting with which a new tenant finds its schemas, if a mirror has copied them."""
+    """Return the setting that points a new tenant to its mirrored schemas.
+
+    The result is empty if no mirror has copied the tenant's schemas.
+    """
     mirrors = [mirror_config(stored) for (kind, _), stored in image.configs.items() if kind == MIRROR_RESOURCE]
     mirrors.sort(key=lambda config: -config.created_ms)  # the newest mirror decides
     pairs = (pair.partition(":") for config in mirrors for pair in config.schemas_ids)

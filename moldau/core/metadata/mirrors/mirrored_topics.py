@@ -13,7 +13,7 @@ from moldau.security.tenants.tenant import NAME_SEPARATOR
 
 
 def mirror_config(settings: Mapping[str, str]) -> MirrorConfig:
-    """Parse a mirror's stored settings, and skip any that a later release has added."""
+    """Parse a mirror's stored settings. Settings from a later release are skipped."""
     return parse(MirrorConfig, {key: text for key, text in settings.items() if key in table(MirrorConfig)})
 
 
@@ -37,7 +37,7 @@ def topics_of(image: MetadataImage, mirror: str) -> list[TopicImage]:
 
 
 def name_prefix(config: MirrorConfig) -> str:
-    """Return the text that a mirror puts before the names of the source's topics and groups."""
+    """Return a mirror's prefix for the names of copied topics and groups."""
     return config.tenant and config.tenant + NAME_SEPARATOR
 
 

@@ -1,4 +1,4 @@
-"""Decides how to create or update the copy of a topic, so that it matches the topic at a mirror's source.
+"""Decides how a mirror creates or updates its copy of a source topic.
 
 The copy has the source's topic id. Its leader epoch is never below the source's, because the copied batches keep their
 epochs, and neither followers nor consumers accept an epoch that has not begun.

@@ -147,9 +147,9 @@ def _elect(
 def _recreate_empty(
     image: MetadataImage, topic_id: bytes, index: int, partition: PartitionImage
 ) -> PartitionChangeRecord | Refusal:
-    """Return the record that restarts a partition empty on a live broker that lost its directory.
+    """Return the record that recreates a partition without any data.
 
-    The broker then picks another directory.
+    The partition is on a live broker that has lost the partition's directory. The broker then picks another directory.
     """
     leader = next((id for id in partition.replicas if id in image.brokers and image.brokers[id].live), None)
     if leader is None:

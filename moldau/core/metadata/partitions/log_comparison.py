@@ -47,8 +47,8 @@ PartitionKey = tuple[bytes, int]  # topic id, partition
 class Comparison(NamedTuple):
     """The result of comparing the logs of a partition's replicas.
 
-    `leader` is the best replica so far. `awaited` lists absent replicas that might have more records. `doubtful` is
-    true if an absent replica may have committed records that `leader` lacks.
+    `leader` is the best replica so far. `awaited` has the absent replicas that might have more records. `doubtful` is
+    true if the best replica may lack committed records held by an absent replica.
 
     If no eligible replica can lead, `unclean_leader` is the replica whose election would lose the fewest records.
     """
@@ -60,7 +60,7 @@ class Comparison(NamedTuple):
 
 
 def compare_logs(image: MetadataImage, partition: PartitionImage, ends: Mapping[int, ReplicaLogEnd]) -> Comparison:
-    """Choose the leader of a leaderless partition from the log ends that its replicas have reported."""
+    """Choose the leader of a leaderless partition by comparing its replicas' reported log ends."""
     candidates = LeaderCandidates(image)
     eligible = partition.isr or partition.eligible or partition.last_known_eligible[:1]
     if recovered := awaits_first_leader(partition):

@@ -1,8 +1,8 @@
-"""Raises leader epochs beyond all that another copy of a partition can have used.
+"""Raises a partition's leader epoch above any epoch that another copy of the partition may have used.
 
 After a restore or a promotion, new records may get the offsets of lost records. Readers can tell them apart only if
-their leader epochs differ. The lost epochs are unknown, so the new epoch is taken from the clock, which advances by one
-per second and therefore faster than leaders change.
+their leader epochs differ. The lost epochs are unknown, so the new epoch is derived from the clock. That value rises by
+one per second, which is faster than leaders change.
 """
 
 from __future__ import annotations

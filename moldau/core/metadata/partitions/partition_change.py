@@ -111,9 +111,10 @@ def awaits_comparison(image: MetadataImage, partition: PartitionImage, broker_id
 class PartitionTarget:
     """The desired state of a partition; None leaves a field unchanged.
 
-    `lost` lists replicas that may have lost records. `complete` lists replicas outside the ISR and ELR that are known
-    to have every committed record. `leader` is the replica that a comparison of the logs chose. `doubtful` says that an
-    absent replica may have committed records that `leader` lacks.
+    - `lost`: the replicas that may have lost records.
+    - `complete`: the replicas outside the ISR and ELR that are known to have every committed record.
+    - `leader`: the replica chosen by comparing the logs.
+    - `doubtful`: the chosen replica may lack committed records held by an absent replica.
     """
 
     in_sync: Sequence[int] | None = None
@@ -140,7 +141,7 @@ def build_partition_change(
     rules: ElectionRules,
     choice: ElectionStrategy = ElectionStrategy.ANY,
 ) -> PartitionChangeRecord | None:
-    """Return the record that moves a partition (topic, index) towards `target`, or None if unchanged.
+    """Return the record that moves a partition towards its target state. Return None if nothing changes.
 
     This also completes a finished reassignment, updates the ELR and elects a leader.
     """

@@ -110,7 +110,10 @@ def _details(
 def _reassign(
     image: MetadataImage, wanted: ReassignmentTarget, settings: TopicConfigLookup, *, factor_may_change: bool
 ) -> PartitionChangeRecord | Refusal | None:
-    """Return the record that starts or cancels one reassignment, an error, or None if unchanged."""
+    """Return the record that starts or cancels one reassignment.
+
+    Return an error if the request is rejected, and None if nothing changes.
+    """
     name, index, replicas, _ = wanted
     topic = image.topics_by_name.get(name)
     if topic is None:
@@ -137,7 +140,7 @@ def _reassign(
 
 
 def _target(state: PartitionImage, wanted: Sequence[int]) -> PartitionTarget:
-    """Return the state in which a partition starts its reassignment to the replicas `wanted`.
+    """Return a partition's state at the start of a reassignment. `wanted` has the requested replicas.
 
     Replicas that were still being added and are no longer wanted are dropped, unless that would leave the ISR empty.
     """
@@ -154,7 +157,7 @@ def _target(state: PartitionImage, wanted: Sequence[int]) -> PartitionTarget:
 def _cancel(
     image: MetadataImage, topic: TopicImage, index: int, settings: TopicConfigLookup
 ) -> PartitionChangeRecord | Refusal | None:
-    """Return the record that restores the replicas from before a reassignment, or an error."""
+    """Cancel a reassignment: return the record that restores the original replicas, or an error."""
     state = topic.partitions[index]
     if not state.adding and not state.removing:
         return NO_REASSIGNMENT

@@ -46,7 +46,7 @@ class RestoredEpochs:
         self._is_done = False
 
     def records(self, image: MetadataImage, wall_ms: int) -> list[PartitionRecord]:
-        """Return the records that raise all leader epochs, or no records if that has been done."""
+        """Return the records that raise all leader epochs. The list is empty if the epochs were already raised."""
         if self._is_done or not self._has_old_epochs(image):
             return []
         topics = image.topics_by_id.values()

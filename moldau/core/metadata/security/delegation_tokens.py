@@ -106,7 +106,10 @@ def decide_renewal(
 def decide_expiry(
     image: MetadataImage, secret: bytes, principal: str, period_ms: int, terms: DelegationTokenConfig, now_ms: int
 ) -> Decision[int | Refusal]:
-    """Expire a token after `period_ms`, or remove it if that is negative; the result is the expiry time."""
+    """Set a delegation token to expire after `period_ms`. A negative period removes the token.
+
+    The decision's result is the expiry time.
+    """
     token = _authorized_token(image, secret, principal, terms)
     if isinstance(token, Refusal):
         return Decision([], token)

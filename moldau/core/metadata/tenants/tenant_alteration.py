@@ -210,7 +210,7 @@ def _deleted_names(image: MetadataImage) -> list[str]:
 
 
 def _remember_deletion(image: MetadataImage, name: str) -> ConfigRecord:
-    """Return the record that adds a tenant to the list of deleted tenants, whose logins are rejected.
+    """Return the record that adds a tenant to the list of deleted tenants. Logins of these tenants are rejected.
 
     The list is needed because external credentials, such as certificates, stay valid after the tenant is deleted.
     """

@@ -156,7 +156,7 @@ class TenantTopicPolicy:
 
 
 def _broken_bound(tenant: Tenant, key: str, value: int) -> tuple[str, int] | None:
-    """Return the name and value of the tenant's bound that `value` violates, or None."""
+    """Check a topic setting against a tenant's bounds. Return the violated bound's name and value, or None."""
     lowest, highest = tenant.limits.topic_bounds.get(key, (None, None))
     size: float = value
     if value < 0 and "retention." in key:

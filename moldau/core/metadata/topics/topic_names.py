@@ -33,7 +33,7 @@ def topic_name_problem(name: str) -> str | None:
 
 
 def collision_key(name: str) -> str | None:
-    """Return the key that colliding topic names share, or None if the name has no '.' or '_'.
+    """Return a key that is equal for colliding topic names. Return None if the name has no '.' or '_'.
 
     Metrics write '.' as '_', so 'a.b' collides with 'a_b'.
     """

@@ -28,7 +28,7 @@ def reject_series(path: str) -> None:
 
 
 class BackupSeries:
-    """A folder of periodic backups. It is locked until `close`, so that only one backup runs in it at a time.
+    """A folder of periodic backups. It stays locked until `close()` is called, so that only one backup runs at a time.
 
     The constructor raises StorageError if the folder is already locked.
     """

@@ -197,7 +197,7 @@ def _copy_range(source: int, target: int, size: int) -> int:
 def tar_files(stream: IO[bytes]) -> Iterator[tuple[str, IO[bytes]]]:
     """Yield the name and content of each file in a tar stream.
 
-    Raise StorageError if the archive is incomplete, or has a link or a path that leads outside the backup.
+    Raise StorageError if the archive is incomplete. Also raise it for a link, or a path that leads outside the backup.
     """
     try:
         with tarfile.open(fileobj=stream, mode="r|*") as tar:

@@ -78,7 +78,7 @@ class StoppedNode:
         return recovered_between(self.own.end.epoch, self.own.epoch)
 
     def source(self, other_path: str | None) -> StoredLog:
-        """Return the metadata log to recover from, or raise an error that says why this node cannot recover.
+        """Return the metadata log to recover from. If this node cannot recover, raise an error with the reason.
 
         `other_path` is a copy of another node's directory. Without it, the node's own log is used.
         """

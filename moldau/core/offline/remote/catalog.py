@@ -74,9 +74,9 @@ class Catalog:
         self.bucket = open_bucket(self.config)
 
     def owner(self) -> Owner | None:
-        """Return the cluster that may write to this location in the bucket, or None if none has written there.
+        """Return the cluster that owns this location in the bucket. Return None if no cluster has written there.
 
-        Raise DamagedObject if cluster.json, which names that cluster, is unreadable.
+        Only the owner may write. Raise DamagedObject if the ownership file, cluster.json, is unreadable.
         """
         stored = self.bucket.store.get(CLAIM)
         claim = None if stored is None else decode(stored.content, Claim, CLAIM)

@@ -152,7 +152,7 @@ class NodeEndpoint:
 class StreamResult:
     """A Moldau extension that answers a query with the key's current version.
 
-    If the query names the id of an append that exists, the result also identifies the last record of that append.
+    The query may include the id of an append. If that append exists, the result also identifies its last record.
     """
 
     error_code: int = int16()

@@ -56,7 +56,7 @@ class NodeEndpoint:
 
 @message("response", 52, "0-2", flexible="0+")
 class VoteResponse:
-    """Whether the vote is granted, and the leader and epoch that the voter knows."""
+    """Says whether the vote is granted. It also has the current leader and epoch, as known to the voter."""
 
     error_code: int = int16()
     topics: list[TopicData] = array(TopicData)

@@ -191,7 +191,7 @@ class ConditionalLog:
         transactional: bool = False,
         may_block: bool = True,
     ) -> int | DuplicateBatch | Refusal:
-        """Append the batch if its versions follow the current versions of its keys, and return its base offset.
+        """Append a batch if each record has the next version of its key. Return the batch's base offset.
 
         Otherwise return a Refusal, or a DuplicateBatch for a retry. If `may_block` is false and the check would have to
         read the disk, return COLD.

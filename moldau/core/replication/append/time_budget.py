@@ -38,7 +38,10 @@ class LoopTimeBudget:
         return self._now_ms() < self._until_ms
 
     def run(self, call: Callable[[], None]) -> None:
-        """Run `call` now, or in the first iteration that has time for it, in FIFO order."""
+        """Run a function now, or in the first event loop iteration with enough time.
+
+        Waiting functions run in FIFO order.
+        """
         if not self._waiting and self.has_time():
             call()
         else:

@@ -141,8 +141,10 @@ class Follower(LocalReplica):
     def _append(self, answer: PartitionData) -> Refusal | None:
         """Append the fetched records, and return a Refusal on failure.
 
-        The log is restarted in two cases: a new leader has compacted records that the initial copy still lacks, or the
-        log is empty and starts inside the first batch.
+        The log is restarted in two cases:
+
+        - During the replica's initial copy, a new leader has compacted records that were not copied yet.
+        - The log is empty, and its start offset is inside the first fetched batch.
         """
         records, local = answer.records, self.log
         if self.is_resumed:

@@ -1,4 +1,4 @@
-"""Appends the batches of another cluster's partition to the leader of its copy.
+"""Appends batches from another cluster's partition to the mirrored partition. This runs on the local leader.
 
 The leader fetches like a consumer, so it gets only records that the source has committed. It stores each batch
 unchanged, with the source's leader epoch. Unlike a follower, it never truncates its log and never skips records. If it
@@ -188,9 +188,10 @@ class MirroredPartition:
         self.maintain()
 
     def _misses_tombstones(self, answer: PartitionData, now_ms: int) -> bool:
-        """Return whether the source may have removed tombstones or transaction markers that the copy needs.
+        """Return whether the mirror may have missed tombstones or transaction markers, because the source removed them.
 
-        That is assumed if copying was interrupted for longer than they are kept, and the missed records have gaps.
+        This is assumed if two conditions hold. Copying was interrupted for longer than tombstones and markers are kept.
+        In addition, the missed records have gaps.
         """
         config = self.log.config
         if config.compacted and self.log.size:
@@ -268,11 +269,7 @@ class MirroredPartition:
 
 
 def _last_contact_ms(partition_log: PartitionLog, created_ms: int) -> int:
-    """Return a time up to which a compacted log has missed no tombstone, or 0 if that is unknown.
-
-    The time of the last write is not enough, because a restart, a reassignment or a partial catch-up renews it. So the
-    time of the newest record limits the result. Nothing was missed before `created_ms`, when the mirror was created.
-    """
+    """Return the time of a compacted log's last write. Return 0 if the time is unknown or the log is not compacted."""
     for segment in reversed(partition_log.segments) if partition_log.config.compacted else ():
         if segment.size:
             with suppress(OSError):

@@ -1,4 +1,4 @@
-"""Replicates all partitions that this broker follows from one leader, with one Fetch request after another.
+"""Replicates this broker's follower partitions from one leader. It sends one Fetch request after another.
 
 The next request is sent only after the records of the last response are written. For topics with
 `moldau.durability=synced`, they must also be synced. So a fetch offset acknowledges only stored records, and at most
@@ -224,7 +224,10 @@ class ReplicaFetcher(Generic[T]):
             self._asked.want(key)
 
     def _settled(self, follower: T) -> None:
-        """Resume fetching a partition whose last records are stored, or back off if writing them failed."""
+        """Resume fetching a partition once its fetched records are stored.
+
+        If the write has failed, back off instead.
+        """
         key = _key(follower)
         if self._unsettled.pop(key, None) is not None:
             if follower.failed and not follower.log.offline:  # back off, to avoid a tight loop of failing writes

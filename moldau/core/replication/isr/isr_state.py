@@ -205,7 +205,7 @@ class IsrState:
 
     @property
     def handing_over(self) -> bool:
-        """Whether the follower that is to take over as leader is in the ISR, or is being added to it."""
+        """Whether the designated next leader is in the ISR, or is being added to the ISR."""
         return self.successor in self.maximal
 
     def with_successor(self, id: int, broker_epoch: int, now_ms: int) -> IsrChange | None:
@@ -264,7 +264,7 @@ class IsrState:
     def on_change_accepted(
         self, change: IsrChange, isr: tuple[int, ...], leader_epoch: int, partition_epoch: int
     ) -> None:
-        """Adopt the ISR that the controller returned for the pending change, unless the response is outdated."""
+        """Adopt the ISR from the controller's response to the pending change. An outdated response is ignored."""
         if self.pending is change and leader_epoch == self.leader_epoch and partition_epoch >= self.partition_epoch:
             self.isr, self.maximal = isr, frozenset(isr)
             self.partition_epoch = partition_epoch

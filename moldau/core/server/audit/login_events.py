@@ -38,7 +38,7 @@ def login_allowed(ctx: ClientIdentity) -> bool:
 
 
 def login_failed(ctx: ClientIdentity, mechanism: str, why: str, claimed: str | None = None) -> None:
-    """Audit a failed login. `claimed` is the user that the client claimed to be, if that user exists.
+    """Audit a failed login. `claimed` is the user name sent by the client, if that user exists.
 
     An unknown user name is omitted, because it may be a password entered in the wrong field.
     """

@@ -21,7 +21,10 @@ _PRINCIPALS = frozenset({"principal", "principal_filter"})
 
 
 def tenants_named(request: Any, image: MetadataImage) -> list[str]:
-    """Return the tenants that a request configures, or whose resources or users it names."""
+    """Return the tenants involved in a request.
+
+    A tenant is involved if the request configures it, or mentions its resources or users.
+    """
     named: list[str] = []
     if schema_of(type(request)).key in _CONFIG_APIS:
         named += [

@@ -48,8 +48,8 @@ def must_close(ctx: RequestContext, deleted: frozenset[str]) -> bool:
 def _may_be_a_node(ctx: RequestContext) -> bool:
     """Return whether the connection could come from another node of the cluster.
 
-    The connection must be on a listener that nodes use. In addition, its user must have CLUSTER_ACTION, or be the user
-    that this node itself logs in as.
+    The connection must be on a listener used between nodes. In addition, its user must have CLUSTER_ACTION, or be this
+    node's own login user.
     """
     logins, authorizer = ctx.services.logins, ctx.services.authorizer
     node_principal = None if logins is None else logins.node_principals.get(ctx.listener_name)

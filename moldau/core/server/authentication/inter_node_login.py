@@ -26,7 +26,7 @@ from moldau.security.sasl.sasl_client import MECHANISMS
 
 
 def login_at(listener: str, given: Mapping[str, str], config: BrokerConfig, cluster: ClusterConfig) -> NodeLogin:
-    """Return the credentials with which this node logs in at `listener` on other nodes.
+    """Return this node's credentials for logging in to other nodes on the given listener.
 
     Raise ConfigError if the SASL mechanism is unsupported or the credentials are missing.
     """

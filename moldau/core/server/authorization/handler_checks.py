@@ -1,4 +1,4 @@
-"""ACL checks that handlers make themselves, for topics that the request does not name.
+"""ACL checks made by the handlers themselves. They cover topics that do not appear in the request.
 
 Fetch and ShareFetch check on each read, because a session can outlive a permission. ConsumerGroupHeartbeat checks the
 topics that match a regular expression.

@@ -1,4 +1,4 @@
-"""Removes names that the client may not see from responses, as a safety net after the ACL guards.
+"""Removes names from responses if the client may not see them. This is a safety net after the ACL guards.
 
 The schema marks the fields that hold names with an entity type. A name is hidden if the client may not see it and did
 not send it in the request. Hidden names are removed from lists, and rows with a hidden name are removed entirely. An
@@ -156,13 +156,16 @@ def words_of(request: Any) -> set[str]:
 
 
 class RedactedResponse(NamedTuple):
-    """An encoded response that was already checked to contain only names that the client may see."""
+    """An encoded response that has already been redacted. The client may see all names in it."""
 
     encoded: bytes
 
 
 def redact(ctx: RequestContext, request: Any, answer: Any) -> None:
-    """Remove the names that the client may not see from a response, before it is encoded and cached."""
+    """Remove names from a response if the client may not see them.
+
+    This runs before the response is encoded and cached.
+    """
     visibility, places = visibility_for(ctx), name_fields(type(answer))
     if visibility is not None and places is not None:
         in_request = name_fields(type(request))

@@ -46,7 +46,7 @@ class NameVisibility(NamedTuple):
 
 
 def visibility_for(ctx: RequestContext) -> NameVisibility | None:
-    """Return the check for which names the client may see, or None if there is no authorizer."""
+    """Return an object that decides which names the client may see. Return None if there is no authorizer."""
     authorizer = ctx.services.authorizer
     if authorizer is None:
         return None

@@ -103,7 +103,10 @@ class Balancer:
             self.moves.start(self.config)
 
     def when_planned(self) -> Pending[bool]:
-        """Return a Pending that completes when `findings` is current, or when planning is not possible."""
+        """Return a Pending that completes when the balancer's findings are up to date.
+
+        It also completes if planning is not possible.
+        """
         result: Pending[bool] = Pending()
         self._waiting = [waiting for waiting in self._waiting if not waiting.done]
         if self.findings is not None and (self.config.enabled or self._env.clock.monotonic_ms() < self._due_ms):

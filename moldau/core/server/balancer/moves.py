@@ -141,7 +141,7 @@ class Moves:
             self._make_room()
 
     def _make_room(self) -> None:
-        """Cancel moves that only improve rack placement or balance, so that moving replicas off a broker need not wait.
+        """Cancel moves that only improve rack placement or balance. This makes room for moving replicas off a broker.
 
         A move whose new replica is already in sync is nearly done, so it continues.
         """

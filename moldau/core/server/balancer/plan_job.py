@@ -1,4 +1,4 @@
-"""Combines the metadata with the load reports and computes a plan in the planner process, without I/O.
+"""Computes a balancing plan from the metadata and the load reports. It runs in the planner process, without I/O.
 
 Reports are a few seconds old, so disk usage is corrected for replicas that are still to be copied or deleted.
 """

@@ -207,7 +207,7 @@ class Survey:
         return notes
 
     def _with_replicas(self, wanted: BrokerState) -> list[int]:
-        """Return the ids of the brokers that are in the `wanted` state and hold replicas."""
+        """Return the ids of the brokers that are in the given state and hold replicas."""
         return sorted(id for id, state in self.states.items() if state is wanted and id in self.holders)
 
 
