@@ -92,9 +92,7 @@ class QuorumReplica(ABC):
 
     @abstractmethod
     def _snapshot_taken(self, id: SnapshotId) -> None:
-        """Delete the obsolete parts of the log and the obsolete snapshots, after this node has written a new
-        snapshot.
-        """
+        """Delete obsolete log records and snapshots, after this node has written a new snapshot."""
 
     def _prepare_log(self) -> None:
         """Give the metadata log its topic id and config."""

@@ -245,9 +245,7 @@ class ReplicaManager:
             self.peers.tick(now_ms)
 
     def _read_versions(self) -> None:
-        """Continue indexing the versions of event streams in this broker's follower partitions and mirrored
-        partitions.
-        """
+        """Continue indexing the versions of event streams in this broker's followed and mirrored partitions."""
         for key, standby in list(self._standbys.items()):
             replica = self.replica_by_name_or_id(*key)
             if replica is None:

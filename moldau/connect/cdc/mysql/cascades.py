@@ -130,9 +130,7 @@ class Cascades:
         waiting.update(table for table in tables if table not in waiting and self._settings.captures(table))
 
     def changed_somehow(self, parent: TableId) -> None:
-        """Handle an unknown update or delete in a parent table: schedule a read of every child table that may be
-        affected.
-        """
+        """Schedule a read of every child table that an unknown update or delete in the parent may affect."""
         keys = self.keys
         if references := keys.referring_to(parent):
             columns = frozenset(column for key in references for column in key.referenced)

@@ -18,7 +18,7 @@ from moldau.core.protocol.batch import HEADER, HEADER_SIZE, NO_TIMESTAMP
 
 
 def anchor_before(log: PartitionLog, end: int) -> int:
-    """Return a checksum of the local batch that ends at the given offset. Return 0 if no batch ends there.
+    """Return the header checksum of the local batch that ends at an offset. Return 0 if no batch ends there.
 
     May raise OSError or CorruptData.
     """

@@ -269,7 +269,11 @@ class MirroredPartition:
 
 
 def _last_contact_ms(partition_log: PartitionLog, created_ms: int) -> int:
-    """Return the time of a compacted log's last write. Return 0 if the time is unknown or the log is not compacted."""
+    """Return a time up to which a compacted log has missed no tombstone, or 0 if that is unknown.
+
+    The time of the last write is not enough, because a restart, a reassignment or a partial catch-up renews it. So the
+    time of the newest record limits the result. Nothing was missed before `created_ms`, when the mirror was created.
+    """
     for segment in reversed(partition_log.segments) if partition_log.config.compacted else ():
         if segment.size:
             with suppress(OSError):
