@@ -30,6 +30,7 @@ from bench.failover import Failover, failover_rows, kafka_controlled_rows
 from bench.figures import Ceiling, Figure, Rounds, table, write_results
 from bench.many_topics import many_topics_rows
 from bench.memory import Filler
+from bench.mirror import MirrorCatchUp
 from bench.platform_start import PlatformStart
 from bench.projections import projection_rows
 from bench.python_consumer import PythonConsume
@@ -90,6 +91,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         PlatformStart(),
         *balancer_rows(),
         *tiered_rows(),
+        MirrorCatchUp(),
     ]
     by_start = {
         started: wanted(of_one_broker, options.rows),

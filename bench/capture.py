@@ -61,6 +61,17 @@ class Worker(NamedTuple):
         request = urllib.request.Request(self.url + path, data, {"Content-Type": "application/json"}, method=method)
         urllib.request.urlopen(request, timeout=PATIENCE_S).close()
 
+    def wait_ready(self) -> None:
+        """Wait until the worker's REST API responds."""
+
+        def responds() -> bool:
+            with suppress(OSError):
+                self.request("GET", "/connectors")
+                return True
+            return False
+
+        _wait(responds, self)
+
     def peak_bytes(self) -> int:
         found = re.search(r"VmHWM:\s+(\d+)", Path(f"/proc/{self.process.pid}/status").read_text())
         assert found is not None
@@ -148,14 +159,7 @@ class PostgresCapture:
         path.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
         command = [sys.executable, "-m", "moldau", "connect", "run", str(path)]
         worker = Worker(self._stack.enter_context(running(command, path.with_suffix(".log"))), url)
-
-        def answers() -> bool:
-            with suppress(OSError):
-                worker.request("GET", "/connectors")
-                return True
-            return False
-
-        _wait(answers, worker)
+        worker.wait_ready()
         return worker
 
     @contextmanager

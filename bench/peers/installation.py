@@ -1,4 +1,4 @@
-"""Installs Flink SQL and Quix Streams into the user's cache: `python -m bench.peers.installation`."""
+"""Installs MirrorMaker 2, Flink SQL and Quix Streams into the user's cache: `python -m bench.peers.installation`."""
 
 from __future__ import annotations
 
@@ -28,8 +28,23 @@ def quix_command() -> list[str]:
     return [str(_installed(_quix_home()) / "bin" / "python"), "-I", str(HERE / "quix_jobs.py")]
 
 
+def mirror_maker_class_path() -> str:
+    """Return the class path of Kafka Connect with MirrorMaker 2. Raise ClientFailed if it is not installed."""
+    return f"{peer.libraries()}/*:{_installed(_mirror_maker_libraries())}/*"
+
+
+def install_mirror_maker() -> None:
+    """Fetch MirrorMaker's jars if they are missing. Their dependencies are installed with Apache Kafka."""
+    if not _stamp(libraries := _mirror_maker_libraries()).exists():
+        for name in ("connect-mirror", "connect-mirror-client"):
+            maven = ["mvn", "-q", "-B", "dependency:copy", f"-Dartifact=org.apache.kafka:{name}:{peer.VERSION}"]
+            subprocess.run([*maven, f"-DoutputDirectory={libraries}"], check=True)
+        _stamp(libraries).touch()
+
+
 def install() -> None:
     """Fetch what is missing. Raises CalledProcessError or FileNotFoundError."""
+    install_mirror_maker()
     if not _stamp(home := _quix_home()).exists():
         venv.create(home, clear=True, symlinks=True)  # of this interpreter, so that both sides run on the same
         pip = [sys.executable, "-m", "pip", "--python", str(home / "bin" / "python")]
@@ -44,6 +59,10 @@ def install() -> None:
 
 def _flink_libraries() -> Path:
     return peer.home().parent / f"flink-{FLINK_VERSION}" / "libs"
+
+
+def _mirror_maker_libraries() -> Path:
+    return peer.home().parent / f"mirror-maker-{peer.VERSION}"
 
 
 def _quix_home() -> Path:
