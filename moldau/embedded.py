@@ -62,9 +62,9 @@ class UnsyncedFiles(OsFiles):
     def sync_directory(self, path: str) -> None:
         """Skip the sync, because the data is temporary."""
 
-    def write_file(self, path: str, content: bytes) -> None:
+    def write_file(self, path: str, content: bytes, mode: int = 0o666) -> None:
         temporary = path + ".tmp"
-        with open(temporary, "wb") as file:
+        with open(temporary, "wb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
             file.write(content)
         os.replace(temporary, path)
 

@@ -120,7 +120,8 @@ class FencedFiles:
         with reading(self, path) as handle:
             return self._files.pread(handle, self._files.size(handle), 0)
 
-    def write_file(self, path: str, content: bytes) -> None:
+    def write_file(self, path: str, content: bytes, mode: int = 0o666) -> None:
+        assert mode == 0o666, "the files of a log have no special permissions"
         replace_file(self, path, content, TEMPORARY_SUFFIX)
 
     def sync_directory(self, path: str) -> None:

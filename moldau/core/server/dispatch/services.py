@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from moldau.core.server.config.broker_config import BrokerConfig, ListenerAddress
     from moldau.core.server.dispatch.api_registry import DispatchTable
     from moldau.core.server.dispatch.response_cache import ResponseCache
-    from moldau.core.server.mirror.manager import MirrorManager
+    from moldau.core.server.monitoring.mirror_status import MirrorReports
     from moldau.core.server.monitoring.remote_status import RemoteStatus
     from moldau.core.server.quotas.client_quotas import ClientQuotaManager
     from moldau.core.server.share.services import ShareServices
@@ -81,7 +81,7 @@ class BrokerServices:
     tenant_table: Callable[[Tenant], DispatchTable] | None = None
     tenant_limits: TenantLimiter | None = None  # set when the node is assembled
     remote: RemoteStatus | None = None  # None without tiered storage
-    mirrors: MirrorManager | None = None  # set when the node is assembled
+    mirrors: MirrorReports | None = None  # set when the node is assembled
     of_clients: BrokerServices | None = None  # on controller listeners: the services for forwarded client requests
 
 

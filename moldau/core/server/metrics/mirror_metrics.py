@@ -4,15 +4,11 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING
 
-from moldau.core.base.batching import batched
-from moldau.core.protocol.mirrors import MIRRORING, ORPHANED, STOPPED, WAITING, PartitionReport, SyncReport
+from moldau.core.protocol.mirrors import MIRRORING, ORPHANED, STOPPED, WAITING, BrokerReport, PartitionReport
 from moldau.core.server.metrics import definitions as names
-from moldau.core.server.metrics.families import LINES_PER_PIECE, family
-
-if TYPE_CHECKING:
-    from moldau.core.server.mirror.manager import MirrorManager, RunningMirror
+from moldau.core.server.metrics.families import family
+from moldau.core.server.monitoring.mirror_status import MirrorReports
 
 BY_MIRROR = (
     names.MIRROR_PROBLEMS,
@@ -31,31 +27,28 @@ class MirrorMetrics:
         self._sees_topic = sees_topic
         self._values: dict[str, Counter[tuple[str, ...]]] = {metric.name: Counter() for metric in BY_MIRROR + BY_TOPIC}
 
-    def pieces(self, manager: MirrorManager | None, *, shows_names: bool) -> Iterator[str]:
+    def pieces(self, manager: MirrorReports | None, *, shows_names: bool) -> Iterator[str]:
         """Yield the metrics. Without `shows_names`, all mirrors share an empty label, so that alerts still fire."""
         if manager is not None:
-            for name, mirror in list(manager.running.items()):
-                yield from self._measure(name if shows_names else "", mirror, manager.job_reports(mirror))
+            for name in manager.running:
+                self._measure(name if shows_names else "", manager.report(name))
         for metric in BY_MIRROR + BY_TOPIC:
             yield from family(metric, ((*labels, value) for labels, value in self._values[metric.name].items()))
 
-    def _measure(self, label: str, mirror: RunningMirror, jobs: list[SyncReport]) -> Iterator[str]:
-        """Add one mirror to the values, yielding regularly to let the event loop run."""
-        config = mirror.source.config
-        of_jobs = [problem for job in jobs for problem in job.problems if not problem.is_note]
+    def _measure(self, label: str, mirror: BrokerReport) -> None:
+        """Add one mirror to the values."""
+        of_jobs = [problem for job in mirror.jobs for problem in job.problems if not problem.is_note]
         problems = {problem.text for problem in of_jobs if not problem.conflict}
-        if config.state != MIRRORING:
-            problems.add(config.state)  # an unfinished promotion copies nothing
+        if mirror.state != MIRRORING:
+            problems.add(mirror.state)  # an unfinished promotion copies nothing
         stopped = 0
-        for batch in batched(list(mirror.records.partitions), LINES_PER_PIECE):
-            for report in (mirrored.report(config.stop_epoch) for mirrored in batch if not mirrored.partition.closed):
-                if report.state == STOPPED:
-                    stopped += 1
-                elif report.problem or report.state == WAITING:
-                    problems.add(report.problem)
-                if report.state != ORPHANED:
-                    self._add_lag(label, report)
-            yield ""
+        for report in mirror.partitions:
+            if report.state == STOPPED:
+                stopped += 1
+            elif report.problem or report.state == WAITING:
+                problems.add(report.problem)
+            if report.state != ORPHANED:
+                self._add_lag(label, report)
         self._values[names.MIRROR_PROBLEMS.name][label,] += len(problems)
         self._values[names.MIRROR_STOPPED.name][label,] += stopped
         self._values[names.MIRROR_CONFLICTS.name][label,] += len({problem.conflict for problem in of_jobs} - {""})

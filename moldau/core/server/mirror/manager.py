@@ -90,12 +90,12 @@ class MirrorManager:
             state=config.state,
             topics=topics,
             partitions=partitions,
-            jobs=self.job_reports(mirror),
+            jobs=self._job_reports(mirror),
             complete_digest=config.complete_digest,
             active_groups=mirror.groups.active_groups,
         )
 
-    def job_reports(self, mirror: RunningMirror) -> list[SyncReport]:
+    def _job_reports(self, mirror: RunningMirror) -> list[SyncReport]:
         """Return the latest results of the controller's job and of this broker's jobs for a mirror."""
         config = mirror.source.config
         jobs = [load_struct(config.metadata_report, SyncReport), mirror.records.job.report, mirror.groups.job.report]

@@ -63,7 +63,7 @@ class MirrorSource:
         if failure is RequestFailure.UNSUPPORTED:
             return "the source does not support this request"
         if address is None or failure not in (RequestFailure.LOGIN, RequestFailure.LOST):
-            return failure.value
+            return str(failure.value)
         cause = self._redactor.without_known(self._cluster.failures.get(address, ""))[:CAUSE_MAX]
         if failure is RequestFailure.LOGIN:
             return f"{cause}; give a corrected login with --from-config"
