@@ -146,6 +146,7 @@ nav:
       - operate/health.md
       - operate/failures.md
       - operate/backup.md
+      - operate/disasters.md
       - operate/apply.md
       - operate/upgrade.md
   - Reference:
@@ -163,6 +164,7 @@ nav:
           - Metrics: reference/metrics.md
           - Apply: reference/apply.md
           - Operations: reference/operations.md
+          - Mirrors: reference/mirrors.md
           - Security: reference/security.md
           - Tenants: reference/tenants.md
           - Console: reference/console.md
