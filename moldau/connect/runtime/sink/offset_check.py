@@ -38,6 +38,9 @@ logger = logging.getLogger("moldau.connect")
 
 _NEW_TARGET = "its target has no offsets, so it may lack the earlier records; see `moldau connector offsets`"
 
+# A restore or a promotion takes its leader epoch from the clock, which has passed this value. Lower epochs come from
+# elections or quorum recoveries. Earlier releases have written such records, so their document ids must stay the same.
+_CLOCK_EPOCH_MIN = 20_000_000
 _LISTED_MAX = 5
 
 
@@ -63,7 +66,7 @@ def last_records(last: Mapping[TopicPartition, Any]) -> dict[TopicPartition, Las
 
 def history_epochs(messages: Sequence[Any]) -> dict[tuple[str, int, int], int]:
     """Return the leader epochs of the messages that were produced after a restore or a promotion."""
-    later = (message for message in messages if (message.leader_epoch() or 0) >= HISTORY_GAP)
+    later = (message for message in messages if (message.leader_epoch() or 0) >= _CLOCK_EPOCH_MIN)
     return {(message.topic(), message.partition(), message.offset()): message.leader_epoch() for message in later}
 
 
