@@ -26,7 +26,6 @@ from moldau.client.mirrors.mirror_admin import (
     SERVERS,
     alter_mirror,
     delete_mirror,
-    known_config,
     mirror_names,
     mirror_settings,
     mirror_status,
@@ -38,7 +37,7 @@ from moldau.client.mirrors.status import MirrorStatus, progress_row, status_docu
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import KafkaError, some_of
 from moldau.core.base.quantities import count_text
-from moldau.core.protocol.mirrors import MIRRORING, PROMOTED, SCHEMAS_TOPIC
+from moldau.core.protocol.mirrors import MIRRORING, PROMOTED, SCHEMAS_TOPIC, mirror_config
 
 PROGRESS_S = 2.0  # the shortest time between two lines about a wait
 _SECONDS = NumberRange(0, 7 * 86400)
@@ -85,7 +84,7 @@ def create(connection: Connection, output: str, name: str, **options: Any) -> in
             raise CliError(f"mirror {name} already exists", hint=f"`moldau mirror alter {name}` changes it")
         current = lifecycle.start_mirror(connection, name, settings)
         if not current.troubles and all(topic.endswith(SCHEMAS_TOPIC) for topic in current.topics):
-            pattern = known_config(settings).topics
+            pattern = mirror_config(settings).topics
             message(f"warning: no topic matches {pattern} yet; the whole name must match, and the login must see it")
         return _show(brokers, name, current, output)
 
@@ -167,7 +166,7 @@ def promote(connection: Connection, output: str, name: str, force: bool, **optio
             raise
         result = {
             "name": name,
-            "forced": known_config(mirror_settings(control.brokers, name)).is_forced,
+            "forced": mirror_config(mirror_settings(control.brokers, name)).is_forced,
             "partitions": [progress_row(partition) for partition in last.partitions],
             "capped_offsets": control.offset_changes,
         }
@@ -300,7 +299,7 @@ def _settings(options: dict[str, Any]) -> dict[str, str]:
 
 def _document(brokers: BrokerPool, name: str, current: MirrorStatus) -> dict[str, Any]:
     settings = mirror_settings(brokers, name)
-    return {**status_document(name, known_config(settings), current), "settings": public_settings(settings)}
+    return {**status_document(name, mirror_config(settings), current), "settings": public_settings(settings)}
 
 
 def _show(brokers: BrokerPool, name: str, current: MirrorStatus, output: str, *, all_partitions: bool = False) -> int:

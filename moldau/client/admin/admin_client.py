@@ -11,7 +11,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from operator import attrgetter
@@ -36,6 +36,7 @@ from confluent_kafka.admin import (
     ResourceType,
 )
 
+from moldau.client.admin.configs import mirrored_among
 from moldau.client.admin.propagation import retry_while
 from moldau.client.admin.replication_factor import BROKER_DEFAULT, FACTOR_REJECTED, PREFERRED, factors_to_try
 from moldau.client.admin.topic_bounds import within_bound
@@ -70,6 +71,7 @@ from moldau.client.net.tls_renewal import RenewedClient
 from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError, MoldauError
 from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
 from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicsResponse, DeleteTopicState
+from moldau.core.protocol.mirrors import MIRROR
 
 T = TypeVar("T")
 
@@ -267,6 +269,21 @@ class Admin:
             return next((config.value or "" for config in self.topic_configs(topic) if config.name == key), "")
         except (KafkaException, MoldauError):
             return ""
+
+    def mirrored_topics(self, topics: Collection[str]) -> set[str]:
+        """Return the topics that a mirror writes. A login that only librdkafka supports needs DescribeConfigs."""
+        if topics and can_log_in(self._connection.settings):
+            with suppress(MoldauError), BrokerPool(self._connection) as brokers:
+                return mirrored_among(brokers, topics)
+        mirrored = set()
+        for topic in topics:
+            try:
+                if any(config.name == MIRROR and config.value for config in self.topic_configs(topic)):
+                    mirrored.add(topic)
+            except KafkaException as error:
+                if error.args[0].code() not in (ErrorCode.TOPIC_AUTHORIZATION_FAILED, *UNKNOWN_TOPIC):
+                    raise
+        return mirrored
 
     def require_compacted(self, name: str, consequence: str) -> None:
         """Raise ConfigError if the topic's cleanup policy is not `compact`.

@@ -71,10 +71,28 @@ def describe_topic_configs(brokers: BrokerPool, name: str) -> list[ConfigDescrip
     return config_descriptions(result)
 
 
+def mirror_config_values(
+    brokers: BrokerPool, topics: Collection[str], key: str, *, skip_denied: bool = True
+) -> dict[str, str]:
+    """Return the config `moldau.mirror` or `moldau.mirror.forced.epoch` of each existing topic, or "" if it is unset.
+
+    Moldau needs only the right Describe for a request that names just one of these configs. Apache Kafka and earlier
+    releases may deny the request, but they have no mirrors. So denied topics are left out by default.
+    """
+    skipped = {ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.INVALID_TOPIC_EXCEPTION}
+    if skip_denied:
+        skipped.add(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
+    values = {}
+    for result in describe_configs(brokers.any, TOPIC_RESOURCE, topics, [key]) if topics else ():
+        if result.error_code not in skipped:
+            raise_for_error(result.error_code, result.error_message)
+            values[result.resource_name] = next((row.value or "" for row in result.configs if row.name == key), "")
+    return values
+
+
 def mirrored_among(brokers: BrokerPool, topics: Collection[str]) -> set[str]:
-    """Return the topics that a mirror writes. Topics whose configs the user may not describe are left out."""
-    results = describe_configs(brokers.any, TOPIC_RESOURCE, topics, [MIRROR]) if topics else []
-    return {result.resource_name for result in results for row in result.configs if row.name == MIRROR and row.value}
+    """Return the topics that a mirror writes. Topics that the user may not describe are left out."""
+    return {topic for topic, mirror in mirror_config_values(brokers, topics, MIRROR).items() if mirror}
 
 
 def describe_broker_configs(

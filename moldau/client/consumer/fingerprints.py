@@ -41,13 +41,6 @@ def fingerprint(timestamp: int, key: bytes | None, value: bytes | None, *, is_de
     return digest.hexdigest()[:16]
 
 
-def read_fingerprints(
-    reader: BulkReader, offsets: Mapping[PartitionKey, int], waiting: Callable[[], None]
-) -> dict[PartitionKey, str]:
-    """Return only the fingerprints from `read_identities`."""
-    return {key: record.fingerprint for key, record in read_identities(reader, offsets, waiting).items()}
-
-
 def read_identities(
     reader: BulkReader, offsets: Mapping[PartitionKey, int], waiting: Callable[[], None]
 ) -> dict[PartitionKey, RecordIdentity]:
@@ -72,14 +65,6 @@ def read_identities(
         if not parts:
             waiting()
     return records
-
-
-def fetch_fingerprints(
-    connection: Connection, offsets: Mapping[PartitionKey, int], *, read_committed: bool = True
-) -> dict[PartitionKey, str]:
-    """Return only the fingerprints from `fetch_identities`."""
-    records = fetch_identities(connection, offsets, read_committed=read_committed)
-    return {key: record.fingerprint for key, record in records.items()}
 
 
 def fetch_identities(

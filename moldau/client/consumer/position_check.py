@@ -14,14 +14,14 @@ from collections.abc import Collection, Mapping
 from enum import Enum
 from typing import NamedTuple
 
-from moldau.client.admin.configs import TOPIC_RESOURCE, describe_configs
+from moldau.client.admin.configs import mirror_config_values
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import LEADER_CHANGED, BulkReader
 from moldau.client.consumer.fingerprints import RecordIdentity, fetch_identities
-from moldau.client.errors import Unreachable, raise_for_error
+from moldau.client.errors import Unreachable
 from moldau.client.model import LATEST, PartitionKey
 from moldau.client.net.broker_pool import BrokerPool
-from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.base.errors import KafkaError
 from moldau.core.base.ids import uuid_text
 from moldau.core.protocol.mirrors import FORCED_EPOCH
 
@@ -123,23 +123,11 @@ def fetch_log_facts(
     return {key: log._replace(record=records.get(key)) for key, log in facts.items()}
 
 
-def forced_epochs(connection: Connection, topics: Collection[str]) -> dict[str, int | None]:
-    """Return the first leader epoch after each topic's latest forced promotion.
-
-    Topics that never had a forced promotion, or that do not exist, are omitted. The value is None if the user lacks the
-    right DescribeConfigs. The caller must then continue, and rely on `check_positions` alone.
-    """
-    epochs: dict[str, int | None] = {}
+def forced_epochs(connection: Connection, topics: Collection[str]) -> dict[str, int]:
+    """Return the first leader epoch after each topic's latest forced promotion. Topics without one are omitted."""
     with BrokerPool(connection) as brokers:
-        for result in describe_configs(brokers.any, TOPIC_RESOURCE, topics, [FORCED_EPOCH]):
-            if result.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
-                epochs[result.resource_name] = None
-            elif result.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
-                raise_for_error(result.error_code, result.error_message)
-            for config in result.configs:
-                if config.name == FORCED_EPOCH and (epoch := int(config.value or 0)) > 0:
-                    epochs[result.resource_name] = epoch
-    return epochs
+        values = mirror_config_values(brokers, topics, FORCED_EPOCH)
+    return {topic: epoch for topic, text in values.items() if (epoch := int(text or 0))}
 
 
 def topic_id_text(topic_id: bytes) -> str:

@@ -6,9 +6,8 @@ from collections.abc import Collection, Mapping
 
 from moldau.client.declarative.items import MIRROR, SETTING, TENANT, TOPIC, ItemKey, ItemValue, MirrorItem
 from moldau.client.mirrors.lifecycle import selects
-from moldau.client.mirrors.mirror_admin import known_config
 from moldau.core.base.errors import some_of
-from moldau.core.protocol.mirrors import PROMOTED, is_copied
+from moldau.core.protocol.mirrors import PROMOTED, is_copied, mirror_config
 
 
 def _active_mirrors(items: Mapping[ItemKey, ItemValue]) -> dict[str, MirrorItem]:
@@ -24,7 +23,7 @@ def held_by_mirrors(
     """
     held = {}
     for name, mirror in _active_mirrors(current).items():
-        config, topics = known_config(mirror.settings), set(mirror.topics)
+        config, topics = mirror_config(mirror.settings), set(mirror.topics)
         for key in (*wanted, *made):
             follows_source = key.kind == TOPIC or (key.kind == SETTING and is_copied(config, key.part))
             is_needed = key in (ItemKey(MIRROR, name), ItemKey(TENANT, config.tenant))
@@ -41,7 +40,7 @@ def conflict_notes(wanted: Mapping[ItemKey, ItemValue], current: Mapping[ItemKey
     notes = []
     new_topics = [key.name for key in wanted if key.kind == TOPIC and key not in current]
     for name, mirror in _active_mirrors({**wanted, **current}).items():
-        config = known_config(mirror.settings)
+        config = mirror_config(mirror.settings)
         if topics := [topic for topic in new_topics if selects(config, topic)]:
             notes.append(
                 f"to copy {some_of(topics)} from the source instead, run `moldau mirror repair {name}` afterwards"

@@ -30,8 +30,9 @@ from moldau.client.declarative.items import (
     TopicSize,
 )
 from moldau.client.declarative.tenant_section import declare_tenant
-from moldau.client.mirrors.mirror_admin import SERVERS, known_config, require_public
+from moldau.client.mirrors.mirror_admin import SERVERS, require_public
 from moldau.core.base.errors import ConfigError
+from moldau.core.protocol.mirrors import mirror_config
 from moldau.security import acl_text
 from moldau.security.acl_text import AclSyntaxError
 from moldau.security.roles import role_acls
@@ -100,7 +101,7 @@ def _mirror(table: DocumentTable, source: str) -> MirrorItem:
     settings |= texts(table.left, table.where)
     try:
         require_public(settings)
-        config = known_config(settings)
+        config = mirror_config(settings)
         for pattern in (config.topics, config.excluded_topics):
             re.compile(pattern)
     except (ConfigError, re.error, OverflowError, RecursionError) as error:

@@ -9,10 +9,11 @@ from typing import Any, NamedTuple
 from moldau.client.config import Connection
 from moldau.client.diagnostics.connectivity import PROBE_TIMEOUT_S
 from moldau.client.errors import NotFound, UnsupportedApi
-from moldau.client.mirrors.mirror_admin import known_config, mirror_names, mirror_settings, mirror_status
+from moldau.client.mirrors.mirror_admin import mirror_names, mirror_settings, mirror_status
 from moldau.client.mirrors.status import status_document
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import KafkaError, MoldauError, some_of
+from moldau.core.protocol.mirrors import mirror_config
 
 
 class UnhealthyMirror(NamedTuple):
@@ -35,7 +36,7 @@ def mirror_documents(brokers: BrokerPool) -> list[dict[str, Any]]:
     documents = []
     for name in visible_mirrors(brokers):
         with suppress(NotFound):  # the mirror has just been deleted
-            config = known_config(mirror_settings(brokers, name))
+            config = mirror_config(mirror_settings(brokers, name))
             documents.append(status_document(name, config, mirror_status(brokers, name)))
     return documents
 

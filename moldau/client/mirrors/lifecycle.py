@@ -12,7 +12,7 @@ from moldau.client.admin.propagation import retry_while
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound
 from moldau.client.mirrors.cluster_control import ClusterMirrorControl, MirrorTimeout
-from moldau.client.mirrors.mirror_admin import create_mirror, delete_mirror, known_config, mirror_settings
+from moldau.client.mirrors.mirror_admin import create_mirror, delete_mirror, mirror_settings
 from moldau.client.mirrors.promotion import wait_for_status
 from moldau.client.mirrors.status import MirrorStatus
 from moldau.core.base.errors import MoldauError, some_of
@@ -25,6 +25,7 @@ from moldau.core.protocol.mirrors import (
     WAITING,
     MirrorConfig,
     is_copied,
+    mirror_config,
 )
 from moldau.security.tenants.tenant import NAME_SEPARATOR
 
@@ -35,11 +36,11 @@ def start_mirror(connection: Connection, name: str, settings: Mapping[str, str])
     If there is no contact, delete the mirror again and raise MirrorTimeout.
     """
     # The brokers try the source's addresses in turn, so allow one second of failures for each address.
-    patience_s = len(known_config(settings).servers)
+    patience_s = len(mirror_config(settings).servers)
     with ClusterMirrorControl(connection, name, connection.timeout_s, patience_s=patience_s) as control:
 
         def no_contact(status: MirrorStatus) -> list[str]:
-            if known_config(mirror_settings(control.brokers, name)).cluster_id:
+            if mirror_config(mirror_settings(control.brokers, name)).cluster_id:
                 return []
             return list(status.troubles) or ["the source does not respond"]
 
@@ -96,7 +97,7 @@ def delete_conflicts(control: ClusterMirrorControl, topics: Collection[str]) -> 
 
     Raise MoldauError and delete nothing unless the source confirms now that it has each topic.
     """
-    config, cluster = known_config(mirror_settings(control.brokers, control.name)), Admin(control.connection)
+    config, cluster = mirror_config(mirror_settings(control.brokers, control.name)), Admin(control.connection)
     if excluded := [topic for topic in topics if not selects(config, topic)]:
         raise MoldauError(f"nothing was deleted: the mirror's patterns no longer select {some_of(excluded)}")
     # A conflict in a fresh status is based on a new response of the source about that topic.

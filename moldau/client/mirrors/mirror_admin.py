@@ -4,27 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from moldau.client.admin.configs import TOPIC_RESOURCE, alter_configs, describe_configs
-from moldau.client.errors import UNKNOWN_TOPIC, NotFound, Unreachable, UnsupportedApi, raise_for_error
+from moldau.client.admin.configs import alter_configs, describe_configs
+from moldau.client.errors import NotFound, Unreachable, UnsupportedApi, raise_for_error
 from moldau.client.mirrors.source_login import login_settings
 from moldau.client.mirrors.status import MirrorStatus, combine_reports
 from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.documents import load_struct
 from moldau.core.base.errors import ConfigError, ErrorCode
-from moldau.core.base.options import parse, table
+from moldau.core.base.options import table
 from moldau.core.protocol.messages.describe_configs import DescribeConfigsResourceResult
 from moldau.core.protocol.messages.list_config_resources import ListConfigResourcesRequest, ListConfigResourcesResponse
-from moldau.core.protocol.mirrors import MIRROR, MIRROR_RESOURCE, MIRRORING, REPORT, BrokerReport, MirrorConfig
+from moldau.core.protocol.mirrors import MIRROR_RESOURCE, MIRRORING, REPORT, BrokerReport, MirrorConfig
 from moldau.core.protocol.schema import schema_of
 
 SERVERS = "bootstrap.servers"
 _UNSUPPORTED = "this cluster is Apache Kafka or a Moldau before 0.5, so it can only be the source of a mirror"
-
-
-def known_config(settings: Mapping[str, str]) -> MirrorConfig:
-    """Parse a mirror's settings, and skip any settings that a later release has added."""
-    return parse(MirrorConfig, {key: text for key, text in settings.items() if key in table(MirrorConfig)})
 
 
 def public_settings(settings: Mapping[str, str]) -> dict[str, str]:
@@ -77,15 +72,6 @@ def delete_mirror(brokers: BrokerPool, name: str) -> None:
 def mirror_settings(brokers: BrokerPool, name: str) -> dict[str, str]:
     """Return the settings that are stored for a mirror. Raise NotFound if it does not exist."""
     return {row.name: row.value or "" for row in _describe(brokers.any, name, None)}
-
-
-def mirror_of_topic(brokers: BrokerPool, topic: str) -> str | None:
-    """Return the name of the mirror that writes a topic. Return "" for a writable topic, and None for a missing one."""
-    (result,) = describe_configs(brokers.any, TOPIC_RESOURCE, [topic], [MIRROR])
-    if result.error_code in UNKNOWN_TOPIC:
-        return None
-    raise_for_error(result.error_code, result.error_message)
-    return next((row.value or "" for row in result.configs if row.name == MIRROR), "")
 
 
 def mirror_status(brokers: BrokerPool, name: str) -> MirrorStatus:

@@ -7,14 +7,17 @@ settings. If the request names the key REPORT, the response has the broker's `Br
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from moldau.core.base.options import MIB, SHORT_MAX, int32_option, option
+from moldau.core.base.options import MIB, SHORT_MAX, int32_option, option, parse, table
 
 MIRROR_RESOURCE = 124
 REPORT = "report"
 ALL_TOPICS = ".*"
 SOURCE_TENANTS = "status.tenants"
+# A promotion stores this prefix and a topic's id as a key, for each topic whose tenant exists only at the source.
+AWAITS_TENANT = "status.awaits.tenant."
 LOGIN = "login"
 SCHEMAS_TOPIC = "_schemas"
 SCHEMAS_IDS = "status.schemas.ids"
@@ -105,6 +108,11 @@ class MirrorConfig:
     schemas_ids: tuple[str, ...] = option(SCHEMAS_IDS, (), internal=True, doc="NAME:ID of each tenant in `_schemas`.")
     stop_epoch: int = option("status.stop.epoch", 0, internal=True, doc="The first epoch that is not the source's.")
     metadata_report: str = option("status.metadata", "{}", internal=True, doc="The controller's SyncReport, as JSON.")
+
+
+def mirror_config(settings: Mapping[str, str]) -> MirrorConfig:
+    """Parse a mirror's stored settings. Unknown keys, such as those of a later release, are skipped."""
+    return parse(MirrorConfig, {key: text for key, text in settings.items() if key in table(MirrorConfig)})
 
 
 def is_copied(config: MirrorConfig, key: str) -> bool:

@@ -18,13 +18,14 @@ from typing import Any
 
 from confluent_kafka import Consumer, KafkaException
 
+from moldau.client.admin.configs import mirror_config_values
 from moldau.client.config import Connection
 from moldau.client.diagnostics.tenant_limits import with_limit_note
-from moldau.client.mirrors.mirror_admin import mirror_of_topic
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.net.tls_renewal import TlsWatch
 from moldau.core.base.backoff import Backoff
 from moldau.core.base.errors import ErrorCode, MoldauError
+from moldau.core.protocol.mirrors import MIRROR
 from moldau.registry import errors
 from moldau.registry.changes.schema_changes import RegistryDecision, leader_record
 from moldau.registry.errors import RegistryError
@@ -172,7 +173,7 @@ class LeaderElection:
         """Describe the mirror or Confluent registry that writes the topic. Return an empty string if there is none."""
         name = self._topic.name
         with BrokerPool(self._connection) as brokers:
-            mirror = mirror_of_topic(brokers, name)
+            mirror = mirror_config_values(brokers, [name], MIRROR).get(name)
         if mirror:
             return f"topic {name} is a copy. Change schemas at the source until `moldau mirror promote {mirror}`"
         if self._confluent.is_active():

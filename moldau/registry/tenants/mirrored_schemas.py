@@ -10,13 +10,14 @@ import logging
 import threading
 from functools import partial
 
+from moldau.client.admin.configs import mirror_config_values
 from moldau.client.admin.features import describe_features
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound, Unreachable
-from moldau.client.mirrors.mirror_admin import mirror_names, mirror_of_topic, mirror_settings
+from moldau.client.mirrors.mirror_admin import mirror_names, mirror_settings
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import MoldauError
-from moldau.core.protocol.mirrors import PROMOTED, SCHEMAS_TOPIC
+from moldau.core.protocol.mirrors import MIRROR, PROMOTED, SCHEMAS_TOPIC
 from moldau.registry.changes.schema_changes import RegistryDecision
 from moldau.registry.leader.election import LeaderElection
 from moldau.registry.store.records import SchemasRecord, encode
@@ -124,7 +125,7 @@ class MirroredSchemas:
         state, topic = self._topic.view.state.of_tenant(key_of(tenant)), tenant.stored_name(SCHEMAS_TOPIC)
         if state.is_mirrored is False and not has_mirror:
             return
-        mirror, source = mirror_of_topic(brokers, topic), None
+        mirror, source = mirror_config_values(brokers, [topic], MIRROR, skip_denied=False).get(topic), None
         if has_mirror and not mirror and (mirror is None or not state.is_mirrored):
             return  # the tenant's mirrors have not created the topic
         if mirror is not None:

@@ -1,10 +1,14 @@
 """A stored position is compared with the log by topic id, leader epoch and record."""
 
+from collections.abc import Mapping
+from typing import Any
+
 import pytest
 from confluent_kafka import Producer
 
 from moldau.client.admin.admin_client import Admin
-from moldau.client.consumer.fingerprints import RecordIdentity, fingerprint
+from moldau.client.consumer.bulk_reader import FetchedPartition
+from moldau.client.consumer.fingerprints import RecordIdentity, fingerprint, read_identities
 from moldau.client.consumer.position_check import (
     LogFacts,
     PositionCheck,
@@ -14,7 +18,10 @@ from moldau.client.consumer.position_check import (
     compare_position,
     forced_epochs,
 )
+from moldau.client.model import PartitionKey
+from moldau.core.protocol.batch import Record, RecordBatch, build_batch
 
+PLACE = ("t", 0)
 SAME, REPLACED, DIVERGED = map(PositionCheck, PositionState)
 
 
@@ -53,3 +60,40 @@ def test_positions_are_checked_against_a_broker(shared_connection):
     assert check(offset=2).diverged_at == 1
     assert check(topic_id="other") == REPLACED
     assert forced_epochs(shared_connection, ["positions", "missing"]) == {}
+
+
+class OneBatch:
+    """A reader of a partition with one batch, from which compaction has removed offset 1."""
+
+    def __init__(self, *, is_aborted: bool) -> None:
+        self.positions: dict[PartitionKey, int] = {}
+        self._batch = RecordBatch(build_batch([Record(0, 5, b"a", b"1"), Record(2, 7, b"b", b"2")]))
+        self._committed = [] if is_aborted else [self._batch]
+
+    def seek(self, positions: Mapping[PartitionKey, int]) -> None:
+        self.positions.update(positions)
+
+    def forget(self, _keys: object) -> None:
+        self.positions.clear()
+
+    def read(self, _timeout_s: float) -> list[FetchedPartition]:
+        return [FetchedPartition(*PLACE, self.positions[PLACE], 3, self._committed, 3, self._batch)]
+
+
+def check_record(offset: int, stored: str, *, is_aborted: bool = False) -> PositionCheck:
+    reader: Any = OneBatch(is_aborted=is_aborted)
+    record = read_identities(reader, {PLACE: offset}, lambda: None).get(PLACE)
+    return compare_position(ReaderPosition(offset + 1, fingerprint=stored), LogFacts(3, record=record))
+
+
+def test_the_stored_formula_stays_the_same():
+    assert fingerprint(5, b"a", b"1") == "fe6500285d3e4f69"
+
+
+def test_a_compacted_record_cannot_be_confirmed():
+    assert check_record(0, fingerprint(5, b"a", b"1")) == check_record(2, fingerprint(7, b"b", b"2")) == SAME
+    assert check_record(1, "removed") == SAME._replace(is_confirmed=False)
+
+
+def test_an_aborted_record_differs_from_the_committed_one():
+    assert check_record(0, fingerprint(5, b"a", b"1"), is_aborted=True) == DIVERGED

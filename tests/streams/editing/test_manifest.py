@@ -7,10 +7,13 @@ from pathlib import Path
 
 import msgspec
 
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
 from moldau.streams import App, col, count, count_distinct, session, sum, tumbling
 from moldau.streams.editing.editor import ProgramEditor
 from moldau.streams.editing.manifest import Manifest
 from moldau.streams.engine.frontiers import Frontier
+from moldau.streams.runtime.edits.manifest_topic import ManifestTopic
 from moldau.streams.runtime.offset_metadata import OffsetMetadataCodec, stored_forced_epoch, task_progress
 from tests.streams.editing.test_edits import Account
 from tests.streams.editing.test_renames import as_released
@@ -56,3 +59,14 @@ def test_a_stored_forced_epoch_is_read() -> None:
 def test_stored_frontiers_are_read() -> None:
     frontiers = {"0": Frontier(90, idle=True, ended=False), "1f": Frontier(-5, idle=False, ended=True)}
     assert task_progress(7, "80+10;ab=cd,@=3,>0=90i,>1f=-5e") == (7, "80+10", frontiers, 3, False)
+
+
+def test_stored_producers_and_the_idle_digest_are_read(moldau_broker) -> None:
+    connection = Connection(moldau_broker.bootstrap_servers, {"bootstrap.servers": moldau_broker.bootstrap_servers})
+    manifests = ManifestTopic("stored-samples", connection, Admin(connection))
+    producer = connection.producer({})
+    for key, value in [(b"producer:4", b""), (b"producer:5", b"0 6300"), (b"idle", b"00ff")]:  # 0.4 wrote the first
+        producer.produce(manifests.name, value, key)
+    assert producer.flush(30) == 0
+    manifests.read()
+    assert (manifests.producers, manifests.idle_digest) == ({4: set(), 5: {0, 6300}}, b"00ff")

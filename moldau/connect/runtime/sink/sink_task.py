@@ -24,7 +24,6 @@ from confluent_kafka import TopicPartition as KafkaPartition
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.diagnostics.authorization_errors import GROUP, authorization_error
-from moldau.client.diagnostics.permission_check import TOPIC, RequiredAcl, missing_permissions
 from moldau.client.diagnostics.read_errors import consumer_error
 from moldau.client.errors import NotFound, Unreachable
 from moldau.client.net.tls_renewal import TlsErrorLog, TlsWatch
@@ -660,12 +659,6 @@ class SinkTask:
         # lower, and would show lag until the next record arrives.
         self._delivery.written |= {place: stored[place] for place in places if place in stored}
 
-    def _require_not_mirrored(self, topics: set[str]) -> None:
-        """Raise ConfigError if a mirror writes one of the topics. Skip topics whose settings the sink may not read."""
-        rights = [RequiredAcl("describe-configs", TOPIC, topic) for topic in topics]
-        hidden = {right.name for right in missing_permissions(self._connection, rights)}
-        require_not_mirrored(self._cluster, sorted(topics - hidden), _OWN_TARGET)
-
     # Rebalance callbacks, which run inside poll and consume.
 
     def _assign(self, _consumer: Consumer, partitions: list[KafkaPartition]) -> None:
@@ -675,7 +668,7 @@ class SinkTask:
             places = [TopicPartition(partition.topic, partition.partition) for partition in partitions]
             self._topic_ids.assign({place.topic for place in places})
             if not self._settings.reads_mirrors:
-                self._require_not_mirrored({place.topic for place in places} - self._found_topics)
+                require_not_mirrored(self._cluster, {place.topic for place in places} - self._found_topics, _OWN_TARGET)
             self._found_topics.update(place.topic for place in places)
             self._sink.topic_ids = self._topic_ids.ids
             self._sink.has_several_topics = len({place.topic for place in places}) > 1

@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import json
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from moldau.core.base.errors import some_of
 from moldau.core.base.ids import UUID_SIZE
@@ -22,7 +22,8 @@ from moldau.core.protocol.stored.metadata import AccessControlEntryRecord, Remov
 from moldau.security.acl import ANY_NAME, AclBinding, AclPermissionType, AclResourceType, PatternType
 from moldau.security.acl_text import format_acl
 from moldau.security.tenants.acls import stored_resource
-from moldau.security.tenants.tenant import NAME_SEPARATOR, USER_SEPARATOR, Tenant, tenant_of_principal
+from moldau.security.tenants.ownership import covers_tenant
+from moldau.security.tenants.tenant import NAME_SEPARATOR, USER_SEPARATOR, Tenant, owner_of, tenant_of_principal
 
 _OF_CLIENTS = (AclResourceType.GROUP, AclResourceType.TRANSACTIONAL_ID)
 
@@ -35,7 +36,10 @@ def copied_acl_id(mirror: str, config: MirrorConfig, acl: AclBinding) -> bytes:
 class AclSync:
     """Compares the source's ACLs with this cluster's once. `notes` collects what the operator must know."""
 
-    def __init__(self, image: MetadataImage, mirror: str, config: MirrorConfig) -> None:
+    def __init__(
+        self, image: MetadataImage, mirror: str, config: MirrorConfig, unrelated: Mapping[str, Tenant]
+    ) -> None:
+        self._unrelated = unrelated  # the local tenants that the source does not have
         self._image = image
         self._mirror = mirror
         self._config = config
@@ -55,6 +59,7 @@ class AclSync:
             self.notes.append(MirrorProblem("ACLs of a kind that Moldau does not have are not copied", is_note=True))
         named = _in_tenant(Tenant(name=self._config.tenant), valid) if self._config.tenant else valid
         wanted = named if self._config.topics == ALL_TOPICS else self._for_selected_topics(named)
+        wanted = self._outside_unrelated_tenants(wanted) if self._unrelated else wanted
         early = (acl for acl in wanted if (tenant := _confining_tenant(acl)) and is_missing_tenant(tenant))
         wanted = self._without(wanted, early, "these ACLs are copied once their users' tenants exist here")
         wanted = self._without_lockout(wanted, allows_everyone=allows_everyone)
@@ -75,9 +80,7 @@ class AclSync:
 
     def _for_selected_topics(self, acls: list[AclBinding]) -> list[AclBinding]:
         """Limit ACLs to the mirrored topics, and to the groups and transactional ids of those topics' users."""
-        of_topics = [
-            acl._replace(name=name, pattern=PatternType.LITERAL) for acl in acls for name in self._matching_topics(acl)
-        ]
+        of_topics = self._on_mirrored_topics(acls)
         users = {acl.principal for acl in of_topics if not _denies(acl)}
         are_public = any(user.endswith(ANY_NAME) for user in users)
         return of_topics + [
@@ -85,6 +88,29 @@ class AclSync:
             for acl in acls
             if acl.resource in _OF_CLIENTS
             and (are_public or acl.principal in users or acl.principal.endswith(ANY_NAME) or _denies(acl))
+        ]
+
+    def _outside_unrelated_tenants(self, acls: list[AclBinding]) -> list[AclBinding]:
+        """Keep ACLs away from the users and topics of the local tenants that the source does not have."""
+        of_their_users = (acl for acl in acls if tenant_of_principal(self._unrelated, acl.principal))
+        acls = self._without(acls, of_their_users, "these ACLs are not copied, because they name a local tenant's user")
+        grants = [acl for acl in acls if not (_denies(acl) or tenant_of_principal(self._image.tenants, acl.principal))]
+        reaching = [
+            acl
+            for acl in grants
+            if (acl.resource, acl.name) == (AclResourceType.TOPIC, ANY_NAME)
+            or owner_of(self._unrelated, acl.name)
+            or any(covers_tenant(tenant, acl) for tenant in self._unrelated.values())
+        ]
+        broad = {acl for acl in grants if acl.name == ANY_NAME or acl.resource == AclResourceType.CLUSTER}
+        self._note("these ACLs also apply to local tenants, which --tenant avoids", broad.difference(reaching))
+        text = "these ACLs would reach a local tenant, so they are copied only for mirrored topics"
+        return self._without(acls, reaching, text) + self._on_mirrored_topics(reaching)
+
+    def _on_mirrored_topics(self, acls: list[AclBinding]) -> list[AclBinding]:
+        """Return a literal ACL for each mirrored topic to which one of these ACLs applies."""
+        return [
+            acl._replace(name=name, pattern=PatternType.LITERAL) for acl in acls for name in self._matching_topics(acl)
         ]
 
     def _matching_topics(self, acl: AclBinding) -> list[str]:

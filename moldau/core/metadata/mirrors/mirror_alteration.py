@@ -17,9 +17,11 @@ from moldau.core.metadata.configs.config_records import CONDITION, change_record
 from moldau.core.metadata.decision import MetadataRecord
 from moldau.core.metadata.features import MIRROR_VERSION
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
-from moldau.core.metadata.mirrors.mirrored_topics import mirror_config, topics_of
+from moldau.core.metadata.mirrors.mirrored_tenants import topics_awaiting_tenants
+from moldau.core.metadata.mirrors.mirrored_topics import topics_of
 from moldau.core.metadata.partitions.new_history import epoch_records, first_epoch, highest_epoch
 from moldau.core.protocol.mirrors import (
+    AWAITS_TENANT,
     FORCED_EPOCH,
     LOGIN,
     MIRROR,
@@ -28,6 +30,7 @@ from moldau.core.protocol.mirrors import (
     PROMOTED,
     STOPPING,
     MirrorConfig,
+    mirror_config,
 )
 from moldau.core.protocol.stored.metadata import ConfigRecord
 
@@ -78,6 +81,7 @@ def alter_mirror(
     if config.state == STOPPING:
         after["status.stop.epoch"] = str(epoch)
     else:
+        after |= topics_awaiting_tenants(image, config, topics)
         changes = [(MIRROR, None), *[(FORCED_EPOCH, str(config.stop_epoch))] * config.is_forced]
         records += [ConfigRecord(ResourceType.TOPIC, topic.name, *change) for topic in topics for change in changes]
     return records + change_records(MIRROR_RESOURCE, name, before, after)
@@ -111,7 +115,7 @@ def _creation_problem(image: MetadataImage, name: str) -> Refusal | None:
 
 def _validated(image: MetadataImage, before: Mapping[str, str], after: Mapping[str, str]) -> MirrorConfig:
     """Parse a mirror's new settings. Raise ConfigError if they are invalid."""
-    config = parse(MirrorConfig, after)
+    config = parse(MirrorConfig, {key: text for key, text in after.items() if not key.startswith(AWAITS_TENANT)})
     if not config.servers:
         raise ConfigError("A mirror needs the bootstrap.servers of its source.")
     if before and config.tenant != mirror_config(before).tenant:

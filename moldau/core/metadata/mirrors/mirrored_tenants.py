@@ -2,31 +2,43 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import replace
 
 from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
+from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType, TopicImage
 from moldau.core.metadata.mirrors.acl_sync import copied_acl_id
-from moldau.core.metadata.mirrors.mirrored_topics import active_mirrors, mirror_config, mirror_of
-from moldau.core.metadata.partitions.new_history import highest_epoch
+from moldau.core.metadata.mirrors.mirrored_topics import active_mirrors, mirror_of
 from moldau.core.metadata.tenants import tenant_resources
-from moldau.core.protocol.mirrors import MIRROR_RESOURCE
+from moldau.core.protocol.mirrors import AWAITS_TENANT, MIRROR_RESOURCE, PROMOTED, MirrorConfig, mirror_config
 from moldau.security.tenants.settings import SCHEMAS_ID
+from moldau.security.tenants.tenant import NAME_SEPARATOR
 
 
-def without_copies(image: MetadataImage, tenant: str) -> MetadataImage:
+def topics_awaiting_tenants(image: MetadataImage, config: MirrorConfig, topics: Iterable[TopicImage]) -> dict[str, str]:
+    """Return the mirror settings that name the owner of each topic whose tenant exists only at the source.
+
+    A promotion stores them, because nothing else tells a promoted topic from a local topic with the tenant's prefix.
+    """
+    missing = set(config.source_tenants).difference(image.tenants)
+    owners = {topic.id: topic.name.partition(NAME_SEPARATOR)[0] for topic in topics if NAME_SEPARATOR in topic.name}
+    return {AWAITS_TENANT + id.hex(): owner for id, owner in owners.items() if owner in missing}
+
+
+def without_copies(image: MetadataImage, tenant: str, *, was_deleted: bool) -> MetadataImage:
     """Return the metadata without the topics, ACLs and group configs from sources that have this tenant.
 
     These copies already belong to the tenant at the source, so they do not prevent creating the tenant here.
+    `was_deleted` says that an earlier tenant had this name here. Promoted copies may then hold that tenant's data.
     """
     mirrors = {name: mirror_config(stored) for (kind, name), stored in image.configs.items() if kind == MIRROR_RESOURCE}
     for mirror, config in mirrors.items():
-        if tenant in config.source_tenants:
-            # A promoted topic no longer names its mirror, but the promotion has raised its leader epoch.
+        if tenant in config.source_tenants and not (was_deleted and config.state == PROMOTED):
+            stored = image.config(MIRROR_RESOURCE, mirror)
             topics = {
                 name: topic
                 for name, topic in image.topics_by_name.items()
-                if mirror_of(image, name) != mirror and not 0 < config.stop_epoch <= highest_epoch([topic])
+                if mirror_of(image, name) != mirror and stored.get(AWAITS_TENANT + topic.id.hex()) != tenant
             }
             acls = {id: acl for id, acl in image.acls.items() if id != copied_acl_id(mirror, config, acl)}
             configs = {key: settings for key, settings in image.configs.items() if key[0] != ResourceType.GROUP}

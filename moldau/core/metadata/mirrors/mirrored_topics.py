@@ -5,16 +5,18 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 
 from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.base.options import parse, table
 from moldau.core.metadata.features import MIRROR_VERSION
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType, TopicImage
-from moldau.core.protocol.mirrors import FORCED_EPOCH, MIRROR, MIRROR_RESOURCE, PROMOTED, MirrorConfig, is_copied
+from moldau.core.protocol.mirrors import (
+    FORCED_EPOCH,
+    MIRROR,
+    MIRROR_RESOURCE,
+    PROMOTED,
+    MirrorConfig,
+    is_copied,
+    mirror_config,
+)
 from moldau.security.tenants.tenant import NAME_SEPARATOR
-
-
-def mirror_config(settings: Mapping[str, str]) -> MirrorConfig:
-    """Parse a mirror's stored settings. Settings from a later release are skipped."""
-    return parse(MirrorConfig, {key: text for key, text in settings.items() if key in table(MirrorConfig)})
 
 
 def active_mirrors(image: MetadataImage) -> dict[str, MirrorConfig]:

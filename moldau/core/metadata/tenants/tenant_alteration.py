@@ -132,7 +132,8 @@ def _creation_problem(image: MetadataImage, name: str, id: str, voters: Collecti
             f"{some_of(nodes)}. Restart them with an authorizer, upgrade them, or remove them first."
         )
         return Refusal(ErrorCode.UNSUPPORTED_VERSION, text)
-    if conflicts := tenant_resources.overlaps(mirrored_tenants.without_copies(image, name), name):
+    local = mirrored_tenants.without_copies(image, name, was_deleted=name in _deleted_names(image))
+    if conflicts := tenant_resources.overlaps(local, name):
         return tenant_resources.overlap_refusal(name, conflicts)
     if names := [topic.folder.partition("/")[0] for topic in deleted_topics(image, name + NAME_SEPARATOR)]:
         text = f"Tenant {name} would own the remote records of these deleted topics: {some_of(names)}."

@@ -18,13 +18,13 @@ from moldau.core.protocol.messages.api_versions import ApiVersionsRequest
 from moldau.core.protocol.messages.describe_acls import DescribeAclsRequest
 from moldau.core.protocol.messages.describe_configs import DescribeConfigsRequest, DescribeConfigsResource
 from moldau.core.protocol.messages.list_config_resources import ListConfigResourcesRequest
-from moldau.core.protocol.mirrors import MirrorProblem
+from moldau.core.protocol.mirrors import MirrorConfig, MirrorProblem
 from moldau.core.server.config.broker_config import BrokerConfig
 from moldau.core.server.mirror.source import MirrorSource, error_name
 from moldau.core.server.mirror.sync_job import Steps, SyncFailed
 from moldau.security.acl import AclBinding, AclFilter
 from moldau.security.tenants.settings import ID, SCHEMAS_ID, TENANT_RESOURCE, TENANT_VERSION, shares_in
-from moldau.security.tenants.tenant import NAME_SEPARATOR
+from moldau.security.tenants.tenant import NAME_SEPARATOR, Tenant
 
 ACLS_PER_BATCH = 1000
 
@@ -39,6 +39,12 @@ class SourceTenants(NamedTuple):
     def is_missing(self, image: MetadataImage, name: str) -> bool:
         """Return whether the source may have a tenant with this name, although this cluster has none."""
         return name not in image.tenants and (self.are_hidden or name in self.shares)
+
+    def unrelated(self, image: MetadataImage, config: MirrorConfig) -> dict[str, Tenant]:
+        """Return the local tenants that the source is known to lack, if the mirror's names could collide with them."""
+        if self.are_hidden or config.tenant:
+            return {}
+        return {name: tenant for name, tenant in image.tenants.items() if name not in self.shares}
 
     def lacks_owner(self, image: MetadataImage, topic: str) -> bool:
         """Return whether a topic of the source may belong to a tenant that does not exist here."""
@@ -94,7 +100,7 @@ def copy_acls(
     for row in response.resources:
         pattern = (row.resource_type, row.resource_name, row.pattern_type)
         acls += [AclBinding(*pattern, acl.principal, acl.host, acl.operation, acl.permission_type) for acl in row.acls]
-    sync = AclSync(controller.latest, source.name, source.config)
+    sync = AclSync(controller.latest, source.name, source.config, tenants.unrelated(controller.latest, source.config))
     is_missing = partial(tenants.is_missing, controller.latest)
     for records in sync.steps(acls, is_missing, allows_everyone=node.allow_everyone_without_acl):
         if reached := exceeded_cap(controller.latest, records, controller.settings.tenant_limits):

@@ -7,8 +7,15 @@ from typing import TYPE_CHECKING, NamedTuple
 from moldau.core.base.documents import load_struct
 from moldau.core.metadata.controller.quorum_controller import QuorumController
 from moldau.core.metadata.image.metadata_image import MetadataImage
-from moldau.core.metadata.mirrors.mirrored_topics import active_mirrors, mirror_config, topics_of
-from moldau.core.protocol.mirrors import MIRROR_RESOURCE, BrokerReport, MirrorConfig, MirrorProblem, SyncReport
+from moldau.core.metadata.mirrors.mirrored_topics import active_mirrors, topics_of
+from moldau.core.protocol.mirrors import (
+    MIRROR_RESOURCE,
+    BrokerReport,
+    MirrorConfig,
+    MirrorProblem,
+    SyncReport,
+    mirror_config,
+)
 from moldau.core.replication.replica_manager import ReplicaManager
 from moldau.core.server.mirror.group_sync import GroupSync
 from moldau.core.server.mirror.metadata_sync import MetadataSync

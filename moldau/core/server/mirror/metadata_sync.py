@@ -38,7 +38,7 @@ from moldau.core.server.mirror.source import MirrorSource, error_name
 from moldau.core.server.mirror.source_groups import SourceGroups
 from moldau.core.server.mirror.sync_job import Steps, SyncFailed, SyncJob
 from moldau.security.tenants.settings import SCHEMAS_ID, TENANT_RESOURCE
-from moldau.security.tenants.tenant import NAME_SEPARATOR
+from moldau.security.tenants.tenant import NAME_SEPARATOR, owner_of
 
 if TYPE_CHECKING:
     from moldau.core.server.node.environment import NodeEnvironment
@@ -103,7 +103,12 @@ class MetadataSync:
             text = "everyone could read these topics here (allow.everyone.if.no.acl.found); create their tenants first"
             problems.append(MirrorProblem(f"{text}: {some_of(sorted(exposed))}"))
             topics = {name: topic for name, topic in topics.items() if name not in exposed}
-        for names in batched(sorted(topics), TOPICS_PER_REQUEST):
+        image = self._controller.latest
+        unrelated = tenants.unrelated(image, self._source.config)
+        if colliding := {name for name in topics if owner_of(unrelated, name) and not mirror_of(image, name)}:
+            text = "local tenants that the source lacks would own these topics; use topics.exclude or --tenant"
+            problems.append(MirrorProblem(f"{text}: {some_of(sorted(colliding))}"))
+        for names in batched(sorted(topics.keys() - colliding), TOPICS_PER_REQUEST):
             resources = [DescribeConfigsResource(ResourceType.TOPIC, name, None) for name in names]
             response = yield from self._source.ask_any(DescribeConfigsRequest(resources))
             outcomes = [self._sync_topic(topics[result.resource_name], result) for result in response.results]

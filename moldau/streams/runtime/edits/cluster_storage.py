@@ -107,7 +107,7 @@ class ClusterStorage:
     def forced_epoch(self) -> int:
         # Outputs that are chosen at run time are unknown. Assume that they were promoted together with the inputs.
         topics = {*self._plan.written_topics, *(self._plan.sources if ANY_TOPIC in self._graph.sinks else ())}
-        return max(filter(None, forced_epochs(self._connection, topics).values()), default=0)
+        return max(forced_epochs(self._connection, topics).values(), default=0)
 
     def is_consistent_after(self, forced_epoch: int) -> bool:
         """Return whether the program has run since a forced promotion, or was copied completely while it was idle."""

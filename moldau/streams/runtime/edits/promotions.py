@@ -15,13 +15,12 @@ import msgspec
 from confluent_kafka import KafkaException
 
 from moldau.client.admin.admin_client import Admin
-from moldau.client.admin.configs import TOPIC_RESOURCE, describe_configs
+from moldau.client.admin.configs import mirrored_among
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.model import LATEST
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ConfigError, MoldauError
-from moldau.core.protocol.mirrors import MIRROR
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.errors import WriteFailed
 from moldau.streams.runtime.edits.manifest_topic import ManifestTopic
@@ -30,13 +29,11 @@ from moldau.streams.runtime.edits.manifest_topic import ManifestTopic
 def require_writable(connection: Connection, plan: ExecutionPlan) -> None:
     """Raise ConfigError if the program writes a topic that is still a mirror's read-only copy."""
     with BrokerPool(connection) as brokers:
-        for result in describe_configs(brokers.any, TOPIC_RESOURCE, plan.written_topics, [MIRROR]):
-            for config in result.configs:
-                if config.name == MIRROR and config.value:
-                    raise ConfigError(
-                        f"{plan.app} cannot run here, because its topic {result.resource_name} is a read-only copy. "
-                        "Run it at the source, or wait until an operator has run `moldau mirror promote`"
-                    )
+        if mirrored := mirrored_among(brokers, plan.written_topics):
+            raise ConfigError(
+                f"{plan.app} cannot run here, because its topic {min(mirrored)} is a read-only copy. "
+                "Run it at the source, or wait until an operator has run `moldau mirror promote`"
+            )
 
 
 def store_idle_digest(connection: Connection, cluster: Admin, plan: ExecutionPlan) -> None:

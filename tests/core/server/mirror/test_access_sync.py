@@ -4,12 +4,16 @@ import pytest
 
 from moldau.client.admin import tenants
 from moldau.client.admin.acls import acls, create_acls, delete_acls
+from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.configs import TOPIC_RESOURCE, describe_configs
 from moldau.client.admin.tenant_deletion import delete_tenant
+from moldau.client.config import Connection
+from moldau.client.consumer.position_check import forced_epochs
 from moldau.client.groups.group_configs import own_group_configs
 from moldau.client.mirrors.mirror_admin import alter_mirror, mirror_names, mirror_settings
 from moldau.client.net.broker_pool import BrokerPool
-from moldau.core.base.errors import KafkaError
+from moldau.connect.runtime.mirrored_topics import require_not_mirrored
+from moldau.core.base.errors import ConfigError, KafkaError
 from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest
 from moldau.security.acl import AclFilter
 from moldau.security.acl_text import parse
@@ -168,3 +172,60 @@ def test_an_open_cluster_copies_a_tenants_topics_only_once_the_tenant_exists(sit
     new.add_tenant("red")
     wait_until_caught_up(new.root)
     assert_filled(new, "red/admin")
+
+
+def test_a_local_tenant_gets_no_topics_and_no_readers_from_a_source_that_lacks_it(site):
+    old, new = site(), site()
+    new.add_tenant("sales")
+    for name in ("orders", "sales.secret"):
+        Admin(old.root).create_unless_exists(name, 1, 1, {})
+    rights = "ann read on topic *", "bo read on topic sales.own", "sales/eve alter on cluster"
+    create_acls(old.root, parse("\n".join(f"allow User:{right}" for right in rights)))
+    start_mirror(new.root, old.server.bootstrap)
+    wait_until(lambda: acls(new.root), "the ACLs are copied")
+    assert not Admin(new.root).has_topic("sales.secret")
+    assert set(acls(new.root)) == set(parse("allow User:ann read on topic orders"))
+    with mirror_control(new.root) as control:
+        wait_until(lambda: "--tenant: sales.secret" in str(control.status().problems), "the topic is reported")
+
+
+@pytest.mark.parametrize("is_from_other_mirror", [False, True])
+def test_a_promoted_mirror_gives_a_new_tenant_no_topics_of_others(site, is_from_other_mirror):
+    old, new = site(), site()
+    old.add_tenant("red")
+    with old.wire("red/admin") as wire:
+        topic = new_topic(wire, name="orders")
+    start_mirror(new.root, old.server.bootstrap)
+    wait_until_caught_up(new.root)
+    promote_mirror(new.root)
+    with BrokerPool(new.root) as brokers:
+        stored = mirror_settings(brokers, NAME)
+    if is_from_other_mirror:
+        other = site()
+        Admin(other.root).create_unless_exists("red.secret", 1, 1, {})
+        start_mirror(new.root, other.server.bootstrap, name="other")
+        wait_until_caught_up(new.root, name="other")
+        promote_mirror(new.root, name="other")
+    else:
+        new.add_tenant("red")
+        delete_tenant(new.root, "red", keep_data=True)
+    with pytest.raises(KafkaError, match="overlaps"):
+        new.add_tenant("red")
+    assert stored["status.awaits.tenant." + topic.id.hex()] == "red"
+
+
+def test_a_reader_notices_a_copy_and_each_forced_promotion_in_a_chain(site):
+    source, epochs = site(), {}
+    Admin(source.root).create_unless_exists("orders", 1, 1, {})
+    create_acls(source.root, parse("allow User:ANONYMOUS read on topic orders"))
+    for is_last in (False, True):
+        target = site({"super.users": f"User:{ROOT}"} if is_last else {})
+        reader = Connection(target.server.bootstrap, {"bootstrap.servers": target.server.bootstrap})
+        start_mirror(target.root, source.server.bootstrap)
+        wait_until_caught_up(target.root)
+        with pytest.raises(ConfigError, match="orders is a read-only copy"):
+            require_not_mirrored(Admin(reader), ["orders", "denied"], "")
+        assert forced_epochs(reader, ["orders"]) == epochs
+        promote_mirror(target.root, force=True)
+        inherited, epochs, source = epochs.get("orders", 0), forced_epochs(reader, ["orders"]), target
+        assert epochs["orders"] > inherited
