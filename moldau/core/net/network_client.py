@@ -14,7 +14,7 @@ import ssl
 from collections import deque
 from collections.abc import Callable
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from moldau.core.base.errors import ConfigError
 from moldau.core.net.blocking_calls import BlockingCalls
@@ -28,6 +28,8 @@ from moldau.security.errors import AuthenticationFailed, LoginFailed
 from moldau.security.sasl import sasl_client
 
 log = logging.getLogger("moldau.links")
+
+T = TypeVar("T")
 
 CONNECT_TIMEOUT_S = 10
 TOKEN_TIMEOUT_S = 5  # a token that arrives later is cached for the next attempt
@@ -236,6 +238,13 @@ class _ManagedConnection:
             raise
         return channel
 
+    async def _compute(self, step: Callable[[], T]) -> T:
+        """Run a costly step of a login. Only a mirror uses a thread, because its source chooses the cost.
+
+        On a busy machine, waiting for threads could make every login between nodes outlast its request's timeout.
+        """
+        return step() if self._login.foreign is None else await self._reach.blocking.run(step)
+
     async def _password(self) -> str:
         """Return the password, or a current access token. Raise _ConnectFailed if no token is available."""
         if self._login.token is None:
@@ -251,7 +260,7 @@ class _ManagedConnection:
         Raise _ConnectFailed if none works. Its reason is REFUSED only if every address refused the connection.
         """
         try:
-            context = await self._reach.blocking.run(self._login.tls) if self._login.tls is not None else None
+            context = await self._compute(self._login.tls) if self._login.tls is not None else None
         except ConfigError as error:  # for example, the certificate files are being replaced
             raise _ConnectFailed(RequestFailure.LOGIN, str(error)) from None
         server_name = None if context is None else self._to.host
@@ -301,7 +310,7 @@ class _ManagedConnection:
                 raise _ConnectFailed(RequestFailure.LOGIN, f"the login of {login.user} failed: {text}{hint}")
             lifetime_s = response.session_lifetime_ms / 1000
             self._renew_at = sent_at + RENEW_AT * lifetime_s if lifetime_s else 0
-            message = await self._reach.blocking.run(partial(_next_message, messages, response.auth_bytes))
+            message = await self._compute(partial(_next_message, messages, response.auth_bytes))
 
     async def _exchange(self, channel: NodeConnection, request: Any, version: int) -> Any:
         """Send one request of the connection setup and return its response. Raise _ConnectFailed if none arrives."""
