@@ -108,7 +108,8 @@ def _add_partitions(
     if isinstance(placed, Refusal):
         return placed
     live = {broker.id for broker in image.live_brokers()}
-    # After a restore or a promotion, a lost partition with the same number may have used the low epochs.
+    # A restore or a promotion may have lost partitions with these numbers. In that case, start the new partitions at
+    # the topic's highest epoch, so that readers do not mistake them for the lost partitions.
     epoch = highest_epoch([topic])
     epoch = epoch if epoch >= HISTORY_GAP else 0
     return [

@@ -87,9 +87,12 @@ def copy_acls(
     append: Callable[[list[MetadataRecord]], bool],
 ) -> Steps[list[MirrorProblem]]:
     """Update the copies of the source's ACLs through `append`, and return the problems and notes."""
-    response = yield source.ask(min(source.brokers, default=-1), DescribeAclsRequest(*AclFilter()))
+    # Keep asking the same broker, so that a broker with older metadata does not bring back a revoked ACL.
+    reachable = source.addresses()
+    broker = min(source.brokers, key=lambda id: (source.brokers[id] not in reachable, id), default=-1)
+    response = yield source.ask(broker, DescribeAclsRequest(*AclFilter()))
     if isinstance(response, RequestFailure) and response is not RequestFailure.UNSUPPORTED:
-        cause = source.explain(source.brokers.get(min(source.brokers, default=-1)), response)
+        cause = source.explain(source.brokers.get(broker), response)
         return [MirrorProblem(f"cannot read the source's ACLs: {cause}")]
     if isinstance(response, RequestFailure) or response.error_code == ErrorCode.SECURITY_DISABLED:
         return []

@@ -22,6 +22,7 @@ from moldau.core.protocol.messages.offset_fetch import OffsetFetchRequest, Offse
 from moldau.core.protocol.mirrors import MirrorProblem
 from moldau.core.server.mirror.source import MirrorSource, error_name
 from moldau.core.server.mirror.sync_job import Steps
+from moldau.security.tenants.tenant import NAME_SEPARATOR, owner_of
 
 GROUPS_PER_REQUEST = 50  # so that one response keeps the event loop busy for only a few milliseconds
 _HIDDEN = (ErrorCode.GROUP_AUTHORIZATION_FAILED, ErrorCode.GROUP_ID_NOT_FOUND)
@@ -57,6 +58,9 @@ class SourceGroups:
         ids = {topic.topic_id for topic in metadata.topics if topic.partitions}
         self.topics = {topic.name: topic for topic in topics_of(image, source.name) if topic.id in ids}
         self._names = {topic.id: name for name, topic in self.topics.items()}
+        related = {source.config.tenant, *source.config.source_tenants}
+        related |= {name.partition(NAME_SEPARATOR)[0] for name in self.topics if NAME_SEPARATOR in name}
+        self._unrelated_tenants = {name: tenant for name, tenant in image.tenants.items() if name not in related}
         self._silent_brokers: set[int] = set()
         self._reported: dict[tuple[str, bool], set[str]] = {}
 
@@ -81,6 +85,9 @@ class SourceGroups:
                 for row in response.groups:
                     has_members = row.group_state.lower() not in ("", "empty", "dead")
                     groups[row.group_id] = SourceGroup(row.group_id, broker, row.group_type.lower(), has_members)
+        for name in [name for name in groups if owner_of(self._unrelated_tenants, self.prefix + name)]:
+            self.report("these groups are not copied, because a local tenant would own them", name, is_note=True)
+            del groups[name]
         return groups
 
     def locate(self, names: Sequence[str]) -> Steps[list[SourceGroup]]:

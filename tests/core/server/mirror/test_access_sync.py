@@ -189,6 +189,21 @@ def test_a_local_tenant_gets_no_topics_and_no_readers_from_a_source_that_lacks_i
         wait_until(lambda: "--tenant: sales.secret" in str(control.status().problems), "the topic is reported")
 
 
+def test_a_local_tenant_gets_no_groups_from_a_source_that_lacks_it(site):
+    old, new = site(), site()
+    new.add_tenant("sales")
+    topic = fill(old)
+    with old.wire(ROOT) as wire:
+        assert reset_offset(wire, "sales.jobs", topic, 2) == 0
+        configure_group(wire, "sales.jobs", SHARE_SETTINGS)
+    start_mirror(new.root, old.server.bootstrap)
+    assert "would own them: sales.jobs" in str(wait_until_caught_up(new.root).notes)
+    assert_filled(new, ROOT)
+    with new.wire(ROOT) as wire, BrokerPool(new.root) as brokers:
+        assert not progress(wire, "sales.jobs")
+        assert not own_group_configs(brokers.any, ["sales.jobs"]).get("sales.jobs")
+
+
 @pytest.mark.parametrize("is_from_other_mirror", [False, True])
 def test_a_promoted_mirror_gives_a_new_tenant_no_topics_of_others(site, is_from_other_mirror):
     old, new = site(), site()
