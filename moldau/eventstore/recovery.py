@@ -67,7 +67,7 @@ async def finish_recovery(log: TopicLog) -> None:
 
 
 async def torn_transactions(log: TopicLog) -> AsyncIterator[TornTransaction]:
-    """Read the whole store, and yield the known streams of each torn transaction."""
+    """Read the whole store, and yield each transaction that has lost its events in some partitions."""
     for partition in range(log.partitions) if log.partitions > 1 else ():
         offset, end = 0, await log.end(partition)
         while offset < end:

@@ -25,8 +25,8 @@ logger = logging.getLogger("moldau.registry")
 
 BLOCK_S: Final = 2.0
 _POLL_S: Final = 0.1  # the retry delay for callers while a request is running
-# Normally, a "not found" response is believed only after a second request. The result is then cached. When that cache
-# entry expires, a single request is enough to renew it within this many seconds.
+# Normally, a "not found" response is believed only after a second request. The result is then cached. For this many
+# seconds after the cache entry expires, a single request is enough to renew it.
 _VERDICT_S: Final = 10.0
 _MISSING: Final = (40401, 40402, 40403)  # the error codes for an unknown subject, version and schema
 _FINAL: Final = (409, 413, 422)  # These HTTP statuses mean that the request is invalid, so no other registry is tried.

@@ -1,4 +1,4 @@
-"""Carries out the steps of a promotion, or of any other wait for a mirror, on a real cluster."""
+"""Implements `MirrorControl` for a real cluster: changes a mirror, polls its status, and limits the waiting time."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ class ClusterMirrorControl:
         self._troubled_s = self._troubled_s + seconds if self._troubles else 0.0
         if self._troubled_s > self._patience_s:
             raise MirrorTimeout(f"mirror {self.name} cannot continue", self._troubles)
-        # The short polls between two quiet times have no useful reason, so report the longest pause too.
+        # Keep the reasons for the longest pause for the timeout error. They name the topics that are still written.
         if seconds >= self._longest_pause[0]:
             self._longest_pause = seconds, reasons
         if time.monotonic() >= self._deadline:

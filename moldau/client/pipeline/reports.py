@@ -34,7 +34,7 @@ class TaskProgress(msgspec.Struct, frozen=True, omit_defaults=True):
     """What a connector's task knows about its progress beyond its offsets.
 
     Attributes:
-        stalled_since_ms: When a source last committed or found no input. None if that has just happened.
+        stalled_since_ms: When a source last committed or found no input. None if the source is not stalled.
         has_unreadable: A source skips input that it cannot read.
         hold_ms: How long the task may collect records before it commits them.
         has_differences: A sink knows that its target differs from its source.

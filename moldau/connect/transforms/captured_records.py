@@ -97,7 +97,7 @@ class MarkedStep:
             if repeated == REPEATED_TABLE and record.topic not in self._repeated_topics:
                 self._repeated_topics.add(record.topic)
                 logger.warning(
-                    "The transform %s skips the rows of %s that capture reads again. If some rows never produced an "
+                    "The transform %s skips the rows of %s that are captured again. If some rows never produced an "
                     "event, insert them into the source again. Avoid a snapshot signal: it would send every row",
                     *(step.name, record.topic),
                 )

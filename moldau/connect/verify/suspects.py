@@ -82,6 +82,7 @@ class Suspect:
 
     @property
     def _differing(self) -> int:
+        """A bit mask of the columns that differ between the source and the target."""
         return _differing(self._source.rows, self._target.rows)
 
     def columns(self, names: Sequence[str]) -> list[str]:

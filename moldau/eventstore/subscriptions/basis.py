@@ -60,6 +60,7 @@ class Basis:
     """
 
     def __init__(self, topic: str, logs: Mapping[str, EventLog]) -> None:
+        """Start tracking the records that a subscription to `topic` depends on."""
         self.places: dict[int, Place] = {}
         self._topic = topic
         self._events = logs[topic]

@@ -20,9 +20,9 @@ _RECEIVERS = (InputNode, JoinNode, SinkNode, RouteNode)
 
 
 class SentPlan(NamedTuple):
-    """Describes one changelog of the results that were sent to a later step, and may have to be retracted.
+    """Describes a changelog that stores the results sent to a later step, so that they can be retracted.
 
-    The tasks of the topic `source` write it.
+    The tasks of the topic `source` write this changelog.
 
     `path` lists the steps from a stateful step to the step that receives the results. `first` is the first of these
     steps that calls a user function.

@@ -47,6 +47,7 @@ class TableRows:
     """
 
     def __init__(self, topic: str, partition: int) -> None:
+        """Create a filter for the change events of one partition."""
         self._place = topic, partition
         self._warnings = LogLimiter(logger)
 

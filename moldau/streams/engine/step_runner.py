@@ -275,8 +275,8 @@ def _skips_stored_rows(step: Step, plans: Sequence[SentPlan], batch: ColumnBatch
     `plans` describes the chains of steps whose results are stored. Old values are still needed in two cases:
 
     - A `map_record` step needs them to set the headers of tombstones.
-    - The batch has updates that change only a timestamp or headers. The old values then show which later steps each
-      update reaches.
+    - The batch has updates that change only a timestamp or headers. The steps must run on the old values to find out
+      whether a filter lets such an update pass.
     """
     sets_headers = any(isinstance(later.what, RecordMapNode) for plan in plans for later in plan.path)
     return any(plan.first is step for plan in plans) and not sets_headers and SAME_VALUE not in batch.frame.columns

@@ -287,4 +287,4 @@ def test_timestamp_converter_takes_the_unit_of_a_captured_column(kind, per_secon
 
 def test_an_outbox_warns_of_the_repeated_rows_that_it_skips(caplog):
     assert len(Table([("EventRouter", {})]).read_again(1, 2).sent()) == 2
-    assert caplog.text.count("that capture reads again") == 1
+    assert caplog.text.count("that are captured again") == 1

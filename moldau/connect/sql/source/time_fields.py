@@ -3,8 +3,8 @@
 The granularity decides whether a time becomes a logical type, a number or text. Values in a column without a zone are
 interpreted in `db.timezone`.
 
-When daylight saving time ends, one local hour occurs twice, such as 02:00 to 03:00. The source reads rows with these
-times only once the hour repeats. It cannot tell in which of the two hours such a row was written, and assumes the
+When daylight saving time ends, one local hour occurs twice, such as 02:00 to 03:00. The source waits for the second
+of these hours before it reads rows with such times. It cannot tell in which hour a row was written, and assumes the
 first.
 """
 

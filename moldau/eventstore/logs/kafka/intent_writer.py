@@ -252,7 +252,7 @@ class IntentWriter:
 def _overtaken(partition: int) -> Interrupted:
     """Return the error for a partition to which another client wrote first."""
     return Interrupted(
-        f"another client keeps writing to partition {partition} without taking turns. Only event stores may write to "
+        f"another client keeps writing to partition {partition} before this store can. Only event stores may write to "
         "this topic: stop plain producers and mirrors"
     )
 
