@@ -81,7 +81,10 @@ def create(connection: Connection, output: str, name: str, **options: Any) -> in
         raise CliError("give the source's address with --from HOST:PORT", code=Exit.USAGE)
     with BrokerPool(connection) as brokers, _timeout_hint(_HINT_SOURCE):
         if name in mirror_names(brokers):
-            raise CliError(f"mirror {name} already exists", hint=f"`moldau mirror alter {name}` changes it")
+            hint = f"`moldau mirror alter {name}` changes it"
+            if known_config(mirror_settings(brokers, name)).state == PROMOTED:
+                hint = f"it is promoted; `moldau mirror delete {name}` frees the name and keeps the topics"
+            raise CliError(f"mirror {name} already exists", hint=hint)
         current = lifecycle.start_mirror(connection, name, settings)
         if not current.troubles and all(topic.endswith(SCHEMAS_TOPIC) for topic in current.topics):
             pattern = mirror_config(settings).topics

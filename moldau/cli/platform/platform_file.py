@@ -1,4 +1,4 @@
-"""Reads a platform file, resolves references such as `${env:NAME}`, and applies `--set` and `--without`.
+"""Reads a platform file, resolves references such as `${env:NAME}`, and applies `--set`, `--without` and `--only`.
 
 `moldau up` runs several parts, such as the broker or a stream program. The file has one section for each part. This
 module checks only the file's structure. Each part checks its own section, in its own process.
@@ -118,7 +118,7 @@ class PlatformFile:
     resources: DeclaredState = field(default_factory=DeclaredState)
     config: SupervisorConfig = SupervisorConfig()
     client_file: str = ""  # the path of the properties file that `client` was read from
-    omitted: Sequence[PartSection] = ()  # the stream programs that --without leaves out
+    omitted: Sequence[PartSection] = ()  # the stream programs that --without or --only leaves out
 
 
 def read_document(path: Path) -> dict[str, Any]:
@@ -211,12 +211,35 @@ def without_sections(name: str, document: Mapping[str, Any], sections: Sequence[
     """Return a copy of a platform document without the named sections. Raise ConfigError if one does not exist."""
     tables = {key: dict(value) if isinstance(value, dict) else value for key, value in document.items()}
     for section in sections:
-        kind, _, part = section.partition(".")
-        parent = document.get(kind) if part else document
-        if not isinstance(parent, Mapping) or (part or kind) not in parent:
-            raise InvalidPlatform(name, f"--without {section}", "there is no such section")
+        kind, part = _split_section(name, document, "--without", section)
         (tables.get(kind, {}) if part else tables).pop(part or kind, None)
     return tables
+
+
+def other_sections(name: str, document: Mapping[str, Any], only: Sequence[str]) -> list[str]:
+    """Return the names of the sections that --only leaves out. Raise ConfigError if it names a missing section.
+
+    The broker and the general settings always stay. A connector also keeps its worker.
+    """
+    kinds = {_split_section(name, document, "--only", section)[0] for section in only}
+    kept = {*only, PartKind.BROKER, *([PartKind.CONNECT] if "connectors" in kinds else [])}
+    registry = document.get(PartKind.REGISTRY)
+    if isinstance(registry, Mapping) and "url" in registry:
+        kept.add(PartKind.REGISTRY)  # This section starts nothing, and the remaining parts may need the address.
+    sections: list[str] = []
+    for kind in (*PartKind, "connectors", *_RESOURCES):
+        if kind in document and kind not in kept:
+            sections += [f"{kind}.{part}" for part in document[kind]] if kind in kinds else [kind]
+    return [section for section in sections if section not in kept]
+
+
+def _split_section(name: str, document: Mapping[str, Any], flag: str, section: str) -> tuple[str, str]:
+    """Split the argument `KIND` or `KIND.NAME` of a flag. Raise InvalidPlatform if the document has no such section."""
+    kind, _, part = section.partition(".")
+    parent = document.get(kind) if part else document
+    if not isinstance(parent, Mapping) or (part or kind) not in parent:
+        raise InvalidPlatform(name, f"{flag} {section}", "there is no such section")
+    return kind, part
 
 
 def _override(name: str, tables: dict[str, Any], key: str, text: str) -> None:

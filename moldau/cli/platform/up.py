@@ -28,8 +28,14 @@ from moldau.core.base.extras import install_command
     "--set", "overrides", help="Override a key of the file, such as broker.listener=127.0.0.1:19092; may be repeated."
 )
 @repeated_option("--without", metavar="SECTION", help="Ignore a section, such as services.generate; may be repeated.")
+@repeated_option("--only", metavar="SECTION", help="Use only the broker and this section; may be repeated.")
 def up(
-    file: str | None, once: bool, watch: bool, overrides: tuple[tuple[str, str], ...], without: tuple[str, ...]
+    file: str | None,
+    once: bool,
+    watch: bool,
+    overrides: tuple[tuple[str, str], ...],
+    without: tuple[str, ...],
+    only: tuple[str, ...],
 ) -> int:
     """Run a broker, connectors, stream programs and more from one file, until Ctrl-C or SIGTERM.
 
@@ -59,12 +65,17 @@ def up(
             message(f"note: `moldau up {os.path.relpath(project)}` starts the project that this folder is in")
     from moldau.core.server.process.container_init import is_pid_1, with_init
 
-    run = partial(_run, path, overrides, without, once, watch)
+    run = partial(_run, path, overrides, without, only, once, watch)
     return with_init(run) if is_pid_1() else run()
 
 
 def _run(
-    path: Path | None, overrides: tuple[tuple[str, str], ...], without: tuple[str, ...], once: bool, watch: bool
+    path: Path | None,
+    overrides: tuple[tuple[str, str], ...],
+    without: tuple[str, ...],
+    only: tuple[str, ...],
+    once: bool,
+    watch: bool,
 ) -> int:
     """Read the platform file, lock its state directory, and run the platform. Return the exit code."""
     import asyncio
@@ -72,7 +83,13 @@ def _run(
     from dataclasses import replace
 
     from moldau.cli.common.readiness import service_manager
-    from moldau.cli.platform.platform_file import PlatformFile, parse_platform, read_document, without_sections
+    from moldau.cli.platform.platform_file import (
+        PlatformFile,
+        other_sections,
+        parse_platform,
+        read_document,
+        without_sections,
+    )
     from moldau.cli.platform.platform_run import PlatformRun
     from moldau.cli.platform.ports import PortReservations
     from moldau.cli.platform.state_dir import StateDirectory
@@ -81,14 +98,14 @@ def _run(
     service_manager()  # removes systemd's variables from the environment, so that no child inherits them
 
     def read() -> PlatformFile:
-        """Read the platform file, with --set and --without applied."""
+        """Read the platform file, with --set, --without and --only applied."""
         name = "the default platform" if path is None else path.name
         document = _default_document() if path is None else read_document(path)
-        file = parse_platform(name, without_sections(name, document, without), overrides, os.environ)
-        others = [section for section in without if not section.startswith("streams")]
-        # Remember the settings of the stream programs that are excluded with --without, because `moldau streams reset`
-        # needs them.
-        if len(others) < len(without):
+        ignored = [*without, *(other_sections(name, document, only) if only else ())]
+        file = parse_platform(name, without_sections(name, document, ignored), overrides, os.environ)
+        others = [section for section in ignored if not section.startswith("streams")]
+        # Remember the settings of the ignored stream programs, because `moldau streams reset` needs them.
+        if len(others) < len(ignored):
             with suppress(ConfigError):
                 whole = parse_platform(name, without_sections(name, document, others), overrides, os.environ)
                 file = replace(file, omitted=[section for section in whole.sections if section not in file.sections])

@@ -22,7 +22,7 @@ from moldau.cli.services.user_objects import find_object
 from moldau.client.config import Connection, split_address
 from moldau.client.pipeline.reports import ProjectionReport
 from moldau.core.base.errors import MoldauError
-from moldau.eventstore import Progress, Projection
+from moldau.eventstore import EventsLost, Progress, Projection
 from moldau.eventstore.projections.projection_status import ProjectionStatus
 from moldau.worker.failures import LastFailure, caused_by, record_of
 from moldau.worker.listener import ListenerSecurity, open_listener
@@ -41,6 +41,9 @@ _view_options = option_group(
 @click.argument("store", metavar="MODULE:STORE...", nargs=-1, required=True)
 @click.option("--once", is_flag=True, help="Exit once the view catches up; exit code 1 means parked events.")
 @click.option("--rebuild", is_flag=True, help="Empty the view's tables and start from the first event.")
+@click.option(
+    "--rebuild-if-lost", is_flag=True, help="Rebuild the view only if the store has lost events that it read."
+)
 @click.option("--keep-state", is_flag=True, help="Keep the existing view after a code change, and stop warning.")
 @click.option("--watched", hidden=True, is_flag=True, help="Set when started by `moldau up --watch`.")
 @click.option("--revert", is_flag=True, help="Build this superseded version again and switch back to it.")
@@ -55,6 +58,7 @@ def project(
     store: tuple[str, ...],
     database: str,
     http: str | None,
+    rebuild_if_lost: bool,
     **modes: bool,
 ) -> None:
     """Run a projection that keeps a SQL view up to date, from one or more stores.
@@ -87,6 +91,16 @@ def project(
         logger.addHandler(logging.StreamHandler())
         logger.setLevel(logging.INFO)
 
+    async def run_view() -> None:
+        """Run the projection. With --rebuild-if-lost, start again from the first event if events were lost."""
+        try:
+            await view.run(stores, database, progress=printer, status=status, **modes)
+        except EventsLost:
+            if not rebuild_if_lost:
+                raise
+            message(f"{view.name} was built from events that no longer exist: rebuilding it from the first event")
+            await view.run(stores, database, progress=printer, status=status, **(modes | {"rebuild": True}))
+
     async def work() -> None:
         """Open the stores and run the projection. Report a handler's exception as a CliError."""
         async with AsyncExitStack() as opened:
@@ -97,7 +111,7 @@ def project(
             notify_ready()
             following = asyncio.create_task(status.follow_end(*stores)) if http else None
             try:
-                await view.run(stores, database, progress=printer, status=status, **modes)
+                await run_view()
             except MoldauError:
                 raise
             except Exception as error:  # noqa: BLE001 - raised by the user's handler

@@ -106,7 +106,10 @@ def read_live(connection: Connection, name: str) -> Live | None:
 
 
 def lost_events(view: str, cause: object = "its store has lost events, perhaps in a restore") -> EventsLost:
-    return EventsLost(f"the view {view} was built from events that no longer exist: {HOW_TO_REBUILD} ({cause})")
+    return EventsLost(
+        f"the view {view} was built from events that no longer exist: {HOW_TO_REBUILD} ({cause}). With `moldau up`, "
+        "add --set projections.NAME.rebuild-if-lost=true"
+    )
 
 
 def versioned(text: str, version: int) -> str:

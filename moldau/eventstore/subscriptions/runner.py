@@ -193,7 +193,8 @@ class Subscriber:
                     raise EventsLost(
                         f"{self.kind} {self.name}: {str(error).partition(': ')[0]}. The brokers were restored from an "
                         "older backup, or have lost records. To continue from the last checkpoint before the loss, "
-                        "start it with skip_deleted=True, or --skip-deleted. The effects of lost events are not undone"
+                        "start it with skip_deleted=True, --skip-deleted, or `skip-deleted = true` in its section of "
+                        "platform.toml. The effects of lost events are not undone"
                     ) from None
 
     def _group(self, parts: StoreParts, parked: EventLog, *, skip_deleted: bool) -> Group:

@@ -70,6 +70,7 @@ def test_a_mirror_is_created_changed_promoted_and_deleted(old: ThreadedBroker, n
     assert "is promoted." in moldau(new, "mirror promote old --yes --quiet-time 0")
     assert "is promoted." in moldau(new, "mirror promote old")
     assert "promoted" in moldau(new, "mirror list")
+    assert "mirror delete old`" in moldau(new, f"mirror create old --from {old.bootstrap}", 1)
     moldau(new, "produce orders", stdin="c\n")
     moldau(new, "mirror delete old --delete-topics")
     moldau(new, "mirror status old", 3)

@@ -8,7 +8,7 @@ from unittest.mock import patch
 import pytest
 
 from moldau.cli.platform.parts.part_commands import prepare
-from moldau.cli.platform.platform_file import parse_platform, read_document
+from moldau.cli.platform.platform_file import other_sections, parse_platform, read_document
 from moldau.cli.platform.ports import PortReservations, PortUnavailable
 from moldau.cli.platform.up import _default_document
 from moldau.cli.platform.wiring import wire
@@ -223,3 +223,13 @@ def test_tables_of_transforms_are_the_list_in_their_order():
     assert (found["transforms"], found["predicates"], found["transforms.z.predicate"]) == ("z,b", "p", "p")
     quoted = '[connect]\n[connectors.a]\ntransforms = ["z", "b"]\n"transforms.z.type" = "Filter"'
     assert parsed(BROKER + quoted).connectors["a"] == {"name": "a", "transforms": "z,b", "transforms.z.type": "Filter"}
+
+
+def test_only_keeps_the_named_sections_and_what_they_cannot_run_without():
+    sections = ("client", "up", "connect", "connectors.a", "connectors.b", "topics.logs", "registry")
+    document = tomllib.loads(BROKER + "".join(f"[{section}]\n" for section in sections))
+    assert other_sections("file", document, ["broker"]) == ["registry", "connect", "connectors", "topics"]
+    document["registry"]["url"] = "http://registry"
+    assert other_sections("file", document, ["connectors.a", "topics"]) == ["connectors.b"]
+    with pytest.raises(ConfigError, match="--only console: there is no such section"):
+        other_sections("file", document, ["console"])

@@ -261,3 +261,21 @@ def test_a_watched_view_is_rebuilt_after_an_edit_unless_events_are_gone(
     assert (total(1), total(2)) == (7, 14)
     delete_records(connection_to(int(broker.rpartition(":")[2])), {("fees", 0): 1})
     assert total(3) == 14
+
+
+def test_rebuild_if_lost_rebuilds_a_view_once_after_a_loss(
+    broker: str, capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "tolls.py").write_text(SHOP.replace("payments", "tolls"))
+    monkeypatch.chdir(tmp_path)
+    project = ["project", "tolls:view", "tolls:store", "--database", "sqlite:///view.db", "--once", "-b", broker]
+    said(capsys, 0, "create", "tolls", "-b", broker)
+    said(capsys, 0, "append", "tolls", "ann", '{"type": "paid", "amount": 7}', "--expected", "0", "-b", broker)
+    said(capsys, 0, *project)
+    with closing(sqlite3.connect("view.db", isolation_level=None)) as database:
+        database.execute("UPDATE sums SET amount = 99")
+        database.execute("UPDATE moldau_projections SET position = '5'")
+        assert "rebuild-if-lost" in said(capsys, 1, *project)[1]
+        assert "rebuilding it" in said(capsys, 0, *project, "--rebuild-if-lost")[1]
+        assert "events read 0" in said(capsys, 0, *project, "--rebuild-if-lost")[1]
+        assert database.execute("SELECT * FROM sums").fetchall() == [("ann", 7)]
