@@ -82,7 +82,7 @@ def create(connection: Connection, output: str, name: str, **options: Any) -> in
     with BrokerPool(connection) as brokers, _timeout_hint(_HINT_SOURCE):
         if name in mirror_names(brokers):
             hint = f"`moldau mirror alter {name}` changes it"
-            if known_config(mirror_settings(brokers, name)).state == PROMOTED:
+            if mirror_settings(brokers, name).get("state") == PROMOTED:
                 hint = f"it is promoted; `moldau mirror delete {name}` frees the name and keeps the topics"
             raise CliError(f"mirror {name} already exists", hint=hint)
         current = lifecycle.start_mirror(connection, name, settings)

@@ -101,13 +101,17 @@ def _run(
         """Read the platform file, with --set, --without and --only applied."""
         name = "the default platform" if path is None else path.name
         document = _default_document() if path is None else read_document(path)
-        ignored = [*without, *(other_sections(name, document, only) if only else ())]
-        file = parse_platform(name, without_sections(name, document, ignored), overrides, os.environ)
+        unselected = other_sections(name, document, only) if only else []
+        ignored = [*without, *unselected]
+        # Skip each --set for a section that --only leaves out, because the --set would add that section again.
+        prefixes = tuple(f"{section}." for section in unselected)
+        changes = [(key, text) for key, text in overrides if not key.startswith(prefixes)]
+        file = parse_platform(name, without_sections(name, document, ignored), changes, os.environ)
         others = [section for section in ignored if not section.startswith("streams")]
         # Remember the settings of the ignored stream programs, because `moldau streams reset` needs them.
         if len(others) < len(ignored):
             with suppress(ConfigError):
-                whole = parse_platform(name, without_sections(name, document, others), overrides, os.environ)
+                whole = parse_platform(name, without_sections(name, document, others), changes, os.environ)
                 file = replace(file, omitted=[section for section in whole.sections if section not in file.sections])
         return file
 

@@ -236,7 +236,8 @@ def switch_as_planned(shop: Shop, east: Site, west: Site) -> list[int]:
     east.up("--only broker")
     east.moldau("eventstore create payments --partitions 2")
     east.up()
-    west.up("--only broker")
+    west.up("--only broker --set registry.listener=0")
+    assert west.addresses.keys() == {"bootstrap", "broker"}
     west.moldau(f"mirror create east --from {east.address}")
     payments = shop.sell(east)
     shop.wait_for_results(east, payments)
