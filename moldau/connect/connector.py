@@ -246,7 +246,10 @@ class SourceConnector(Connector, ABC):
     def rewound_position(self, position: Position) -> Position | None:
         """Return the position that makes the source read all its input again. None deletes the stored position.
 
-        For internal use.
+        `moldau connector repair` calls it.
+
+        Args:
+            position: A stored position of this source.
         """
         del position
         return None

@@ -145,7 +145,7 @@ class AsyncTruncation:
         if known is not None:
             producers.load_snapshot(log.files.read_file(snapshot_path(log.directory, known)))
         start = log.segments[0].base_offset if known is None else known
-        producers.leader_epoch = log.leader_epochs.epoch_at(start - 1)
+        producers.resume_in_epoch(log.leader_epochs.epoch_at(start - 1))
         first = log.segment_of(start).base_offset
         for segment in [candidate for candidate in log.segments if first <= candidate.base_offset < end]:
             if not segment.size:

@@ -463,7 +463,7 @@ class PartitionLog(LogReader):
 
     def enter_epoch(self, leader_epoch: int) -> None:
         """Prepare the producer state for the first batch of a leader epoch."""
-        self.producers.leader_epoch = self._epoch
+        self.producers.resume_in_epoch(self._epoch)
         self.producers.enter_epoch(leader_epoch)
 
     def begin_at(self, offset: int) -> None:

@@ -63,7 +63,7 @@ class MirrorConfig:
     )
     excluded_topics: str = option(
         "topics.exclude",
-        r"__amazon_msk_.*|_confluent[-_](?!ksql).*|__?redpanda\..*",
+        r"__amazon_msk_.*|_confluent(?!-ksql)[-_].*|__?redpanda\..*",
         doc="A regular expression for topics that are left out.",
     )
     transient_topics: str = option(

@@ -39,6 +39,9 @@ class Log:
     def earliest_offset(self) -> int:
         return self.start_offset
 
+    def enter_epoch(self, _epoch: int) -> None:
+        """Do nothing, because this log has no producers."""
+
     def listen(self, listener: Any) -> None:
         self.listener = listener
 

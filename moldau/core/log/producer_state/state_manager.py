@@ -101,11 +101,11 @@ class ProducerStateManager:
     """
 
     __slots__ = (
+        "_leader_epoch",
         "_looked_ms",
         "_newest",
         "_states",
         "gaps",
-        "leader_epoch",
         "rolled_back",
         "transactions",
         "undo",
@@ -119,7 +119,7 @@ class ProducerStateManager:
         self._newest: Mapping[int, int] = _NOTHING
         self._looked_ms: int | None = None
         self.gaps = False
-        self.leader_epoch = -1  # the epoch that `enter_epoch` compares with
+        self._leader_epoch = -1  # the epoch that `enter_epoch` compares with
         self.undo: list[ProducerUndo] = []
         # The sequences that the last rollback undid, by producer id: (epoch, first sequence, end sequence).
         self.rolled_back: dict[int, tuple[int, int, int]] = {}
@@ -360,15 +360,19 @@ class ProducerStateManager:
         self.transactions.clear()
         self.unstable.clear()
 
+    def resume_in_epoch(self, leader_epoch: int) -> None:
+        """Set the leader epoch of the last batch that this state includes. A snapshot does not store that epoch."""
+        self._leader_epoch = leader_epoch
+
     def enter_epoch(self, leader_epoch: int) -> None:
         """Note the leader epoch of the next batch, and expire all producers if that epoch starts a new history.
 
         Earlier batches may come from another cluster, whose producer ids can equal those of new producers. The rule
         depends only on the log, so followers and recovery reach the same state as the leader.
         """
-        if leader_epoch - self.leader_epoch >= HISTORY_GAP:
+        if leader_epoch - self._leader_epoch >= HISTORY_GAP:
             self.expire_all()
-        self.leader_epoch = leader_epoch
+        self._leader_epoch = leader_epoch
 
     def expire_all(self) -> None:
         """Expire all producers without an open transaction."""

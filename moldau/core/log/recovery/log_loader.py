@@ -394,7 +394,7 @@ class LogLoader:
                 continue
             self._replayed_to = self._snapshot = offset
             break
-        log.producers.leader_epoch = self._epochs.epoch_at(self._replayed_to - 1)
+        log.producers.resume_in_epoch(self._epochs.epoch_at(self._replayed_to - 1))
         for segment in segments:
             # Aborts before the snapshot come from the files; later ones are replayed.
             segment.aborted.load()

@@ -147,7 +147,7 @@ def _load_snapshot(files: Files, source: SegmentSource) -> tuple[ProducerStateMa
             producers.load_snapshot(files.read_file(snapshot_path(source.directory, offset)))
         except (FileNotFoundError, CorruptData):
             continue
-        producers.leader_epoch = max((epoch for epoch, start in source.epochs if start < offset), default=-1)
+        producers.resume_in_epoch(max((epoch for epoch, start in source.epochs if start < offset), default=-1))
         return producers, offset
     return producers, source.segments[0].base_offset
 

@@ -8,7 +8,7 @@ from moldau.core.protocol.mirrors import (
     ORPHANED,
     STOPPED,
     STOPPING,
-    MirrorConfig,
+    BrokerReport,
     MirrorProblem,
     PartitionReport,
     SyncReport,
@@ -18,16 +18,14 @@ from tests.support.deploy.metrics_scrape import Samples
 
 
 def copy(topic, state, lag, problem=""):
-    report = PartitionReport(
+    return PartitionReport(
         topic=topic, partition=0, state=state, problem=problem, copied_offset=0, source_offset=lag, lag_ms=1000 * lag
     )
-    return SimpleNamespace(partition=SimpleNamespace(closed=False), report=lambda _: report)
 
 
 def scrape(partitions=(), problems=(), state=MIRRORING, *, shows_names=True):
-    source, records = SimpleNamespace(config=MirrorConfig(state=state)), SimpleNamespace(partitions=partitions)
-    running = dict.fromkeys(("old", "older"), SimpleNamespace(source=source, records=records))
-    manager = SimpleNamespace(running=running, job_reports=lambda _: [SyncReport("", problems)] * 2)
+    report = BrokerReport(state=state, topics={}, partitions=partitions, jobs=[SyncReport("", problems)] * 2)
+    manager = SimpleNamespace(running=("old", "older"), report=lambda _: report)
     return Samples("".join(MirrorMetrics(lambda topic: topic != "secret").pieces(manager, shows_names=shows_names)))
 
 
