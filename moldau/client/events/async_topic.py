@@ -109,6 +109,7 @@ class AsyncTopic:
         self._in_flight: dict[tuple[int, Address, int], int] = {}
         self._newest: dict[int, LeaderAndEpoch] = {}  # the latest known leader of each partition
         self._confirmed_at = -math.inf
+        self._closings = 0  # how often `close` was called
         self._confirmations = 0
         self._watcher: asyncio.Task[None] | None = None
         self._responsive: Address | None = None  # the broker that responded last
@@ -197,11 +198,17 @@ class AsyncTopic:
         left = list(dict.fromkeys([*([first] if first else []), *bootstrap, *self.brokers]))
         asked: dict[asyncio.Task[R], Address] = {}
         problem: Unreachable | None = None
+
+        async def ask(address: Address, closings: int) -> R:
+            if closings != self._closings:  # the topic was closed before this task started, so open no connection
+                raise Unreachable(f"the connection to {address[0]}:{address[1]} was closed")
+            return await (await self._link(address)).ask(request, response)
+
         try:
             while left or asked:
                 if left:
                     address = left.pop(0)
-                    asked[asyncio.create_task(self._ask(address, request, response))] = address
+                    asked[asyncio.create_task(ask(address, self._closings))] = address
                 patience = NEXT_BROKER_S if left else None
                 done, _ = await asyncio.wait(asked, timeout=patience, return_when=asyncio.FIRST_COMPLETED)
                 for task in done:
@@ -218,9 +225,6 @@ class AsyncTopic:
                 task.cancel()
                 task.add_done_callback(_discard_outcome)
         raise problem or Unreachable("no bootstrap server is configured")
-
-    async def _ask(self, address: Address, request: Any, response: type[R]) -> R:
-        return await (await self._link(address)).ask(request, response)
 
     async def _link(self, address: Address, waiting: int = SHARED) -> AsyncBrokerConnection:
         """Return the broker connection whose id is `waiting`. Concurrent callers share one attempt to open it."""
@@ -454,6 +458,7 @@ class AsyncTopic:
             self._interruptions += 1
 
     def close(self) -> None:
+        self._closings += 1
         if self._watcher is not None:
             self._watcher.cancel()
             self._watcher = None

@@ -32,3 +32,23 @@ def test_the_check_for_lost_records_ends_with_its_log(tmp_path):
 
     with ThreadedBroker(tmp_path) as broker:
         asyncio.run(case(Connection.build(broker.bootstrap, "")))
+
+
+@pytest.mark.slow
+def test_a_cancelled_metadata_request_opens_no_connection_after_the_close(tmp_path):
+    async def case(connection):
+        for turns in range(6):
+            log = TopicLog(connection, "shop")
+            await log.open()
+            log._topic.close()
+            refresh = asyncio.create_task(log._topic.open())
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            refresh.cancel()
+            await log.close()
+            while others := asyncio.all_tasks() - {asyncio.current_task()}:
+                await asyncio.wait(others)
+            assert all(link.closed for link in log._topic._links.values()), turns
+
+    with ThreadedBroker(tmp_path) as broker:
+        asyncio.run(case(Connection.build(broker.bootstrap, "")))
