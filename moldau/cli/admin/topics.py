@@ -168,6 +168,10 @@ def delete(connection: Connection, output: str, names: tuple[str, ...], **flags:
         unknown = [name for name in names if not cluster.purge_topic(name)]
         if unknown and not flags["if_exists"]:
             raise CliError(f"no existing or restorable topic is named {' or '.join(unknown)}", code=Exit.NOT_FOUND)
+        message(
+            "note: remote objects are erased in the background. After a restart of the cluster, that begins only "
+            "after about five minutes. `moldau remote list` shows what is left"
+        )
     elif existing:
         confirm(f"Delete {', '.join(targets)} and all records?", yes=flags["yes"])
         for item in existing:

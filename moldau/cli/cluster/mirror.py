@@ -33,7 +33,7 @@ from moldau.client.mirrors.mirror_admin import (
     require_public,
     with_login,
 )
-from moldau.client.mirrors.status import MirrorStatus, progress_row, status_document
+from moldau.client.mirrors.status import MirrorStatus, progress_row, restart_advice, status_document
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import KafkaError, some_of
 from moldau.core.base.quantities import count_text
@@ -42,6 +42,7 @@ from moldau.core.protocol.mirrors import MIRRORING, PROMOTED, SCHEMAS_TOPIC, mir
 PROGRESS_S = 2.0  # the shortest time between two lines about a wait
 _SECONDS = NumberRange(0, 7 * 86400)
 _HINT_SOURCE = "the brokers here must reach that address; --from-config FILE has the source's TLS settings and login"
+_HINT_IDLE = "stop the source's producers; `moldau txn list --state Ongoing` at the source shows open transactions"
 
 _yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 _wait_option = limit_option("--wait", _SECONDS, 300, "Give up after this time.", metavar="SECONDS")
@@ -83,7 +84,7 @@ def create(connection: Connection, output: str, name: str, **options: Any) -> in
         if name in mirror_names(brokers):
             hint = f"`moldau mirror alter {name}` changes it"
             if mirror_settings(brokers, name).get("state") == PROMOTED:
-                hint = f"it is promoted; `moldau mirror delete {name}` frees the name and keeps the topics"
+                hint = f"it is promoted; {restart_advice(name)}"
             raise CliError(f"mirror {name} already exists", hint=hint)
         current = lifecycle.start_mirror(connection, name, settings)
         if not current.troubles and all(topic.endswith(SCHEMAS_TOPIC) for topic in current.topics):
@@ -134,7 +135,8 @@ def alter(connection: Connection, output: str, name: str, reset: tuple[str, ...]
         raise CliError("give an option that changes the mirror, such as --set KEY=VALUE", code=Exit.USAGE)
     with _control(connection, name) as control, _timeout_hint(f"the change is stored; {_HINT_SOURCE}"):
         if (state := control.status().state) != MIRRORING:
-            raise CliError(f"mirror {name} is {state}, and can no longer be changed")
+            hint = restart_advice(name) if state == PROMOTED else f"finish with `moldau mirror promote {name}`"
+            raise CliError(f"mirror {name} is {state}, and can no longer be changed", hint=hint)
         alter_mirror(control.brokers, name, settings, reset)
         return _show(control.brokers, name, lifecycle.fresh_status(control), output)
 
@@ -157,9 +159,12 @@ def promote(connection: Connection, output: str, name: str, force: bool, **optio
       moldau mirror promote old --force
     """
     forcing = f"`moldau mirror promote {name} --force` accepts the loss of what has not been copied"
-    hint = "run the command again to continue" + ("" if force else f"; if the source is gone, {forcing}")
+    hint = "run the command again to continue"
+    if not force:
+        hint = f"{_HINT_IDLE}. Then {hint}. If the source is gone, {forcing}"
     with _control(connection, name, options["wait"] + options["quiet_time"]) as control, _timeout_hint(hint):
-        _confirm_promotion(name, control.status(), force=force, yes=options["yes"])
+        first = control.status()
+        _confirm_promotion(name, first, force=force, yes=options["yes"])
         try:
             last = promotion.promote(control, force=force, quiet_s=options["quiet_time"])
         except promotion.PromotionBlocked as error:
@@ -167,6 +172,9 @@ def promote(connection: Connection, output: str, name: str, force: bool, **optio
         except (KeyboardInterrupt, KafkaError, Unreachable):
             message("The promotion is not finished. Run the same command again to continue it.")
             raise
+        for note in control.notes:
+            if note not in first.notes:
+                message(f"note: {printable(note)}")
         result = {
             "name": name,
             "forced": mirror_config(mirror_settings(control.brokers, name)).is_forced,
@@ -229,13 +237,13 @@ def repair(connection: Connection, output: str, name: str, topics: str, **option
             problems = printable(some_of(list(current.troubles)))
             raise CliError(f"no topic that matches {topics} can be repaired: {problems}", hint=see_status)
         rows = _conflict_rows(Admin(connection), reasons) if reasons else []
-        emit_rows(output, ("topic", "records", "reason"), rows)
+        emit_rows(output, ("topic", "offsets", "reason"), rows)
+        if any(row["offsets"] for row in rows):
+            message("A repair destroys these topics, which may be the only good copy. To save a topic first, run:")
+            message(f"  moldau consume TOPIC -b {connection.bootstrap} -o start --exit --output ndjson > TOPIC.ndjson")
         if not rows or options["dry_run"]:
             message("nothing was deleted" if rows else "nothing to repair")
             return
-        if any(row["records"] for row in rows):
-            message("Records that the source lacks will be lost. To save a topic first, run:")
-            message(f"  moldau consume TOPIC -b {connection.bootstrap} -o start --exit --output ndjson > TOPIC.ndjson")
         confirm(f"Delete {count_text(len(rows), 'topic')} here, and copy from the source again?", yes=options["yes"])
     # Use a new control, so that the time at the prompt does not count as waiting.
     with _control(connection, name) as control, _timeout_hint(f"nothing was deleted; {see_status}"):
@@ -254,13 +262,13 @@ def repair(connection: Connection, output: str, name: str, topics: str, **option
 
 
 def _conflict_rows(cluster: Admin, reasons: dict[str, str]) -> list[dict[str, Any]]:
-    """Return a row for each conflicting topic, with an upper bound for the number of its local records."""
+    """Return a row for each conflicting topic, with the number of offsets that its local partitions span."""
     topics = cluster.topics(sorted(reasons))
     starts, ends = offset_ranges_of(cluster, [key for topic in topics for key in topic.keys])
     return [
         {
             "topic": topic.name,
-            "records": sum(ends[key] - starts[key] for key in topic.keys),
+            "offsets": sum(ends[key] - starts[key] for key in topic.keys),
             "reason": reasons[topic.name],
         }
         for topic in topics
@@ -309,7 +317,7 @@ def _show(brokers: BrokerPool, name: str, current: MirrorStatus, output: str, *,
     """Print a mirror's status, and return the exit code for its health."""
     document = _document(brokers, name, current)
     emit_object(output, document, lambda: status_lines(document, all_partitions=all_partitions))
-    return Exit.OK if document["healthy"] else Exit.CHECK_FAILED
+    return Exit.CHECK_FAILED if document["problems"] else Exit.OK
 
 
 @contextmanager

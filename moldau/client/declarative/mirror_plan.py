@@ -6,6 +6,7 @@ from collections.abc import Collection, Mapping
 
 from moldau.client.declarative.items import MIRROR, SETTING, TENANT, TOPIC, ItemKey, ItemValue, MirrorItem
 from moldau.client.mirrors.lifecycle import selects
+from moldau.client.mirrors.status import restart_advice
 from moldau.core.base.errors import some_of
 from moldau.core.protocol.mirrors import PROMOTED, is_copied, mirror_config
 
@@ -35,9 +36,14 @@ def held_by_mirrors(
 def conflict_notes(wanted: Mapping[ItemKey, ItemValue], current: Mapping[ItemKey, ItemValue]) -> list[str]:
     """Return a note for each mirror that conflicts with the plan.
 
-    A mirror conflicts if it selects a topic that is about to be created in this cluster.
+    A mirror conflicts if it selects a topic that is about to be created in this cluster, or if it is declared
+    but already promoted.
     """
-    notes = []
+    notes = [
+        f"{key} is promoted, and copies nothing; {restart_advice(key.name)}"
+        for key, item in current.items()
+        if key in wanted and isinstance(item, MirrorItem) and item.state == PROMOTED
+    ]
     new_topics = [key.name for key in wanted if key.kind == TOPIC and key not in current]
     for name, mirror in _active_mirrors({**wanted, **current}).items():
         config = mirror_config(mirror.settings)

@@ -44,7 +44,7 @@ def mirror_documents(brokers: BrokerPool) -> list[dict[str, Any]]:
 def unhealthy_among(documents: Iterable[Mapping[str, Any]]) -> list[UnhealthyMirror]:
     """Return a summary of each status document that has a problem."""
     mirrors = []
-    for document in (document for document in documents if not document["healthy"]):
+    for document in (document for document in documents if document["problems"]):
         name, (first, *others) = document["name"], document["problems"]
         text = first["problem"] + (f" ({some_of(first['partitions'])})" if first["partitions"] else "")
         text += f"; `moldau mirror status {name}` shows {len(others)} more" if others else ""

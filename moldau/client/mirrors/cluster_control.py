@@ -45,6 +45,7 @@ class ClusterMirrorControl:
         self.connection = connection
         self.brokers = BrokerPool(connection)
         self.offset_changes: list[str] = []  # a sentence for each group whose offsets were above the end
+        self.notes: list[str] = []  # the notes of the latest status in which the mirror was still copying
         self._timeout_s = timeout_s
         self._deadline: float | None = None
         self._on_wait = on_wait
@@ -62,6 +63,8 @@ class ClusterMirrorControl:
     def status(self) -> MirrorStatus:
         status = mirror_status(self.brokers, self.name)
         self._troubles = list(status.troubles) if status.state == MIRRORING else []
+        if status.state == MIRRORING:
+            self.notes = status.notes
         return status
 
     def alter(self, settings: Mapping[str, str]) -> None:

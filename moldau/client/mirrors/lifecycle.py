@@ -11,6 +11,7 @@ from moldau.client.admin.configs import MANAGED_CONFIGS, TOPIC_RESOURCE, alter_c
 from moldau.client.admin.propagation import retry_while
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound
+from moldau.client.grouping import grouped
 from moldau.client.mirrors.cluster_control import ClusterMirrorControl, MirrorTimeout
 from moldau.client.mirrors.mirror_admin import create_mirror, delete_mirror, mirror_settings
 from moldau.client.mirrors.promotion import wait_for_status
@@ -84,7 +85,9 @@ def selects(config: MirrorConfig, topic: str) -> bool:
 
 def conflict_reasons(status: MirrorStatus) -> dict[str, str]:
     """Return why each conflicting topic must be copied again."""
-    reasons = {partition.topic: partition.problem for partition in status.partitions if partition.state == STOPPED}
+    stopped = (part for part in status.partitions if part.state == STOPPED)
+    by_topic = grouped((part.topic, f"partition {part.partition}: {part.problem}") for part in stopped)
+    reasons = {topic: some_of(texts, 2) for topic, texts in by_topic.items()}
     return reasons | {
         problem.conflict: problem.text.removeprefix(f"topic {problem.conflict}: ")
         for problem in status.problems

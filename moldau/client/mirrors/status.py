@@ -15,6 +15,7 @@ from moldau.client.grouping import grouped
 from moldau.core.protocol.mirrors import (
     COPYING,
     ORPHANED,
+    OUTDATED_GROUPS,
     PROMOTED,
     SEALED,
     STATES,
@@ -30,7 +31,10 @@ from moldau.core.protocol.mirrors import (
 
 _WORST_FIRST = (STOPPED, WAITING, COPYING, ORPHANED, SEALED)
 _UNREACHABLE = "cannot reach the source"
-_REPAIR = "`moldau mirror repair {name}` replaces the local topic by a new copy"
+_REPAIR = (
+    "`moldau mirror repair {name}` deletes the local topic and copies it again. "
+    "Check the source first, because the local topic may be the only good copy"
+)
 # The next step for a problem whose text contains the key. The first match counts.
 _NEXT_STEPS = {
     "TOPIC_AUTHORIZATION_FAILED": "at the source, allow the mirror's user read and describe-configs on the topic",
@@ -70,7 +74,7 @@ class MirrorStatus:
 
     @property
     def notes(self) -> list[str]:
-        """The distinct messages for the operator. They do not block a promotion."""
+        """The distinct messages for the operator. They leave the mirror healthy."""
         return list(dict.fromkeys(problem.text for job in self.jobs for problem in job.problems if problem.is_note))
 
     @property
@@ -93,6 +97,7 @@ class MirrorStatus:
     def missing(self, check: str) -> list[str]:
         """Return the reasons why the copy may lack something that the source had when `check` was set."""
         reasons = [problem.text for problem in self.problems]
+        reasons += (note for note in self.notes if note.startswith(OUTDATED_GROUPS))
         general = set(reasons)
         reasons += (
             f"{part.topic}-{part.partition}: {why}"
@@ -151,7 +156,7 @@ def status_document(name: str, config: MirrorConfig, status: MirrorStatus) -> di
         "tenant": config.tenant or None,
         "state": status.state,
         "forced": config.is_forced,
-        "healthy": not problems,
+        "healthy": None if status.state == PROMOTED else not problems,
         **_lag(status.partitions),
         "topics": [
             {
@@ -166,6 +171,11 @@ def status_document(name: str, config: MirrorConfig, status: MirrorStatus) -> di
         "problems": problems,
         "notes": status.notes,
     }
+
+
+def restart_advice(name: str) -> str:
+    """Return the steps that make a promoted mirror copy again."""
+    return f"to copy its source again, run `moldau mirror delete {name}`, which keeps the topics, and create it again"
 
 
 def _lag(partitions: Sequence[PartitionReport]) -> dict[str, int | None]:

@@ -24,6 +24,12 @@ SCHEMAS_IDS = "status.schemas.ids"
 # A restore or a mirror's promotion raises the leader epoch by at least this much. Stored logs depend on this value.
 HISTORY_GAP = 10_000
 
+# A note that begins with this text makes a promotion without force wait.
+OUTDATED_GROUPS = (
+    "these groups get the source's offsets only once they have no members here "
+    "(stop their consumers; dead members expire in about a minute)"
+)
+
 # These two topic configs are set only by the controller.
 MIRROR = "moldau.mirror"  # the name of the mirror that writes the topic
 FORCED_EPOCH = "moldau.mirror.forced.epoch"  # the first leader epoch after the topic's latest forced promotion
@@ -126,7 +132,7 @@ class MirrorProblem:
 
     text: str
     conflict: str = ""
-    is_note: bool = False  # a note informs the operator, and does not block a promotion
+    is_note: bool = False  # a note informs the operator, and leaves the mirror healthy
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,7 +154,7 @@ class PartitionReport:
     copied_offset: int = -1  # the source's records below this offset are committed here
     source_offset: int = -1  # the source's last known high watermark
     lag_ms: int = -1  # the copy has everything that the source had this long ago
-    last_timestamp_ms: int = -1  # the largest timestamp in the newest segment
+    last_timestamp_ms: int = -1  # the time of the newest copied records
     open_transactions: int = 0
     aborted_transactions: int = 0  # the open transactions that the promotion has aborted
     check: str | None = None  # the mirror's setting when `source_offset` was last requested

@@ -69,7 +69,9 @@ def test_a_mirror_is_created_changed_promoted_and_deleted(old: ThreadedBroker, n
     assert "pass --yes" in moldau(new, "mirror promote old", 2)
     assert "is promoted." in moldau(new, "mirror promote old --yes --quiet-time 0")
     assert "is promoted." in moldau(new, "mirror promote old")
-    assert "promoted" in moldau(new, "mirror list")
+    assert moldau(new, "mirror list").split()[-4:] == ["promoted", "-", "-", "-"]
+    assert "promoted" in moldau(new, "mirror status old")
+    assert "mirror delete old`" in moldau(new, "mirror alter old --throttle 1MB", 1)
     assert "mirror delete old`" in moldau(new, f"mirror create old --from {old.bootstrap}", 1)
     moldau(new, "produce orders", stdin="c\n")
     moldau(new, "mirror delete old --delete-topics")
@@ -96,11 +98,11 @@ def test_a_forced_promotion_reports_what_it_has(old: ThreadedBroker, new: Thread
     producer = Producer({"bootstrap.servers": old.bootstrap, "transactional.id": "open", "log_level": 0})
     producer.init_transactions()
     producer.begin_transaction()
-    producer.produce("orders", b"c")
+    producer.produce("orders", b"c", timestamp=1_000_000_000_000)
     producer.flush()
     start_mirror(new.bootstrap, old.bootstrap)
     wait_until_caught_up(new.bootstrap)
-    assert "gave up" in moldau(new, "mirror promote old --yes --wait 0 --quiet-time 0", 5)
+    assert "moldau txn list" in moldau(new, "mirror promote old --yes --wait 0 --quiet-time 0", 5)
     old.stop()
     with mirror_control(new.bootstrap) as control:
         wait_until(lambda: control.status().problems)
@@ -109,6 +111,7 @@ def test_a_forced_promotion_reports_what_it_has(old: ThreadedBroker, new: Thread
     report = moldau(new, "mirror promote old --yes --force")
     (row,) = [line.split() for line in report.splitlines() if line.startswith("orders")]
     assert (row[:4], row[-1]) == (["orders", "0", "3", "3"], "1")
+    assert row[4] == "2001-09-09T01:46:40+00:00"
     assert "mirror" not in moldau(new, "export")
     assert stored_layout("orders", [str(new.data_dir)]).configs == {"retention.ms": "7000000"}
 
@@ -129,6 +132,7 @@ def test_the_same_file_applies_before_during_and_after_a_mirror(old: ThreadedBro
     assert "nothing to change" in moldau(new, apply, stdin="topics = {}")
     moldau(new, "mirror promote old --yes --quiet-time 0")
     assert "2 of 2 changes" in moldau(new, apply, stdin=changed)
+    assert "mirror old is promoted, and copies nothing" in moldau(new, apply, stdin=changed)
     assert "- mirror old" in moldau(new, apply, stdin="topics = {}")
     assert "a\nb\n" in moldau(new, "consume orders -o start --exit")
 
@@ -153,10 +157,30 @@ def test_the_way_back_replaces_a_diverged_topic(old: ThreadedBroker, new: Thread
     moldau(new, "produce orders", stdin="c\n")
     assert "diverged" in moldau(old, f"mirror create back --from {new.bootstrap}", 6)
     assert "nothing to change" in moldau(old, "apply -f - --set team --yes --prune", stdin="topics = {}")
+    assert "only good copy" in moldau(old, "mirror status back", 6)
+    plan = moldau(old, "mirror repair back --dry-run")
+    assert all(text in plan for text in ("OFFSETS", "partition 0: ", "only good copy"))
     assert "To save a topic" in moldau(old, "mirror repair back --yes")
     assert "a\nb\nc\n" in moldau(old, "consume orders -o start --exit")
     moldau(old, "mirror delete back --delete-topics --yes")
     assert "orders" not in moldau(old, "topic list")
+
+
+def test_a_purged_topic_is_recovered_from_its_copy(old: ThreadedBroker, new: ThreadedBroker) -> None:
+    moldau(old, "topic create _schemas")
+    start_mirror(new.bootstrap, old.bootstrap)
+    wait_until_caught_up(new.bootstrap)
+    assert "erased in the background" in moldau(old, "topic delete orders --purge --yes")
+    only_orders = {"topics": "orders", "topics.exclude": "_schemas", "sync.acls": "false"}
+    start_mirror(old.bootstrap, new.bootstrap, only_orders, name="back")
+    moldau(old, "mirror promote back --yes --quiet-time 0")
+    assert "a\nb\n" in moldau(old, "consume orders -o start --exit")
+    moldau(old, "produce orders", stdin="c\n")
+    with mirror_control(new.bootstrap) as control:
+        wait_until(lambda: control.status().conflicts or control.status().copied_offsets["orders", 0] == 3)
+        if control.status().conflicts:  # the mirror stops if it has seen the source's topic while that was incomplete
+            moldau(new, "mirror repair old --yes")
+    assert wait_until_caught_up(new.bootstrap).copied_offsets["orders", 0] == 3
 
 
 @pytest.mark.external  # it waits for real timeouts

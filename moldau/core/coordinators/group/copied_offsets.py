@@ -18,6 +18,7 @@ from moldau.core.coordinators.group.states import ClassicGroupState
 from moldau.core.coordinators.shard import ClockReading, CoordinatorRecord, CoordinatorResult, read_result
 
 IN_USE = ErrorCode.NON_EMPTY_GROUP
+OUTDATED = ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC  # the group needs the source's offsets, but its members prevent the copy
 
 
 class SourceOffsets(NamedTuple):
@@ -36,8 +37,11 @@ def copied_keys(shard: GroupShard, group_id: str, topics: Container[str]) -> lis
 
 
 def copy(shard: GroupShard, source: SourceOffsets, waiter: Pending[Any], now: ClockReading) -> CoordinatorResult:
-    """Store the offsets that have changed at the source. Reply with IN_USE if the group keeps offsets of its own."""
-    group_id, reply = source.group_id, ErrorCode.NONE
+    """Store the offsets that have changed at the source.
+
+    Reply with IN_USE if the group keeps offsets of its own, and with OUTDATED if its members prevent a needed move.
+    """
+    group_id, reply, must_move = source.group_id, ErrorCode.NONE, False
     if source.offsets and group_id in shard.shares.by_id:
         return read_result(waiter, WRONG_GROUP_TYPE)
     changes: dict[OffsetKey, bytes | None] = dict.fromkeys(copied_keys(shard, group_id, source.topics))
@@ -51,10 +55,11 @@ def copy(shard: GroupShard, source: SourceOffsets, waiter: Pending[Any], now: Cl
         elif stored and stored.committed_ms >= source.mirror_created_ms and stored.offset >= offset:
             reply = IN_USE
             continue
+        must_move |= stored is None or stored.offset != offset
         copied = OffsetAndMetadata(offset, epoch, metadata, now.wall_ms, topic_id=topic_id, is_copied=True)
         changes[key] = offset_value(copied)
     if changes and _is_consuming(shard, group_id):
-        return read_result(waiter, IN_USE)
+        return read_result(waiter, OUTDATED if must_move else IN_USE)
     records = [CoordinatorRecord(offset_key(key), value) for key, value in changes.items()]
     return CoordinatorResult(records, [(waiter, reply)], after_commit=True, only_records=True)
 

@@ -82,9 +82,9 @@ def creation_problem(
         return f"{RESTORE_ID} needs {ENABLE}=true" if origin(settings) else None
     if RESTORE_ID in settings and topic_folder(name, b"", settings) in image.config(*DELETIONS):
         return (
-            "That topic was deleted, and its remote objects keep being purged until moldau.remote.storage.purge.ms "
-            "has passed. After that, copy the objects back into the store and restore the topic. To create an empty "
-            f"topic instead, leave out {RESTORE_ID} and {RESTORE_EPOCH}."
+            "That topic was deleted, and its remote objects are being erased, so it cannot be restored. If you have a "
+            "copy of the objects, put it back after the purge has ended (by default, ten minutes after the objects "
+            "disappear), and restore the topic then."
         )
     return cluster_problem(image) or _topic_problem(name, parse(LogConfig, settings, defaults))
 

@@ -93,7 +93,11 @@ class TopicSync:
         pairs = zip(self.source.leader_epochs, local.partitions, strict=False)
         if not owner or any(epoch > partition.leader_epoch for epoch, partition in pairs):
             known_epoch = max(highest_epoch([local]), *self.source.leader_epochs)
-            records += epoch_records([local], first_epoch(known_epoch, self.wall_ms))
+            epoch = first_epoch(known_epoch, self.wall_ms)
+            if MIRROR in self.source.overrides:
+                # The source may copy the topic from here. If both sites jumped ahead, their epochs would rise for ever.
+                epoch = max(highest_epoch([local]) + 1, known_epoch)
+            records += epoch_records([local], epoch)
         return records
 
     def add_partitions(self, image: MetadataImage, policy: TenantTopicPolicy) -> Outcome:

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from moldau.core.base.clock import Clock
-from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.errors import CorruptData, ErrorCode, Refusal
 from moldau.core.base.files import Buffer
 from moldau.core.log.follower_append import append_replicated, lacks_offsets
 from moldau.core.log.partition_log import PartitionLog
@@ -242,12 +242,21 @@ class MirroredPartition:
         is_final = ends == {self.log.end_offset} and not partition.under_min_isr
         self.state, self.problem = SEALED if is_final else WAITING, ""
 
+    def _last_timestamp_ms(self, copied_offset: int, stop_epoch: int) -> int:
+        """Return the time of the newest copied records, or -1. The promotion's own abort markers do not count."""
+        if not stop_epoch or copied_offset == self.log.end_offset:
+            return next((segment.max_timestamp for segment in reversed(self.log.segments) if segment.size), -1)
+        with suppress(OSError, CorruptData):
+            for batch in self.log.batches(copied_offset - 1, copied_offset):
+                return RecordBatch(batch).max_timestamp
+        return -1
+
     def report(self, stop_epoch: int) -> PartitionReport:
         """Return the partition's status. `stop_epoch` is 0, or the first epoch after the mirror stopped."""
         partition = self.partition
         own_starts = (start for epoch, start in self.log.leader_epochs.entries if 0 < stop_epoch <= epoch)
         copied_offset = min(next(own_starts, partition.high_watermark), partition.high_watermark)
-        timestamp_ms = next((segment.max_timestamp for segment in reversed(self.log.segments) if segment.size), -1)
+        timestamp_ms = self._last_timestamp_ms(copied_offset, stop_epoch)
         complete_ms = self._complete_ms if self._complete_ms >= 0 else timestamp_ms
         lag_ms = -1 if complete_ms < 0 else max(0, self._clock.wall_ms() - complete_ms)
         # The source's end offset is requested at each interval. A dead link causes no error until a request times out.

@@ -23,6 +23,11 @@ from moldau.core.server.mirror.source_groups import SourceGroups, request_batche
 from moldau.core.server.mirror.sync_job import Steps
 
 _NOT_COPIED = "the settings of these groups are not copied"
+_DENIED = (
+    f"{_NOT_COPIED}, so a read_committed share group would get aborted records here "
+    "(the login lacks the right describe-configs on them)"
+)
+RUNS_PER_RETRY = 4  # how often denied configs are requested again
 
 
 @dataclass(slots=True)
@@ -34,10 +39,14 @@ class GroupConfigSync:
     may_write: Callable[[], bool]
     # The mirror's `check` when a group's configs were denied. Asking in every run would fill the source's audit log.
     denied: dict[str, str] = field(default_factory=dict)
+    runs: int = 0
 
     def run(self, reader: SourceGroups) -> Steps[list[MirrorProblem]]:
         config = self.source.config
         listed = yield from reader.list_groups()
+        self.runs += 1
+        if self.runs % RUNS_PER_RETRY == 0:
+            self.denied.clear()
         self.denied = {name: check for name, check in self.denied.items() if check == config.check and name in listed}
         groups = [group for group in listed.values() if group.kind in (SHARE_TYPE, CONSUMER_TYPE)]
         for batch in request_batches(group for group in groups if group.name not in self.denied):
@@ -53,7 +62,7 @@ class GroupConfigSync:
                 elif why := (yield from self._store(reader.prefix + result.resource_name, result)):
                     reader.report(f"{_NOT_COPIED} ({why})", result.resource_name, is_note=True)
         for name in self.denied:
-            reader.report(f"{_NOT_COPIED} (the login lacks the right describe-configs on them)", name, is_note=True)
+            reader.report(_DENIED, name, is_note=True)
         return reader.problems
 
     def _store(self, group_id: str, result: DescribeConfigsResult) -> Steps[str]:

@@ -17,7 +17,7 @@ from moldau.core.base.documents import load_struct
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.group.config import OFFSETS_TOPIC
-from moldau.core.coordinators.group.copied_offsets import IN_USE, SourceOffsets, copied_keys
+from moldau.core.coordinators.group.copied_offsets import IN_USE, OUTDATED, SourceOffsets, copied_keys
 from moldau.core.coordinators.group.requests import SHARE_TYPE, WRONG_GROUP_TYPE, OffsetToCommit
 from moldau.core.coordinators.pending_results import gather_pending
 from moldau.core.coordinators.share.operations import SUMMARIZE
@@ -26,7 +26,7 @@ from moldau.core.metadata.controller.quorum_controller import QuorumController
 from moldau.core.metadata.features import SHARE_VERSION
 from moldau.core.metadata.image.metadata_image import NO_LEADER
 from moldau.core.protocol.messages.read_share_group_state_summary import PartitionData
-from moldau.core.protocol.mirrors import MIRRORING, MirrorProblem, SyncReport
+from moldau.core.protocol.mirrors import MIRRORING, OUTDATED_GROUPS, MirrorProblem, SyncReport
 from moldau.core.server.mirror.source import MirrorSource
 from moldau.core.server.mirror.source_groups import SourceGroup, SourceGroups, request_batches
 from moldau.core.server.mirror.sync_job import Steps, SyncFailed, SyncJob
@@ -41,6 +41,7 @@ CREATION_TIMEOUT_MS = 2000
 _PROBES = [f"-mirror-probe-{number // 31}{chr(ord('A') + number % 31)}" for number in range(200)]
 _REASONS = {
     IN_USE: "these groups have consumed in this cluster, and keep their own offsets",
+    OUTDATED: OUTDATED_GROUPS,
     WRONG_GROUP_TYPE: "these groups have another type here than at the source; delete them here",
     ErrorCode.UNKNOWN_LEADER_EPOCH: "the offsets of these groups wait for a leader epoch that has not begun here",
     ErrorCode.UNSUPPORTED_VERSION: "run `moldau cluster upgrade --feature share.version=1` to copy these share groups",
@@ -101,6 +102,8 @@ class GroupSync:
             reader.report("some groups have no coordinator here, because a partition has no leader", OFFSETS_TOPIC)
         groups = yield from self._own_groups(reader, listed)
         self._stable_checks = {group.name: self._stable_checks.get(group.name, "") for group in groups}
+        if any(group.kind == SHARE_TYPE for group in groups):
+            yield from reader.read_ends()
         active: list[str] = []
         for batch in request_batches(groups):
             # Only a check requires stable offsets. A busy group is nearly always in a transaction, and the offsets of
@@ -151,7 +154,7 @@ class GroupSync:
         for group_id, code in zip(replies, codes, strict=True):
             if code:
                 text = _REASONS.get(code, f"cannot store the offsets of these groups ({code.name})")
-                reader.report(text, group_id, is_note=code is IN_USE)
+                reader.report(text, group_id, is_note=code in (IN_USE, OUTDATED))
 
     def _store_starts(self, group_id: str, rows: Sequence[OffsetToCommit]) -> Steps[ErrorCode]:
         """Set the start offsets of a share group that differ from the source's.
@@ -174,7 +177,9 @@ class GroupSync:
                 return ErrorCode(state.error_code)
             if state.start_offset == starts[key[1:]] or (has_moved and state.start_offset > starts[key[1:]]):
                 del starts[key[1:]]
-        if starts and not group.members:
+        if starts and group.members:
+            return OUTDATED
+        if starts:
             results = yield self._share.states.alter(group_id, starts)
             if error := results if isinstance(results, Refusal) else first_error(results):
                 return error.code

@@ -14,9 +14,11 @@ from moldau.core.net.node_client import RequestFailure
 from moldau.core.protocol.messages.describe_share_group_offsets import (
     DescribeShareGroupOffsetsRequest,
     DescribeShareGroupOffsetsRequestGroup,
+    DescribeShareGroupOffsetsResponsePartition,
 )
 from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest
 from moldau.core.protocol.messages.list_groups import ListGroupsRequest
+from moldau.core.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from moldau.core.protocol.messages.metadata import MetadataResponse
 from moldau.core.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
 from moldau.core.protocol.mirrors import MirrorProblem
@@ -25,6 +27,7 @@ from moldau.core.server.mirror.sync_job import Steps
 from moldau.security.tenants.tenant import NAME_SEPARATOR, owner_of
 
 GROUPS_PER_REQUEST = 50  # so that one response keeps the event loop busy for only a few milliseconds
+_CONSUMER, _LATEST, _READ_COMMITTED = -1, -1, 1  # the replica id, timestamp and isolation level for ListOffsets
 _HIDDEN = (ErrorCode.GROUP_AUTHORIZATION_FAILED, ErrorCode.GROUP_ID_NOT_FOUND)
 
 
@@ -61,6 +64,8 @@ class SourceGroups:
         related = {source.config.tenant, *source.config.source_tenants}
         related |= {name.partition(NAME_SEPARATOR)[0] for name in self.topics if NAME_SEPARATOR in name}
         self._unrelated_tenants = {name: tenant for name, tenant in image.tenants.items() if name not in related}
+        self._source_topics = [topic for topic in metadata.topics if topic.topic_id in self._names]
+        self._ends: dict[tuple[str, int], int] = {}  # the source's end offsets, by local topic name and partition
         self._silent_brokers: set[int] = set()
         self._reported: dict[tuple[str, bool], set[str]] = {}
 
@@ -99,6 +104,20 @@ class SourceGroups:
             groups += [SourceGroup(row.key, row.node_id) for row in rows]
         return groups
 
+    def read_ends(self) -> Steps[None]:
+        """Read the source's end offsets, so that `offsets` can then skip the finished jobs of share groups."""
+        for broker in sorted(self._source.brokers.keys() - self._silent_brokers):
+            request = ListOffsetsRequest(_CONSUMER, _READ_COMMITTED)
+            for topic in self._source_topics:
+                led = [part.partition_index for part in topic.partitions if part.leader_id == broker]
+                if parts := [ListOffsetsPartition(index, timestamp=_LATEST) for index in led]:
+                    request.topics.append(ListOffsetsTopic(topic.name or "", parts))
+            response = yield self._source.ask(broker, request)
+            for row in response.topics if self._has_responded(broker, response) else ():
+                for part in row.partitions:
+                    if self._is_readable(f"topic {row.name}", part.error_code):
+                        self._ends[self.prefix + row.name, part.partition_index] = part.offset
+
     def offsets(self, batch: Sequence[SourceGroup], *, stable: bool = False) -> Steps[dict[str, list[OffsetToCommit]]]:
         """Return the committed offsets in the mirror's topics, for each group of the batch that can be read.
 
@@ -131,11 +150,27 @@ class SourceGroups:
                 continue
             for part in row.partitions:
                 if is_share:
-                    position = (part.start_offset, NO_EPOCH, "")
+                    position = (self._share_start(group.group_id, topic.name, part), NO_EPOCH, "")
                 else:
                     position = (part.committed_offset, part.committed_leader_epoch, part.metadata or "")
                 if 0 <= part.partition_index < len(topic.partitions):
                     yield part.error_code, OffsetToCommit(topic.name, topic.id, part.partition_index, *position)
+
+    def _share_start(self, group: str, topic: str, part: DescribeShareGroupOffsetsResponsePartition) -> int:
+        """Return the offset at which a share group continues here. Report the finished jobs that it would repeat.
+
+        Apache Kafka's start offset lacks the last acknowledgement, but its lag includes it. The end was read before
+        the lag, so a lag of 0 proves that all jobs below that end are finished.
+        """
+        end = self._ends.get((topic, part.partition_index), -1)
+        if 0 <= part.start_offset < end:
+            if part.lag == 0:
+                return end
+            if (finished := end - part.start_offset - max(part.lag, 0)) > 0:
+                count = f"{'up to' if part.lag < 0 else 'about'} {finished} in {topic}-{part.partition_index}"
+                text = "these share groups may repeat finished jobs after a promotion"
+                self.report(text, f"{self.prefix}{group} ({count})", is_note=True)
+        return part.start_offset
 
     def _has_responded(self, broker: int, outcome: object) -> bool:
         """Return whether a request got a response. If not, report the broker and skip it for the rest of the run."""

@@ -80,8 +80,13 @@ class SyncJob:
 
     def _finish(self, report: SyncReport) -> None:
         """Keep the result of a run, and log the problems that the previous run did not have."""
-        known = set(self.report.problems)
+        known = set(map(_log_key, self.report.problems))
         for problem in report.problems:
-            if problem not in known:
+            if _log_key(problem) not in known:
                 log.warning("mirror %s: %s", self._mirror, problem.text)
         self._running, self.report = None, report
+
+
+def _log_key(problem: MirrorProblem) -> str:
+    """Return the text that decides whether a problem is new. A note's details may change in every run."""
+    return problem.text.partition(": ")[0] if problem.is_note else problem.text

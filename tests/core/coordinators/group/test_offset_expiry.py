@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from moldau.core.coordinators.group.copied_offsets import IN_USE, SourceOffsets
+from moldau.core.coordinators.group.copied_offsets import OUTDATED, SourceOffsets
 from moldau.core.coordinators.group.offset_expiry import STEP_OFFSETS, STEP_PAUSE_MS
 from moldau.core.coordinators.group.records import OffsetAndMetadata, parse_offset
 from moldau.core.coordinators.group.requests import OffsetToCommit
@@ -168,7 +168,7 @@ def test_an_offset_is_copied_into_an_empty_group_and_expires_only_after_the_prom
     groups.coordinator.on_image(mirrored, MetadataImage())
     source = SourceOffsets(GROUP, {"t"}, [OffsetToCommit("t", bytes(16), 0, 7, -1, "")], 0)
     [member] = groups.stable(1)
-    assert groups.coordinator.copy(source) is IN_USE
+    assert groups.coordinator.copy(source) is OUTDATED
     groups.leave(member)
     groups.coordinator.copy(source)
     groups.restart()

@@ -138,6 +138,7 @@ def test_deleting_a_restored_topic_dooms_the_folder_of_the_original() -> None:
     image = deleted(with_topic(settings))
     assert list(image.config(*DELETIONS)) == [f"t/{ORIGINAL}"]
     assert "That topic was deleted" in creation(image, settings)
+    assert "moldau.remote" not in creation(image, settings)
 
 
 def test_deleting_a_local_topic_dooms_nothing() -> None:

@@ -60,6 +60,11 @@ def test_a_copy_follows_the_sources_partitions_and_stays_above_its_epochs() -> N
     assert len(epochs(synced(image, leader_epochs=(4, 7, 0)))) == 3
 
 
+def test_two_copies_of_each_other_settle_on_one_epoch() -> None:
+    image = synced(synced(with_brokers()), leader_epochs=(50_000, 50_000), overrides={MIRROR: "back"})
+    assert epochs(image) == [50_000] * 2
+
+
 def test_inherited_retention_is_copied_and_local_configs_are_kept() -> None:
     overrides = {"flush.ms": "5", "min.insync.replicas": "3", "segment.ms": "9", "vendor.only": "x", MIRROR: "theirs"}
     effective = {"retention.ms": "-1", "cleanup.policy": "delete", "segment.bytes": "2000000"}

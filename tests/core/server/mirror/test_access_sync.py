@@ -102,6 +102,11 @@ def test_selected_topics_bring_no_other_rights_and_missing_rights_are_reported(s
     wait_until_caught_up(new.root)
     assert set(acls(new.root)) == set(parse(reader.replace("topic *", "topic orders")))
 
+    with mirror_control(new.root) as control:
+        assert "aborted records" in str(control.status().notes)
+        create_acls(old.root, parse("allow User:ANONYMOUS describe-configs on group *"))
+        wait_until(lambda: "aborted records" not in str(control.status().notes), "the new right is noticed")
+
 
 def test_a_tenant_moves_into_another_tenant_that_cannot_see_the_mirror(site, request):
     old, new, relay_port = site(), site(), free_port()

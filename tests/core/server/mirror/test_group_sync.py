@@ -12,10 +12,12 @@ from moldau.core.protocol.messages.find_coordinator import FindCoordinatorReques
 from moldau.core.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchResponse
 from tests.support.brokers.threaded_broker import ThreadedBroker, ThreadedCluster
 from tests.support.mirrors import mirror_control, promote_mirror, start_mirror, wait_until_caught_up
+from tests.support.peer import ApacheKafka
+from tests.support.requirements import need_peer
 from tests.support.waiting import wait_until
 from tests.support.wire.batches import build
 from tests.support.wire.connection import Wire
-from tests.support.wire.share_member import ShareMember, call, progress, reset_offset
+from tests.support.wire.share_member import ShareMember, call, configure_group, progress, reset_offset
 from tests.support.wire.simple_requests import new_topic, produce
 from tests.support.wire.transactional_producer import Producer
 
@@ -90,6 +92,44 @@ def test_share_groups_follow_until_they_have_consumed_here(sites):
     member.leave()
     assert wait_until_caught_up(sites.new).active_groups == ("jobs",)
     assert progress(sites.here, "jobs")["orders", 0][0] == 10
+
+
+def test_a_promotion_waits_for_a_group_whose_members_keep_it_behind(sites):
+    assert reset_offset(sites.there, "jobs", sites.topic, 2) == 0
+    wait_until_caught_up(sites.new)
+    member = ShareMember(sites.here, "jobs", sites.topic).join()
+    assert reset_offset(sites.there, "jobs", sites.topic, 7) == 0
+    with mirror_control(sites.new) as control:
+        wait_until(lambda: "no members here" in str(control.status().missing("")), "the group blocks a promotion")
+        assert not control.status().problems
+    member.leave()
+    promote_mirror(sites.new)
+    assert progress(sites.here, "jobs")["orders", 0][0] == 7
+
+
+@pytest.mark.external
+def test_a_drained_share_group_of_apache_kafka_continues_at_the_end(tmp_path):
+    need_peer()
+    with (
+        ApacheKafka(tmp_path / "old") as old,
+        ThreadedBroker(tmp_path / "new", SETTINGS) as new,
+        Wire("127.0.0.1", old.port) as there,
+        Wire("127.0.0.1", new.port) as here,
+    ):
+        topic = new_topic(there, name="orders")
+        produce(there, topic, build([b"order"] * 10))
+        configure_group(there, "jobs", {"share.auto.offset.reset": "earliest"})
+        member = ShareMember(there, "jobs", topic).join()
+        wait_until(member.fetch, "the member has its jobs")
+        assert member.acknowledge(0, 9, 1) == 0
+        assert progress(there, "jobs")["orders", 0] == (0, 0)
+        start_mirror(new.bootstrap, old.bootstrap)
+        wait_until_caught_up(new.bootstrap)
+        assert progress(here, "jobs")["orders", 0] == (10, 0)
+
+        produce(there, topic, build([b"unfinished"]))
+        assert "jobs (about 10 in orders-0)" in str(wait_until_caught_up(new.bootstrap).notes)
+        assert progress(here, "jobs")["orders", 0] == (0, 11)
 
 
 def test_offsets_above_the_end_are_capped_only_by_the_promotion(sites):
