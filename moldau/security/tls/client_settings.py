@@ -37,8 +37,8 @@ def load_context(settings: Mapping[str, str]) -> ssl.SSLContext:
 
 def _load_pem(context: ssl.SSLContext, text: str, password: str) -> None:
     """Load a key and its certificates from PEM text. The ssl module needs a file, which stays in memory on Linux."""
-    in_memory = hasattr(os, "memfd_create") and os.path.isdir("/proc/self/fd")
-    with open(os.memfd_create("key"), "wb") if in_memory else tempfile.NamedTemporaryFile() as file:
+    memfd_create = getattr(os, "memfd_create", None) if os.path.isdir("/proc/self/fd") else None
+    with open(memfd_create("key"), "wb") if memfd_create else tempfile.NamedTemporaryFile() as file:
         file.write(text.encode())
         file.flush()
-        context.load_cert_chain(f"/proc/self/fd/{file.fileno()}" if in_memory else file.name, password=password)
+        context.load_cert_chain(f"/proc/self/fd/{file.fileno()}" if memfd_create else file.name, password=password)

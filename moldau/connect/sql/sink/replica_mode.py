@@ -159,7 +159,7 @@ class ReplicaMode:
             except sa.exc.ProgrammingError:
                 user = self._db.quote(connection.scalar(sa.select(sa.func.current_user())) or "")
                 self.missing_grant = (
-                    "use a superuser, or run (PostgreSQL 15 or later): "
+                    "use a superuser, or on PostgreSQL 15 or later run: "
                     f"GRANT SET ON PARAMETER session_replication_role TO {user};"
                 )
         if self.missing_grant is not None and self._setting == "always":

@@ -165,7 +165,7 @@ def test_a_column_that_is_hidden_only_in_the_root_of_partitions_stops_capture(ca
     connector, catch_up, sql = capture
     sql(f"{TABLES[0]} PARTITION BY RANGE (id)", "CREATE TABLE t_0 PARTITION OF t DEFAULT", TABLES[2])
     connector.settings["column.exclude.list"] = "public.t.b"
-    with pytest.raises(ConfigError, match=r"matches public\.t_0\.b"):
+    with pytest.raises(ConfigError, match=r"such as public\.t_0\.b"):
         catch_up()
     assert summary(catch_up({"column.exclude.list": "public.t.*[.]b"})) == [("r", 1, 2)]
 

@@ -311,7 +311,7 @@ def test_a_table_with_other_writers_keeps_its_rows(
 def test_the_statement_in_the_warning_forgets_a_former_writer(target: Target, caplog: pytest.LogCaptureFixture) -> None:
     topics = Topics(target)
     assert topics.apply(of_table("former", change("c", 7)), *snapshot(2)) == [2, 7]
-    target.sql(caplog.text.partition(", run ")[2].partition(" while")[0])
+    target.sql(caplog.text.partition(" and run ")[2].splitlines()[0])
     assert topics.apply(*snapshot(2, number=2)) == [2]
 
 
