@@ -45,11 +45,16 @@ class FingerprintingSink(SinkConnector, ABC):
     def mark_lost(self, offsets: Offsets) -> None:
         """Store LOST as the fingerprint of these offsets. It stays until the user changes the offsets."""
 
-    def needs_rebuild(self, topic: str) -> bool:
-        """Return whether the target must be rebuilt after a topic has lost records.
+    def can_rebuild(self) -> bool:
+        """Return whether the sink's settings allow `rebuild`."""
+        return False
 
-        A rebuild is needed if the data from the lost records would leave the target permanently wrong.
-        """
+    def needs_rebuild(self) -> bool:
+        """Return whether new records would collide with the rows of lost records, because offsets are the keys."""
+        return False
+
+    def copies_captured_table(self, topic: str) -> bool:
+        """Return whether a topic's target is the copy of a captured table. A new snapshot corrects such a copy."""
         del topic
         return False
 

@@ -102,7 +102,7 @@ def test_a_copy_of_a_table_is_rebuilt_without_the_lost_rows(sites: Sites, tmp_pa
     produce(sites.new, 101)
     assert "`moldau connector repair db --rebuild`" in str(sites.new.once(sink).failure)
     with pytest.raises(ConfigError, match="Add --rebuild"):
-        sites.repair(sink)
+        sites.repair(sink | {"pk.mode": "kafka", "pk.fields": "", "delete.enabled": "false"})
     assert "has emptied lines" in sites.repair(sink, "rebuild")
     run(sites.new, sink)
 
@@ -241,7 +241,7 @@ def test_a_copy_equals_its_table_after_a_repair(sites: Sites, tmp_path: Path, ca
         assert sites.repair(source) == "shop takes a new snapshot"
     run(sites.new, source)
     assert "`moldau connector repair db`" in str(sites.new.once(sink).failure)
-    sites.repair(sink)
+    assert "--rebuild" not in sites.repair(sink)
     execute("INSERT INTO items VALUES (6)")
     assert sites.new.once(source).records == 1
     run(sites.new, sink)

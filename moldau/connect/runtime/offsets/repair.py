@@ -20,7 +20,7 @@ from moldau.connect.runtime.offsets.offset_admin import alter_offsets
 from moldau.connect.runtime.offsets.offset_store import SourceOffsetStore
 from moldau.connect.runtime.offsets.offsets_topic import offsets_topic
 from moldau.connect.runtime.routing import TopicRoutes
-from moldau.connect.runtime.sink.offset_check import SinkHistoryCheck, listed_offsets
+from moldau.connect.runtime.sink.offset_check import SinkHistoryCheck, listed_offsets, rebuild_advice
 from moldau.connect.runtime.sink.sink_task import group_of, with_sink_login
 from moldau.connect.runtime.sink.topic_ids import SinkTopicIds, require_new_topic
 from moldau.connect.runtime.source.stored_stop import rewound_positions
@@ -100,7 +100,7 @@ def _repair_sink(sink: FingerprintingSink, config: ConnectorConfig, connection: 
     if not (lost := history.lost_offsets(sink, sink.open(places))):
         return _NOT_NEEDED
     offsets = history.restart_offsets(lost)
-    if mode != "accept-loss" and any(sink.needs_rebuild(place.topic) for place in lost):
+    if mode != "accept-loss" and sink.needs_rebuild():
         raise ConfigError(
             f"the rows of lost records would make the tables of {config.name} wrong. Add --rebuild to empty the tables "
             "and write them again, or --accept-loss to keep these rows"
@@ -112,11 +112,13 @@ def _repair_sink(sink: FingerprintingSink, config: ConnectorConfig, connection: 
         )
     ends = cluster.required_offsets(list(lost), latest=True)
     offsets = {place: min(offset, ends[place]) for place, offset in offsets.items()}
+    advice = rebuild_advice(sink, lost)
     sink.change_offsets(offsets)
     # The task would warn about a group that is behind. Errors are ignored, because the target's offsets take priority.
     with suppress(KafkaException, MoldauError):
         cluster.commit(group_of(config.name), {(topic, number): at for (topic, number), at in offsets.items()})
-    return f"continues {listed_offsets(offsets)}. Its target keeps the lost records, even if a source sends them again"
+    kept = "Its target keeps the lost records, even if a source sends them again"
+    return f"continues {listed_offsets(offsets)}. {kept}" + (f". {advice}" if advice else "")
 
 
 def _rebuild(sink: FingerprintingSink, cluster: Admin, earliest: Offsets) -> str:

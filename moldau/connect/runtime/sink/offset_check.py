@@ -36,7 +36,8 @@ from moldau.worker.failures import reported_error
 
 logger = logging.getLogger("moldau.connect")
 
-_NEW_TARGET = "its target has no offsets, so it may lack the earlier records; see `moldau connector offsets`"
+_NEW_TARGET = "its target has no offsets, so it may lack the earlier records"
+_REBUILD = "To make its tables match its topics, run `moldau connector repair {} --rebuild`, which empties them first"
 
 # A restore or a promotion takes its leader epoch from the clock, which has passed this value. Lower epochs come from
 # elections or quorum recoveries. Earlier releases have written such records, so their document ids must stay the same.
@@ -96,7 +97,7 @@ class SinkHistoryCheck:
                 sink.mark_lost(lost)
                 raise SinkHistoryLost(_explanation(sink, lost))
 
-    def check_new_target(self, name: str, places: Sequence[TopicPartition]) -> Iterator[PipelineError]:
+    def check_new_target(self, sink: FingerprintingSink, places: Sequence[TopicPartition]) -> Iterator[PipelineError]:
         """Yield an error if the sink's group has committed offsets for these partitions, but its target has none.
 
         The target may be new, and lack the earlier records. Even so, the sink does not start over. A target also has no
@@ -104,8 +105,9 @@ class SinkHistoryCheck:
         """
         with suppress(KafkaException, MoldauError):  # this check only warns, so it must not fail the task
             if any(map(Admin(self._connection).committed(self._group).get, places)):
-                logger.warning("%s: %s", name, _NEW_TARGET)
-                yield reported_error(_NEW_TARGET)
+                step = _REBUILD.format(sink.name) if sink.can_rebuild() else "See `moldau connector offsets`"
+                logger.warning("%s: %s. %s", sink.name, _NEW_TARGET, step)
+                yield reported_error(f"{_NEW_TARGET}. {step}")
 
     def read(self, name: str, last_messages: Mapping[TopicPartition, Message]) -> None:
         """Remember the last record of each partition in a poll.
@@ -230,11 +232,23 @@ def listed_offsets(offsets: Offsets) -> str:
     return ", ".join(listed[:_LISTED_MAX]) + (f" and {len(listed) - _LISTED_MAX} more" if listed[_LISTED_MAX:] else "")
 
 
+def rebuild_advice(sink: FingerprintingSink, lost: Offsets) -> str:
+    """Return a sentence that says how to remove the rows of lost records.
+
+    Return "" if the sink cannot rebuild its tables, or if a capture connector corrects all of the affected tables.
+    """
+    if not sink.can_rebuild():
+        return ""
+    is_corrected = not sink.needs_rebuild() and all(map(sink.copies_captured_table, {place.topic for place in lost}))
+    return "" if is_corrected else _REBUILD.format(sink.name)
+
+
 def _explanation(sink: FingerprintingSink, lost: Offsets) -> str:
     """Return the error message about lost records. It includes the command for repairing the sink."""
     step = f"Run `moldau connector repair {sink.name}` to continue where the loss began"
-    if any(map(sink.needs_rebuild, {place.topic for place in lost})):
-        step = f"Run `moldau connector repair {sink.name} --rebuild` to empty its tables and write them again"
+    if advice := rebuild_advice(sink, lost):
+        option = " --accept-loss" if sink.needs_rebuild() else ""
+        step = f"{advice}. To keep the rows of the lost records, run `moldau connector repair {sink.name}{option}`"
     listed = listed_offsets({place: offset - 1 for place, offset in lost.items()})
     return (
         f"{sink.name} has written records that its topics no longer have ({listed}), probably after a restore or a "

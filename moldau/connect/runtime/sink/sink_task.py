@@ -645,7 +645,7 @@ class SinkTask:
         if isinstance(self._sink, FingerprintingSink):
             self._history.assign(self._sink, stored)
             if places and not (stored or self._unopened or self._ever_assigned):
-                self._task.recent_errors.extend(self._history.check_new_target(self._sink.name, places))
+                self._task.recent_errors.extend(self._history.check_new_target(self._sink, places))
         self._consumer.assign([KafkaPartition(*place, stored.get(place, OFFSET_INVALID)) for place in places])
         self._assigned = set(places)
         self._ever_assigned |= self._assigned

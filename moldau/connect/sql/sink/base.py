@@ -297,22 +297,19 @@ class BaseSqlSink(FingerprintingSink):
     def stored_records(self) -> Mapping[TopicPartition, LastRecord]:
         return self._offsets.last_records
 
-    def needs_rebuild(self, topic: str) -> bool:
-        """Return whether the rows of a topic's lost records would make its table wrong.
+    def can_rebuild(self) -> bool:
+        return not self._writer.tables.by_source and self._options.insert_mode != "update"
 
-        If offsets are the keys, new records collide with these rows. If the sink applies deletes, no delete will come
-        for these rows. The copy of a captured table needs no rebuild, because the capture connector corrects it.
-        """
-        options, tables = self._options, self._writer.tables
-        if tables.by_source:
-            return False
+    def needs_rebuild(self) -> bool:
+        return self.can_rebuild() and self._options.pk_mode == "kafka"
+
+    def copies_captured_table(self, topic: str) -> bool:
         with self._db.transaction():
-            is_captured = is_copy(self._db, tables.name_for(self.origins.route(topic)))
-        return options.pk_mode == "kafka" or (options.deletes and not is_captured)
+            return is_copy(self._db, self._writer.tables.name_for(self.origins.route(topic)))
 
     def rebuild(self, earliest: Offsets) -> list[str]:
         tables = self._writer.tables
-        if tables.by_source or self._options.insert_mode == "update":
+        if not self.can_rebuild():
             raise ConfigError("--rebuild needs a sink that inserts rows, and whose table names follow from its topics")
         names = sorted({tables.name_for(self.origins.route(topic)) for topic, _ in earliest}, key=str)
         with self._db.transaction():

@@ -122,7 +122,10 @@ def test_other_records_at_its_offsets_stop_a_sink_until_it_is_repaired(node: Nod
     assert "`moldau connector repair c`" in str(failure)
     assert node.rows() == [1, 2, 3, 4, 5]
 
-    assert "continues lines-0 at offset 2, lines-1 at offset 0" in node.repair()
+    outcome = node.repair()
+    assert "continues lines-0 at offset 2, lines-1 at offset 0" in outcome
+    for message in str(failure), outcome:
+        assert "`moldau connector repair c --rebuild`, which empties" in message
     assert node.run_sink() is None
     assert node.rows() == [1, 2, 3, 4, 5, 101, 102, 103, 104]
 
@@ -342,3 +345,7 @@ def test_a_target_that_has_lost_its_offsets_is_reported(node: Node, sqlite: Targ
     sqlite.sql("DROP TABLE moldau_connect_offsets")
     [error] = node.rig.once(node.config).recent_errors
     assert "may lack the earlier records" in error.message
+    assert "`moldau connector repair c --rebuild`" in error.message
+    node.repair("rebuild")
+    assert not node.rig.once(node.config).recent_errors
+    assert node.rows() == [1, 2]
