@@ -11,7 +11,7 @@ from typing import Any
 import click
 
 from moldau.cli.cluster.mirror_text import status_lines
-from moldau.cli.cluster.reassign_throttle import RATE
+from moldau.cli.cluster.reassign_throttle import ByteRateParam
 from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.offset_ranges import offset_ranges_of
 from moldau.cli.common.option_kinds import file_option, limit_option, pairs_option, repeated_option
@@ -44,13 +44,21 @@ _SECONDS = NumberRange(0, 7 * 86400)
 _HINT_SOURCE = "the brokers here must reach that address; --from-config FILE has the source's TLS settings and login"
 _HINT_IDLE = "stop the source's producers; `moldau txn list --state Ongoing` at the source shows open transactions"
 
+
+class _RateOrZero(ByteRateParam):
+    """A click parameter for bytes per second that also accepts 0."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        return 0 if str(value) == "0" else super().convert(value, param, ctx)
+
+
 _yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 _wait_option = limit_option("--wait", _SECONDS, 300, "Give up after this time.", metavar="SECONDS")
 _setting_options = option_group(
     click.option("--from", "servers", metavar="HOST:PORT", help="The source's brokers."),
     file_option("--from-config", help="A properties file with the client settings for the source."),
     click.option("--topics", metavar="REGEX", help="Copy only the topics whose whole name matches."),
-    click.option("--throttle", type=RATE, help="Limit the copying, in bytes per second per broker, such as 50MB."),
+    click.option("--throttle", type=_RateOrZero(), help="Bytes per second per broker, such as 50MB. 0 means no limit."),
     pairs_option("--set", "pairs", help="A setting of the mirror, such as topics.exclude; may be repeated."),
 )
 _mirror_options = option_group(click.argument("name"), connection_options, output_option)
@@ -167,6 +175,9 @@ def promote(connection: Connection, output: str, name: str, force: bool, **optio
         _confirm_promotion(name, first, force=force, yes=options["yes"])
         try:
             last = promotion.promote(control, force=force, quiet_s=options["quiet_time"])
+        except promotion.ConflictingTopics as error:
+            hint = f"run `moldau mirror repair {name}`, and then promote again. Otherwise, {forcing}"
+            raise CliError(str(error), hint=hint) from None
         except promotion.PromotionBlocked as error:
             raise CliError(str(error), hint=forcing) from None
         except (KeyboardInterrupt, KafkaError, Unreachable):
@@ -188,7 +199,7 @@ def _confirm_promotion(name: str, current: MirrorStatus, *, force: bool, yes: bo
     """Warn of what a promotion leaves behind, and ask for confirmation."""
     if current.state == PROMOTED:
         return
-    if current.active_groups:
+    if current.active_groups and not current.is_source_unreachable:
         groups = printable(some_of(current.active_groups))
         message(f"warning: groups with members at the source: {groups}; what they read from now on is read again here")
     for note in current.notes:

@@ -12,14 +12,13 @@ from moldau.core.protocol.mirrors import (
     MIRRORING,
     ORPHANED,
     STOPPED,
-    WAITING,
 )
 
 _LAG_COLUMNS = ("state", "lag", "lag_seconds")
 
 
 def status_lines(document: dict[str, Any], *, all_partitions: bool) -> Iterator[str]:
-    """Yield the table form of a status. Without `all_partitions`, only partitions in trouble are listed."""
+    """Yield the table form of a status. Without `all_partitions`, only stopped partitions are listed."""
     tenant = f" into tenant {document['tenant']}" if document["tenant"] else ""
     state = document["state"] + (" by force" if document["forced"] else "")
     if document["state"] == MIRRORING:
@@ -27,11 +26,12 @@ def status_lines(document: dict[str, Any], *, all_partitions: bool) -> Iterator[
     yield f"Mirror {document['name']} from {document['source']}{tenant}: {state}"
     if document["topics"]:
         yield from table(("topic", "partitions", *_LAG_COLUMNS), document["topics"])
-    partitions = [row for row in document["partitions"] if all_partitions or row["state"] in (STOPPED, WAITING)]
+    partitions = [row for row in document["partitions"] if all_partitions or row["state"] == STOPPED]
     if partitions:
         yield from ("", *table(("topic", "partition", "copied_offset", "source_offset", *_LAG_COLUMNS), partitions))
-    if orphaned := [row["topic"] for row in document["topics"] if row["state"] == ORPHANED]:
-        yield f"Deleted at the source, and kept here until `moldau topic delete`: {some_of(orphaned)}"
+    orphaned = {row["topic"] for row in document["topics"] if row["state"] == ORPHANED}
+    if deleted := sorted(orphaned.difference(document["conflicts"])):
+        yield f"Deleted at the source, and kept here until `moldau topic delete`: {some_of(deleted)}"
     yield from (f"Note: {note}" for note in document["notes"])
     for step, rows in grouped((row["next_step"], row) for row in document["problems"]).items():
         for row in rows:

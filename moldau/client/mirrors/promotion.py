@@ -23,6 +23,10 @@ class PromotionBlocked(MoldauError):
     """The mirror cannot be promoted without losing records."""
 
 
+class ConflictingTopics(PromotionBlocked):
+    """Some local topics differ from the source, and must be copied again before a promotion."""
+
+
 class MirrorControl(Protocol):
     """The operations on one mirror that a promotion needs."""
 
@@ -95,7 +99,7 @@ def _wait_until_complete(control: MirrorControl) -> dict[tuple[str, int], int]:
 
     def missing(status: MirrorStatus) -> list[str]:
         if status.conflicts and all(job.check == check for job in status.jobs):
-            raise PromotionBlocked(f"the mirror cannot copy {some_of(status.conflicts)}; see `moldau mirror repair`")
+            raise ConflictingTopics(f"the mirror cannot copy {some_of(status.conflicts)}; see `moldau mirror repair`")
         if status.state != MIRRORING:
             raise PromotionBlocked("another command has stopped the mirror; repeat this command")
         return status.missing(check)

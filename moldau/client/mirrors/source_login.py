@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -15,6 +16,8 @@ from moldau.security.mirror_login import EXTENSIONS, LOGIN_KEYS, parse_login
 from moldau.security.sasl.jaas import jaas_options
 from moldau.security.tls.client_settings import SYSTEM_CAS, load_context
 
+_CONNECTION_PREFIXES = ("bootstrap.", "security.", "sasl.", "ssl.", "https.")
+_QUOTED = re.compile(r"""(["']).*\1\s*""", re.DOTALL)
 _UNSUPPORTED = {
     "ssl.keystore.location": "convert the key store with `openssl pkcs12 -nodes`, and set ssl.keystore.type=PEM",
     "ssl.crl.location": "remove the setting to connect without a revocation list",
@@ -28,8 +31,13 @@ def login_settings(path: str | os.PathLike[str]) -> dict[str, str]:
     that do not concern the connection are ignored. Raise ConfigError if the file is unreadable or unusable.
     """
     try:
-        properties = parse_properties(properties_text(os.fspath(path)))
+        properties = _trimmed(parse_properties(properties_text(os.fspath(path))))
         login = _login(properties)
+        if not (login or properties.get("bootstrap.servers") or properties.get("security.protocol")):
+            raise ConfigError(
+                "the file has no connection setting; write lines such as security.protocol=SASL_SSL, "
+                "or security.protocol=PLAINTEXT for a source without a login"
+            )
         settings = {LOGIN: json.dumps(login) if login else ""}
         if login:
             load_context(parse_login(settings[LOGIN]))
@@ -43,6 +51,18 @@ def login_settings(path: str | os.PathLike[str]) -> dict[str, str]:
         texts = (f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for host, port in addresses)
         settings["bootstrap.servers"] = ",".join(texts)
     return settings
+
+
+def _trimmed(properties: Mapping[str, str]) -> dict[str, str]:
+    """Remove the spaces around values, except for librdkafka's passwords. Raise ConfigError for a quoted value."""
+    passwords = {"sasl.password", "sasl.oauthbearer.client.secret"}
+    if properties.keys() & {"ssl.key.location", "ssl.key.pem"}:  # Java has ssl.key.password too, and trims it
+        passwords.add("ssl.key.password")
+    trimmed = {key: value if key in passwords else value.strip() for key, value in properties.items()}
+    for key, value in trimmed.items():
+        if key.startswith(_CONNECTION_PREFIXES) and _QUOTED.fullmatch(value):
+            raise ConfigError(f"the value of {key} is in quotes, which would be part of the value; remove them")
+    return trimmed
 
 
 def _login(properties: Mapping[str, str]) -> dict[str, str]:

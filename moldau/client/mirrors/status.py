@@ -16,6 +16,7 @@ from moldau.core.protocol.mirrors import (
     COPYING,
     ORPHANED,
     OUTDATED_GROUPS,
+    PENDING_OFFSETS,
     PROMOTED,
     SEALED,
     STATES,
@@ -73,6 +74,11 @@ class MirrorStatus:
         return list(dict.fromkeys(problem for job in self.jobs for problem in job.problems if not problem.is_note))
 
     @property
+    def is_source_unreachable(self) -> bool:
+        """Whether a node reports that it cannot reach the source."""
+        return any(problem.text.startswith(_UNREACHABLE) for problem in self.problems)
+
+    @property
     def notes(self) -> list[str]:
         """The distinct messages for the operator. They leave the mirror healthy."""
         return list(dict.fromkeys(problem.text for job in self.jobs for problem in job.problems if problem.is_note))
@@ -97,7 +103,7 @@ class MirrorStatus:
     def missing(self, check: str) -> list[str]:
         """Return the reasons why the copy may lack something that the source had when `check` was set."""
         reasons = [problem.text for problem in self.problems]
-        reasons += (note for note in self.notes if note.startswith(OUTDATED_GROUPS))
+        reasons += (note for note in self.notes if note.startswith((OUTDATED_GROUPS, PENDING_OFFSETS)))
         general = set(reasons)
         reasons += (
             f"{part.topic}-{part.partition}: {why}"
@@ -146,7 +152,7 @@ def combine_reports(reports: Sequence[BrokerReport], failures: Mapping[int, str]
 def status_document(name: str, config: MirrorConfig, status: MirrorStatus) -> dict[str, Any]:
     """Return everything that `mirror status` and the console report."""
     problems = problem_rows(name, status)
-    if any(problem.text.startswith(_UNREACHABLE) for problem in status.problems):
+    if status.is_source_unreachable:
         # A partition notices a silent source only when its fetch times out. Its lag is unknown already.
         waiting = [replace(part, state=WAITING) if part.state == COPYING else part for part in status.partitions]
         status = replace(status, partitions=waiting)
@@ -169,6 +175,7 @@ def status_document(name: str, config: MirrorConfig, status: MirrorStatus) -> di
         ],
         "partitions": [{**progress_row(part), "state": part.state, **_lag([part])} for part in status.partitions],
         "problems": problems,
+        "conflicts": status.conflicts,
         "notes": status.notes,
     }
 

@@ -24,7 +24,8 @@ SCHEMAS_IDS = "status.schemas.ids"
 # A restore or a mirror's promotion raises the leader epoch by at least this much. Stored logs depend on this value.
 HISTORY_GAP = 10_000
 
-# A note that begins with this text makes a promotion without force wait.
+# A note that begins with one of these texts makes a promotion without force wait.
+PENDING_OFFSETS = "a transaction is open at the source with offsets of these groups"
 OUTDATED_GROUPS = (
     "these groups get the source's offsets only once they have no members here "
     "(stop their consumers; dead members expire in about a minute)"

@@ -12,7 +12,10 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Producer
 
+from moldau.cli.cluster.mirror import _confirm_promotion
+from moldau.client.mirrors.status import MirrorStatus
 from moldau.core.offline.topic_reader import stored_layout
+from moldau.core.protocol.mirrors import MIRRORING, ORPHANED, MirrorProblem, SyncReport
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.process import BrokerProcess
 from tests.support.brokers.threaded_broker import ThreadedBroker, ThreadedCluster
@@ -62,6 +65,8 @@ def test_a_mirror_is_created_changed_promoted_and_deleted(old: ThreadedBroker, n
     status = json.loads(moldau(new, "mirror status old --output json"))
     assert status["topics"] == [{"topic": "orders", "partitions": 1, "state": "copying", "lag": 0, "lag_seconds": 0}]
     assert status["settings"]["max.bytes.per.second"] == "5000000"
+    status = json.loads(moldau(new, "mirror alter old --throttle 0 --output json"))
+    assert status["settings"]["max.bytes.per.second"] == "0"
     assert "because mirror old copies it" in moldau(new, "produce orders", 1, stdin="c\n")
     assert "read-only copy" in moldau(new, "topic describe orders")
     assert "copies orders again" in moldau(new, "topic delete orders --dry-run")
@@ -107,6 +112,8 @@ def test_a_forced_promotion_reports_what_it_has(old: ThreadedBroker, new: Thread
     with mirror_control(new.bootstrap) as control:
         wait_until(lambda: control.status().problems)
     assert "NOT healthy" in moldau(new, "mirror status old", 6)
+    assert "COPIED OFFSET" not in moldau(new, "mirror status old", 6)
+    assert "COPIED OFFSET" in moldau(new, "mirror status old --partitions", 6)
     assert "promote old --force" in moldau(new, "mirror promote old --yes --timeout 2", 5)
     report = moldau(new, "mirror promote old --yes --force")
     (row,) = [line.split() for line in report.splitlines() if line.startswith("orders")]
@@ -114,6 +121,26 @@ def test_a_forced_promotion_reports_what_it_has(old: ThreadedBroker, new: Thread
     assert row[4] == "2001-09-09T01:46:40+00:00"
     assert "mirror" not in moldau(new, "export")
     assert stored_layout("orders", [str(new.data_dir)]).configs == {"retention.ms": "7000000"}
+
+
+@pytest.mark.parametrize("problems", [[], [MirrorProblem("cannot reach the source")]])
+def test_a_promotion_warns_of_members_only_at_a_reachable_source(
+    problems: list[MirrorProblem], capsys: pytest.CaptureFixture[str]
+) -> None:
+    status = MirrorStatus(MIRRORING, [], [SyncReport("", problems)], active_groups=("billing",))
+    _confirm_promotion("old", status, force=True, yes=True)
+    assert ("billing" in capsys.readouterr().err) == (not problems)
+
+
+def test_a_recreated_topic_is_reported_with_its_repair(old: ThreadedBroker, new: ThreadedBroker) -> None:
+    start_mirror(new.bootstrap, old.bootstrap)
+    wait_until_caught_up(new.bootstrap)
+    moldau(old, "topic delete orders --yes")
+    moldau(old, "topic create orders")
+    assert "`moldau mirror repair old`" in moldau(new, "mirror promote old --yes", 1)
+    with mirror_control(new.bootstrap) as control:
+        wait_until(lambda: control.status().partitions[0].state == ORPHANED)
+    assert "Deleted at the source" not in moldau(new, "mirror status old", 6)
 
 
 def test_the_same_file_applies_before_during_and_after_a_mirror(old: ThreadedBroker, new: ThreadedBroker) -> None:

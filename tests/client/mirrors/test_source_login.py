@@ -31,12 +31,20 @@ def test_only_the_connection_settings_of_a_managed_service_are_taken(tmp_path: P
 
 
 def test_a_file_without_security_removes_the_login(tmp_path: Path) -> None:
-    assert read(tmp_path, "client.id=a") == {"login": ""}
+    assert read(tmp_path, "security.protocol=PLAINTEXT") == {"login": ""}
+
+
+def test_values_are_trimmed_except_for_librdkafkas_password(tmp_path: Path) -> None:
+    text = "security.protocol=SASL_SSL \nsasl.mechanism=PLAIN\t\nsasl.username=key \nsasl.password=word "
+    assert set(json.loads(read(tmp_path, text)["login"]).values()) == {"SASL_SSL", "PLAIN", "key", "word "}
 
 
 @pytest.mark.parametrize(
     ("text", "message"),
     [
+        ("client.id=marked", "no connection setting"),
+        ("sasl.password='marked' ", "sasl.password is in quotes"),
+        ('security.protocol="SSL"', "security.protocol is in quotes"),
         ("sasl.password=marked", "needs security.protocol"),
         (f"{SASL}sasl.mechanism=AWS_MSK_IAM", "must be PLAIN, SCRAM"),
         (f"{SASL}sasl.mechanism=PLAIN", "needs sasl.username"),

@@ -215,17 +215,11 @@ def test_a_rebuild_writes_each_window_once(sites: Sites, stale: str) -> None:
     assert sum(number for key, number in sites.new.output("n") if "later" not in key) == 7
 
 
-def test_after_a_rebuild_at_the_source_a_stale_changelog_is_not_used(sites: Sites) -> None:
+def test_after_a_rebuild_at_the_source_the_stale_changelog_is_replaced(sites: Sites) -> None:
     sites.old.run(totals())
     wait_until_caught_up(sites.new.connection)
     sites.old.run(totals(100), OnEdit.REBUILD)
-    with mirror_control(sites.new.connection) as control:
-        control.alter({"check": "last"})
-        wait_until(lambda: all(job.check == "last" for job in control.status().jobs))
-        wait_until(lambda: list(control.status().conflicts) == ["test-totals-changelog"])
-    promote_mirror(sites.new.connection, force=True)
-    with pytest.raises(StateMismatch, match="after a forced promotion"):
-        sites.new.run(totals(100))
+    promote_mirror(sites.new.connection)
     sites.new.put(e=("x", 1000))
-    sites.new.run(totals(100), OnEdit.REBUILD)
+    sites.new.run(totals(100))
     assert sites.counts() == {"x": 2, "z": 1}

@@ -63,10 +63,11 @@ class TopicSync:
         return name_prefix(self.config) + self.source.name
 
     def delete_replaced(self, image: MetadataImage, _policy: TenantTopicPolicy) -> Outcome:
-        """Delete the copy of a topic in `topics.transient` if the source has recreated that topic."""
-        if mirror_of(image, self.name) == self.mirror and re.fullmatch(self.config.transient_topics, self.source.name):
-            local = image.topics_by_name[self.name]
-            return [] if local.id == self.source.id else [RemoveTopicRecord(topic_id=local.id)]
+        """Delete the copy of a transient topic or of a program's changelog if the source has recreated that topic."""
+        if mirror_of(image, self.name) != self.mirror or image.topics_by_name[self.name].id == self.source.id:
+            return []
+        if re.fullmatch(self.config.transient_topics, self.source.name) or self._is_program_changelog(image):
+            return [RemoveTopicRecord(topic_id=image.topics_by_name[self.name].id)]
         return []
 
     def create_or_adopt(self, image: MetadataImage, policy: TenantTopicPolicy) -> Outcome:
@@ -120,6 +121,15 @@ class TopicSync:
             return []
         why = topic_config_problem(after) or remote_topics.change_problem(image, self.name, after, policy.defaults)
         return self._problem(why) if why else change_records(ResourceType.TOPIC, self.name, before, after)
+
+    def _is_program_changelog(self, image: MetadataImage) -> bool:
+        """Return whether this is a compacted `APP-NAME-changelog`, and the mirror also has `APP-program-manifest`."""
+        *words, suffix = self.name.split("-")
+        configs = (image.config(ResourceType.TOPIC, self.name), self.source.overrides)
+        if suffix != "changelog" or not all("compact" in config.get("cleanup.policy", "") for config in configs):
+            return False
+        apps = ("-".join(words[:count]) for count in range(1, len(words)))
+        return any(mirror_of(image, f"{app}-program-manifest") == self.mirror for app in apps)
 
     def _create(self, image: MetadataImage, policy: TenantTopicPolicy) -> Outcome:
         source = self.source

@@ -21,7 +21,7 @@ from moldau.core.protocol.messages.list_groups import ListGroupsRequest
 from moldau.core.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from moldau.core.protocol.messages.metadata import MetadataResponse
 from moldau.core.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
-from moldau.core.protocol.mirrors import MirrorProblem
+from moldau.core.protocol.mirrors import PENDING_OFFSETS, MirrorProblem
 from moldau.core.server.mirror.source import MirrorSource, error_name
 from moldau.core.server.mirror.sync_job import Steps
 from moldau.security.tenants.tenant import NAME_SEPARATOR, owner_of
@@ -183,7 +183,7 @@ class SourceGroups:
     def _is_readable(self, subject: str, code: int) -> bool:
         """Return whether `code` means success. Report an error, unless the group is hidden from the login or gone."""
         if code == ErrorCode.UNSTABLE_OFFSET_COMMIT:
-            self.report("a transaction is open at the source with offsets of these groups", subject)
+            self.report(PENDING_OFFSETS, subject, is_note=True)
         elif code and code not in _HIDDEN:
             self.report(f"cannot read groups at the source ({error_name(code)})", subject)
         return not code

@@ -103,6 +103,26 @@ def test_a_conflict_is_reported(is_mirrored: bool, changes: dict[str, Any], text
     assert problem.conflict == conflict
 
 
+@pytest.mark.parametrize(
+    ("name", "policy", "manifest_mirror", "is_replaced"),
+    [
+        ("my-shop-daily-sums-changelog", "compact", "old", True),
+        ("my-shop-sums-changelog", "compact", "other", False),
+        ("my-shop-sums-changelog", "delete", "old", False),
+        ("my-shop-changelog", "compact", "old", False),
+        ("my-shop-daily-sums", "compact", "old", False),
+        ("my-prices-changelog", "compact", "old", False),
+    ],
+)
+def test_only_a_programs_changelog_is_replaced(name: str, policy: str, manifest_mirror: str, is_replaced: bool) -> None:
+    configs = {"cleanup.policy": policy}
+    image = synced(with_brokers(), manifest_mirror, name="my-shop-program-manifest", id=b"m" * 16)
+    image = synced(image, name=name, overrides=configs)
+    recreated = SOURCE._replace(name=name, id=b"x" * 16, overrides=configs)
+    sync = TopicSync("old", CONFIG, recreated, TopicDefaults(), Random(), 0)
+    assert bool(sync.delete_replaced(image, TenantTopicPolicy(image, LogConfig()))) == is_replaced
+
+
 def test_stored_mirror_metadata_is_read() -> None:
     image = replayed(WRITABLE, list(map(record_serde.decode, STORED)))
     config = active_mirrors(image)["old"]

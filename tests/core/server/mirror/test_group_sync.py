@@ -160,7 +160,9 @@ def test_offsets_in_an_open_transaction_block_a_promotion_until_it_ends(sites):
     producer.begin()
     producer.add_group("program")
     producer.commit_offset("program", "orders", 6)
-    assert "a transaction is open" in str(wait_until_caught_up(sites.new).problems)
+    status = wait_until_caught_up(sites.new)
+    assert not status.problems
+    assert "with offsets of these groups: program" in str(status.missing(""))
     assert committed(sites.here, "program") == [(3, -1, "")]
     producer.end()
     promote_mirror(sites.new)
