@@ -68,7 +68,7 @@ def of_reader(parts: Iterable[SchemaNode]) -> Discriminators:
         for name, schema in properties.items():
             if isinstance(schema, dict) and not any(key in schema for key in REF_KEYWORDS):
                 allowed.setdefault(name, _values(schema))
-        # Do not treat a property as required if it has a default, because the default stands in for a missing value.
+        # Do not treat a property as required if it has a default, because the default replaces a missing value.
         required.update(
             name for name in constraints.required(part.schema) if "default" not in _object(properties.get(name))
         )
