@@ -299,6 +299,15 @@ class MirrorWorld:
         self.copy.cut_from(self.source)
         self.copy.alter({"max.bytes.per.second": "20000"})
         control = SiteControl(self.copy)
+
+        def status():
+            # A timed-out attempt to set the low rate can arrive late, and overwrite the higher rate.
+            mirrors = [mirror for broker in self.copy.brokers() for mirror in broker.mirrors.running.values()]
+            if any(mirror.source.config.bytes_per_second == 1 for mirror in mirrors):
+                self.copy.alter({"max.bytes.per.second": "20000"})
+            return self.copy.status()
+
+        control.status = status
         while True:
             try:
                 promote(control, force=False, quiet_s=0.3)
