@@ -123,7 +123,7 @@ def test_large_state_survives_kill_9_and_comes_back_from_snapshots(budget: int, 
 
 def saved_offsets(state: Path) -> list[int]:
     """The changelog offset of each snapshot."""
-    return [snapshot_file.load(OsFiles(), str(path))[0].offset for path in state.rglob("*.snapshot")]
+    return [snapshot_file.load(OsFiles(), str(path))[0].offset for path in state.glob("*/*.snapshot")]
 
 
 def begun(log: Path) -> list[tuple[int, int]]:
