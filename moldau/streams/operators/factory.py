@@ -42,6 +42,7 @@ from moldau.streams.operators.joins.asof import AsofJoin
 from moldau.streams.operators.joins.current_rows import CurrentJoin
 from moldau.streams.operators.joins.semi import SemiJoinOperator
 from moldau.streams.operators.keyed_rows import KeyedRows, OutputKeys
+from moldau.streams.operators.latest_rows import LatestRows
 from moldau.streams.operators.materialized import MaterializedRows
 from moldau.streams.operators.merge import MergeOperator
 from moldau.streams.operators.operator import Operator, OperatorContext
@@ -51,7 +52,7 @@ from moldau.streams.operators.recent_results import RecentResults
 from moldau.streams.operators.row_versions import RowVersions
 from moldau.streams.operators.stream_join import StreamJoinOperator
 from moldau.streams.operators.table_lookup import TableLookupOperator
-from moldau.streams.operators.tables import ForeignKeyJoin, LatestRows, MatchFinder, TableJoin
+from moldau.streams.operators.tables import ForeignKeyJoin, MatchFinder, TableJoin
 from moldau.streams.operators.versions.group_versions import GroupVersions
 from moldau.streams.operators.versions.join_versions import JoinVersions
 from moldau.streams.operators.versions.keyed_versions import KeyedVersions

@@ -3,7 +3,6 @@
 If a key changes several times in one commit, only the last change is applied. Nothing is emitted for a row that stays
 the same. Values are stored as `ValueSerde` writes them.
 
-    LatestRows          key                             the value, in `metadata_format`
     TableJoin           key                             msgpack [left value, right value]
     MatchFinder         "r" + key                       the right value
                         "l" + key_prefix(key) + left    empty: the left row `left` refers to the right row `key`
@@ -21,11 +20,11 @@ import msgspec
 import polars as pl
 
 from moldau.streams.aggregation.summaries import stored_values
-from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, TIME, evaluated, numbered_batch
+from moldau.streams.columnar.batch import CHANGE, KEY, evaluated, numbered_batch
 from moldau.streams.columnar.keys import group_keys
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.serde import ValueSerde
-from moldau.streams.dsl.tables import ForeignKeyJoinNode, LatestRowsNode, Match, MatchNode, TableJoinNode
+from moldau.streams.dsl.tables import ForeignKeyJoinNode, Match, MatchNode, TableJoinNode
 from moldau.streams.dsl.values.expressions import fields_of
 from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.engine.stream_time import TimeProgress
@@ -33,7 +32,7 @@ from moldau.streams.operators.changes import RowChanges
 from moldau.streams.operators.joins.pairs import outcomes
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.table_queries import StoredTable
-from moldau.streams.state.formats.metadata_format import plain_value, with_metadata
+from moldau.streams.state.formats.metadata_format import plain_value
 from moldau.streams.state.keyed_store import key_prefix, prefix_end
 
 _RIGHT, _REFERRER = b"r", b"l"
@@ -91,42 +90,6 @@ class _KeyedTable(StoredTable):
 
     def rows(self, window: int, start: bytes = b"", stop: bytes | None = None) -> Iterator[tuple[bytes, Any]]:
         return ((key, row) for key, row in super().rows(window, start, stop) if row is not None)
-
-
-class LatestRows(_KeyedTable):
-    """Keeps the latest value of each key. A change has the timestamp and headers of the record that caused it."""
-
-    def __init__(self, node: LatestRowsNode, context: OperatorContext) -> None:
-        """Set up the operator that keeps the latest value of each key."""
-        super().__init__(context)
-        self._values = _StoredValues(node.name, node.row)
-        self._new: dict[bytes, tuple[bytes | None, int, bytes | None]] = {}
-
-    def add(self, _sender: Sender, frame: pl.DataFrame) -> None:
-        """Buffer the latest value, timestamp and headers of each key until the next commit."""
-        frame = with_metadata(frame, VALUE, self._results.metadata.parts)
-        headers = frame[HEADERS].to_list() if HEADERS in frame.columns else [None] * frame.height
-        records = zip(frame[VALUE].to_list(), frame[TIME].to_list(), headers, strict=True)
-        self._new.update(zip(frame[GROUP_KEY].to_list(), records, strict=True))
-
-    def advance(self, _progress: InputProgress, _now_ms: int) -> TimeProgress:
-        """Store the latest buffered value of each key, and emit the rows that changed."""
-        new, self._new = self._new, {}
-        changed = [(key, old) for key, old in zip(new, self._store.get_many(new), strict=True) if old != new[key][0]]
-        olds = self._values.decode([old for _, old in changed])
-        news = self._values.decode([new[key][0] for key, _ in changed])
-        metadata = self._results.metadata
-        for (key, replaced), old, value in zip(changed, olds, news, strict=True):
-            stored, time, headers = new[key]
-            self._store.put_or_delete(key, stored)
-            if metadata.parts:
-                metadata.add(None if old is None else replaced, None if value is None else stored)
-            self._results.add(key, time, old, value, headers)
-        self._results.flush()
-        return TimeProgress(idle=True)
-
-    def _row(self, stored: bytes) -> Any:
-        return self._values.decode([stored])[0]
 
 
 class _Join(_KeyedTable):
