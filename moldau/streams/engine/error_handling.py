@@ -33,7 +33,7 @@ from moldau.streams.columnar.serde import Broken
 from moldau.streams.dsl.topology import JSON, SourceNode
 from moldau.streams.engine.recent_drops import RecentDrops
 from moldau.streams.engine.stream_time import EngineClock
-from moldau.streams.errors import TaskFailed, Unwritable
+from moldau.streams.errors import StateMismatch, TaskFailed, Unwritable
 from moldau.worker.failures import RECENT_MAX, caused_by
 from moldau.worker.user_code import describe_failure, error_text, user_failure
 
@@ -215,6 +215,8 @@ class DroppedRecords:
 
     def fail(self, place: int, error: Exception) -> None:
         """Report the record at index `place` as failed, once. Raise TaskFailed if the stream tolerates no errors."""
+        if isinstance(error, StateMismatch):  # A stored row was decoded on demand. The record is not the cause.
+            raise error
         is_old = self._old_values is not None and place in self._old_values
         if is_old and self._policy.source.tolerant and not isinstance(error, Unwritable):
             return

@@ -24,6 +24,7 @@ from moldau.streams.columnar.batch import (
     STREAM_TIME,
     TIME,
     ColumnBatch,
+    LazyValues,
     internal_columns,
     row_numbers,
 )
@@ -255,7 +256,7 @@ class OperatorTask:
                 self.plan.what.name, f"a stored or repartitioned value has another type: {error}"
             ) from None
 
-    def emit(self, frame: pl.DataFrame, values: Sequence[Any] | None = None) -> None:
+    def emit(self, frame: pl.DataFrame, values: Sequence[Any] | LazyValues | None = None) -> None:
         """Run the steps after the operator on a frame of its results."""
         if not frame.height:
             return

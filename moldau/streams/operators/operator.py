@@ -28,6 +28,7 @@ from typing import Any, NamedTuple, Protocol
 
 import polars as pl
 
+from moldau.streams.columnar.batch import LazyValues
 from moldau.streams.dsl.plan import OperatorPlan
 from moldau.streams.engine.source_offsets import InputOffsets, Offsets
 from moldau.streams.engine.stream_time import EngineClock, TimeProgress
@@ -85,7 +86,7 @@ class OperatorContext(Protocol):
     def values(self, input: int, frame: pl.DataFrame) -> list[Any]:
         """Decode the VALUE column of an input frame."""
 
-    def emit(self, frame: pl.DataFrame, values: Sequence[Any] | None = None) -> None:
+    def emit(self, frame: pl.DataFrame, values: Sequence[Any] | LazyValues | None = None) -> None:
         """Pass records to the following steps.
 
         `frame` needs KEY and TIME. Without `values`, it also needs a column for each field. CHANGE and STREAM_TIME are
