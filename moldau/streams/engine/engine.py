@@ -29,6 +29,7 @@ from moldau.streams.dsl.materialized import RecentResultsNode
 from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, OperatorPlan, TablePlan
 from moldau.streams.dsl.topology import TOTAL, Step, needs_old_values, needs_retractions
 from moldau.streams.dsl.windowing import early_interval_of
+from moldau.streams.engine.changelog_writer import ChangelogWriter
 from moldau.streams.engine.error_handling import BulkWriter, DroppedRecords, ErrorPolicy, OriginalRecord, RecordWriter
 from moldau.streams.engine.frontiers import Frontier, Frontiers, flow_name, frontier_key
 from moldau.streams.engine.join_tables import JoinTables, TableCopier, table_shape
@@ -223,7 +224,8 @@ class StreamEngine:
         """
         for log, plan in self.plan.sent.items():
             if plan.source == topic and log in logs:
-                sent = self.sent[log, partition] = SentResults(plan, (log, partition), self.write, self.memory)
+                changelog = ChangelogWriter(log, partition, self.write, self.write_many)
+                sent = self.sent[log, partition] = SentResults(plan, changelog, self.memory)
                 sent.restore(logs[log])
                 self._flows[topic, partition][plan.path[0]].runner.sent[plan.path[-1]] = sent
 
@@ -401,7 +403,8 @@ class StreamEngine:
         """Create and register the task for one partition of an operator."""
         flow = self._flow(plan.step, plan.repartition, partition, UNKNOWN, logs)
         policies = [self._policy(plan.inputs[index].root) for index in sorted(plan.inputs)]
-        task = OperatorTask(plan, partition, flow, policies, self.write, self.clock, logs[plan.changelog], self.memory)
+        changelog = ChangelogWriter(plan.changelog, partition, self.write, self.write_many)
+        task = OperatorTask(plan, partition, flow, policies, changelog, self.clock, logs[plan.changelog], self.memory)
         task.source_ends = self.join_tables.source_ends(plan.repartition, partition)
         task.owns_total = self._owns_total(plan.repartition, partition)
         self.operators[plan.what.name, partition] = task

@@ -37,7 +37,8 @@ from moldau.streams.dsl.table_lookups import TableLookupNode
 from moldau.streams.dsl.tables import MatchNode, TableJoinNode
 from moldau.streams.dsl.topology import calls_functions
 from moldau.streams.dsl.windowing import aggregation_of
-from moldau.streams.engine.error_handling import BROKEN, DroppedRecords, ErrorPolicy, OriginalRecord, RecordWriter
+from moldau.streams.engine.changelog_writer import ChangelogWriter
+from moldau.streams.engine.error_handling import BROKEN, DroppedRecords, ErrorPolicy, OriginalRecord
 from moldau.streams.engine.key_forms import SAMPLE_KEYS, key_forms
 from moldau.streams.engine.recent_drops import RecentDrops
 from moldau.streams.engine.shuffle import original_record
@@ -83,7 +84,7 @@ class OperatorTask:
         partition: int,
         flow: Subtopology,
         policies: Sequence[ErrorPolicy],
-        write: RecordWriter,
+        changelog: ChangelogWriter,
         clock: EngineClock,
         log: Changelog,
         memory: MemoryBudget | None = None,
@@ -105,7 +106,7 @@ class OperatorTask:
         self._policies = policies
         if computes_versions(plan.step):
             flow.policy, self._policies = _unreported(flow.policy), list(map(_unreported, policies))
-        self._write = write
+        self._changelog = changelog
         self._fields = {index: sender.what.fields for index, sender in plan.inputs.items()}
         self._serdes = [ValueSerde(plan.inputs[index].step.value) for index in sorted(plan.inputs)]
         self.offset = log.end  # All changelog records before this offset are included in the store.
@@ -194,11 +195,7 @@ class OperatorTask:
         for shuffle in self._flow.shuffles:
             shuffle.include({} if self.has_backlog or self.cancel_calls else self.output_offsets)
         self._flow.commit(progress, now_ms)
-        changes = self.store.take_changes()
-        for key, value in changes[:-1]:
-            self._write(self.plan.changelog, key, value, None, self.partition)
-        for key, value in changes[-1:]:
-            self._write(self.plan.changelog, key, value, None, self.partition, None, self._reached)
+        self._changelog.write(*self.store.take_changes(), self._reached)
         senders = sorted((*sender, time.shown) for sender, time in self._senders.items())
         relayed = self._relay.positions or msgspec.UNSET
         stored = shuffle_format.encode(
@@ -206,7 +203,7 @@ class OperatorTask:
         )
         if self._is_used and stored != self._kept:
             self._kept = stored
-            self._write(self.plan.changelog, CHECKPOINT_KEY, stored, None, self.partition, None, self._reached)
+            self._changelog.write([CHECKPOINT_KEY], [stored], self._reached)
 
     def close(self) -> None:
         if self.cancel_calls is not None:

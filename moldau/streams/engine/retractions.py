@@ -44,7 +44,8 @@ from moldau.streams.dsl.sent_results import SentPlan
 from moldau.streams.dsl.topology import InputNode
 from moldau.streams.dsl.values.expressions import fields_of
 from moldau.streams.dsl.values.field_types import FieldType
-from moldau.streams.engine.error_handling import DroppedRecords, RecordWriter
+from moldau.streams.engine.changelog_writer import ChangelogWriter
+from moldau.streams.engine.error_handling import DroppedRecords
 from moldau.streams.engine.removed_rows import TARGET, has_table_keys
 from moldau.streams.errors import StateMismatch
 from moldau.streams.operators.async_results import decoded_results
@@ -66,12 +67,12 @@ Record = dict[str, Any]
 class SentResults:
     """Stores the results that a task has sent to a later step (the receiver). They are needed for retractions.
 
-    `place` is the changelog's topic and partition. Call `restore` first.
+    Call `restore` first.
     """
 
-    def __init__(self, plan: SentPlan, place: tuple[str, int], write: RecordWriter, memory: MemoryBudget) -> None:
+    def __init__(self, plan: SentPlan, changelog: ChangelogWriter, memory: MemoryBudget) -> None:
         """Create a store for the rows sent to a later step. The stored rows are needed for retractions."""
-        self.plan, self.place, self._write = plan, place, write
+        self.plan, self._changelog = plan, changelog
         self.store = KeyedStore(memory)
         self.results = RowResults(self.store, plan.path[0])
         self._value, what = plan.path[-2].value, plan.path[-1].what
@@ -98,9 +99,7 @@ class SentResults:
     def commit(self, watermark: int) -> None:
         """Drop the stored results of rows that can no longer be retracted, and write the changelog."""
         self.store.expire(watermark)
-        (topic, partition), changes = self.place, self.store.take_changes()
-        for change in changes:
-            self._write(topic, *change, None, partition, None, self._reached if change is changes[-1] else None)
+        self._changelog.write(*self.store.take_changes(), self._reached)
 
     def _reached(self, offset: int) -> None:
         """Record that the changelog was written up to and including `offset`."""

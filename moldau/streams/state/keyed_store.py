@@ -14,13 +14,14 @@ time. `time_key` encodes all times.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
-from itertools import count, islice
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import count, islice, repeat
+from operator import concat
 
 import polars as pl
 
 from moldau.streams.state.memory_budget import MemoryBudget
-from moldau.streams.state.ordered_map import OrderedMap
+from moldau.streams.state.ordered_map import Changes, OrderedMap
 from moldau.streams.state.snapshot_file import LoadedSnapshot, PendingSnapshot
 
 PIECE_BYTES = 1 << 19  # half of the default limit for a record
@@ -28,6 +29,7 @@ _VALUE, _AFTER_VALUES = b"k", b"l"
 _PIECE, _EXPIRY, _DUE, _MARKER = b"p", b"e", b"x", b"m"
 _SNAPSHOT_ROWS = 1 << 13  # Snapshot frames are kept this small so that other threads get the GIL between them.
 _SNAPSHOT_BYTES = 8 << 20
+_SNAPSHOT_COLUMNS = {"key": pl.Binary, "value": pl.Binary}
 
 
 class KeyedView:
@@ -70,10 +72,22 @@ class KeyedStore:
         value = self._map.get(_VALUE + key)
         return value if self._is_plain or value is None else _whole(self._map.get, key, value)
 
-    def get_many(self, keys: Iterable[bytes]) -> list[bytes | None]:
-        if self._is_plain:
-            return self._map.get_many([_VALUE + key for key in keys])
-        return list(map(self.get, keys))
+    def get_many(self, keys: Iterable[bytes], prefix: bytes = b"") -> list[bytes | None]:
+        """Return the value that is stored under `prefix` and each key, or None."""
+        keys = list(map(concat, repeat(_VALUE + prefix), keys))
+        values = self._map.get_many(keys)
+        if self._is_plain or PIECE_BYTES not in map(len, filter(None, values)):
+            return values
+        return [self.get(key[1:]) for key in keys]
+
+    def put_many(self, keys: Iterable[bytes], values: Sequence[bytes | None], prefix: bytes = b"") -> None:
+        """Store a value under `prefix` and each of the distinct keys, without an expiry. None deletes its key."""
+        keys = list(map(concat, repeat(_VALUE + prefix), keys))
+        if self._is_plain and max(map(len, filter(None, values)), default=0) < PIECE_BYTES:
+            self._map.put_many(keys, values)
+            return
+        for key, value in zip(keys, values, strict=True):
+            self.put_or_delete(key[1:], value)
 
     def put(self, key: bytes, value: bytes, expires_ms: int | None = None) -> None:
         """Store a value of any size. `expires_ms` replaces the key's expiry, and None means that it never expires."""
@@ -129,8 +143,8 @@ class KeyedStore:
                 self._map.put(_EXPIRY + key, expiry + expiry)
         return expired
 
-    def take_changes(self) -> list[tuple[bytes, bytes | None]]:
-        """Return the changelog records for the changes since the last call."""
+    def take_changes(self) -> Changes:
+        """Return the keys and values of the changelog records for the changes since the last call."""
         return self._map.take_changes()
 
     def committed(self) -> None:
@@ -204,17 +218,12 @@ def _whole(get: Callable[[bytes], bytes | None], key: bytes, first: bytes) -> by
 
 def _frames(values: dict[bytes, bytes | None]) -> Iterator[pl.DataFrame]:
     """Yield store entries as key-value frames of bounded size, for a snapshot."""
-    entries = iter(values.items())
-    while True:
-        rows, size = [], 0
-        for entry in islice(entries, _SNAPSHOT_ROWS):
-            rows.append(entry)
-            size += len(entry[1] or b"")
-            if size > _SNAPSHOT_BYTES:
-                break
-        if not rows:
-            return
-        yield pl.DataFrame(rows, schema={"key": pl.Binary, "value": pl.Binary}, orient="row")
+    keys, cells = iter(values), iter(values.values())
+    while page := list(islice(cells, _SNAPSHOT_ROWS)):
+        rows = max(1, _SNAPSHOT_BYTES // max(map(len, filter(None, page)), default=1))
+        for start in range(0, len(page), rows):
+            part = page[start : start + rows]
+            yield pl.DataFrame([list(islice(keys, len(part))), part], _SNAPSHOT_COLUMNS, orient="col")
 
 
 def _piece_key(key: bytes, number: int) -> bytes:

@@ -8,9 +8,10 @@ _queried   the sorted committed keys of `_values`; built by the first range quer
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from enum import Enum
-from itertools import islice
+from itertools import chain, compress, islice, repeat
+from operator import is_not, ne, not_
 from threading import RLock
 
 import polars as pl
@@ -22,8 +23,10 @@ from moldau.streams.state.sorted_keys import SortedKeys
 _FIRST_READ, _LARGEST_READ = 8, 4096  # how many keys a range scan reads in its first step, and at most
 _ENTRY_BYTES = 170  # the overhead per entry: two bytes objects, a dict slot and an index slot
 _SKIPS_MAX = 1024
+_UNSCANNED_MIN = 4096
 
 Entry = tuple[bytes, bytes]
+Changes = tuple[list[bytes], list[bytes | None]]  # keys, and their values; None is a deletion
 _KeyChange = tuple[bytes, bool]  # a key, and True if it was added or False if it was removed
 
 
@@ -50,6 +53,7 @@ class OrderedMap:
         self._is_logged = logged
         self._values: dict[bytes, bytes | None] = {}
         self._sorted: SortedKeys | None = None  # the sorted live keys of `_values`; built by the first range scan
+        self._unscanned = 0  # the number of changes since the last range scan
         self._before: dict[bytes, _Stored] = {}
         # The old values of the changes that `take_changes` has returned. Queries see these values until the commit.
         self._taken: dict[bytes, _Stored] = {}
@@ -79,6 +83,20 @@ class OrderedMap:
         if self._sorted is not None and (old is _ABSENT or old is None):
             self._sorted.add(key)
 
+    def put_many(self, keys: Sequence[bytes], values: Sequence[bytes | None]) -> None:
+        """Store a value for each of the distinct `keys`. None deletes its key."""
+        if not all(is_put := list(map(is_not, values, repeat(None)))):
+            for key in compress(keys, map(not_, is_put)):
+                self.delete(key)
+            keys, values = list(compress(keys, is_put)), list(compress(values, is_put))
+        olds = list(map(self._values.get, keys, repeat(_ABSENT)))
+        list(map(self._before.setdefault, keys, olds))
+        self._values.update(zip(keys, values, strict=True))
+        if self._sorted is not None:
+            for key, old in zip(keys, olds, strict=True):
+                if old is _ABSENT or old is None:
+                    self._sorted.add(key)
+
     def delete(self, key: bytes) -> None:
         if self.get(key) is None:
             return
@@ -96,7 +114,7 @@ class OrderedMap:
         if self._sorted is None:
             self._sorted = SortedKeys(key for key, value in self._values.items() if value is not None)
         read, get = self._sorted.last if reverse else self._sorted.first, self._values.get
-        most = _FIRST_READ
+        most, self._unscanned = _FIRST_READ, 0
         while True:
             keys = read(start, stop, most)
             if self._disk is None:
@@ -137,26 +155,19 @@ class OrderedMap:
             self._skips[start] = hidden + b"\0"
         return entries
 
-    def take_changes(self) -> list[tuple[bytes, bytes | None]]:
-        """Return the entries that changed since the last call, with None for deletions, and update `memory_bytes`."""
+    def take_changes(self) -> Changes:
+        """Return the keys that changed since the last call, and their values. Update `memory_bytes`."""
         with self.lock:
             self._publish()
             self._taken, self._before = self._before, {}
-        changes: list[tuple[bytes, bytes | None]] = []
-        get, grown = self._values.get, 0
-        for key, old in self._taken.items():
-            new = get(key, _ABSENT)
-            if new == old:
-                continue
-            if new is _ABSENT:
-                grown -= _ENTRY_BYTES + len(key)
-                new = None
-            elif old is _ABSENT:
-                grown += _ENTRY_BYTES + len(key)
-            grown += (len(new) if new else 0) - (len(old) if old and old is not _ABSENT else 0)
-            changes.append((key, new))
-        self.memory_bytes += grown
-        return changes
+        keys, olds = list(self._taken), list(self._taken.values())
+        news = list(map(self._values.get, keys, repeat(_ABSENT)))
+        self.memory_bytes += _size(keys, news) - _size(keys, olds)
+        self._unscanned += len(keys)
+        if self._unscanned > _UNSCANNED_MIN + len(self._values) // 2:
+            self._sorted = None  # Sorting again for the next scan costs less than keeping the index up to date.
+        keys = list(compress(keys, is_changed := list(map(ne, olds, news))))
+        return keys, [None if new is _ABSENT else new for new in compress(news, is_changed)]
 
     def committed(self) -> None:
         """Make the changes of the transaction that has just committed visible to queries."""
@@ -309,6 +320,13 @@ class OrderedMap:
         self._sorted = None
         self._skips.clear()
         self.memory_bytes = 0
+
+
+def _size(keys: list[bytes], values: list[_Stored]) -> int:
+    """Estimate the memory that these entries take, not counting the absent ones."""
+    is_kept = list(map(is_not, values, repeat(_ABSENT)))
+    parts = chain(compress(keys, is_kept), filter(None, compress(values, is_kept)))
+    return _ENTRY_BYTES * sum(is_kept) + sum(map(len, parts))  # type: ignore[arg-type]
 
 
 def _update(index: SortedKeys, changes: Iterable[_KeyChange]) -> None:

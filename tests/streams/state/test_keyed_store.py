@@ -15,10 +15,11 @@ from tests.support.scale import amount, seed_range
 
 @pytest.mark.slow
 @pytest.mark.parametrize("limit", [1 << 30, 8000], ids=["memory", "spilled"])
-@pytest.mark.parametrize("seed", seed_range("store_seeds", test=1, prove=100))
+@pytest.mark.parametrize("seed", seed_range("store_seeds", test=2, prove=100))
 def test_a_store_equals_a_dict(seed, limit, monkeypatch, tmp_path):
     monkeypatch.setattr(sorted_keys, "_BUCKET", 20 if seed % 4 else 2)
     monkeypatch.setattr(keyed_store, "PIECE_BYTES", 8)
+    monkeypatch.setattr(ordered_map, "_UNSCANNED_MIN", 0)
     rng = random.Random(seed)
     is_plain = seed % 2
     budget = MemoryBudget(limit, str(tmp_path))
@@ -34,7 +35,14 @@ def test_a_store_equals_a_dict(seed, limit, monkeypatch, tmp_path):
 
     for now in range(amount("store_steps", test=1000, prove=2000)):
         key, stop, choice = some_key(), rng.choice([None, some_key(), some_key()]), rng.random()
-        if choice < 0.6:
+        if choice < 0.2:
+            batch = {some_key(): rng.choice([None, b"", rng.randbytes(7 if is_plain else 8)]) for _ in range(3)}
+            store.put_many(batch, list(batch.values()), key[:1])
+            assert store.get_many(batch, key[:1]) == list(batch.values())
+            model |= {key[:1] + rest: value for rest, value in batch.items()}
+            model = {name: value for name, value in model.items() if value is not None}
+            expiries |= {key[:1] + rest: None for rest in batch}
+        elif choice < 0.6:
             model[key] = rng.randbytes(rng.randrange(8 if is_plain else 26))
             expiries[key] = None if is_plain else rng.choice([None, now + rng.randrange(500)])
             store.put(key, model[key], expires_ms=expiries[key])
@@ -58,7 +66,7 @@ def test_a_store_equals_a_dict(seed, limit, monkeypatch, tmp_path):
             due = [each for each in sorted(model) if expiries[each] is not None and expiries[each] <= now]
             assert sorted(store.expire(now)) == [(each, model.pop(each)) for each in due]
         elif choice < 0.996:
-            log += store.take_changes()
+            log += zip(*store.take_changes(), strict=True)
             assert store.view.range(b"", most=1000) == sorted(committed.items())
             budget.committed()
             budget.enforce()
