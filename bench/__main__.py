@@ -52,6 +52,7 @@ from bench.transactional import transactional_rows
 from bench.transfers import transfer_rows
 from bench.transforms import transform_rows
 from bench.verify import verify_rows
+from bench.views.rows import ViewRow, optional_view_rows, view_rows
 from tests.support import peer
 from tests.support.brokers.process import StartFailed
 
@@ -78,6 +79,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
         *stream_index_rows(),
         *streams_rows(),
         *stream_peer_rows(),
+        *view_rows(),
+        *(optional_view_rows() if options.rows or options.list else ()),
         StreamsLatency(),
         TwoProcesses(),
         SqlScan(),
@@ -234,6 +237,8 @@ def started(names: Sequence[str], directory: Path) -> list[Side]:
 
 def run_row(row: Row, sides: Sequence[Side], scale: Scale, filler: Filler | None) -> list[Rounds]:
     """Warm up every side on this row, then A B A B ..."""
+    if isinstance(row, ViewRow):  # A round of these rows takes up to a minute.
+        scale = replace(scale, rounds=min(scale.rounds, conditions.ROUNDS_MIN))
     commit = conditions.measured_commit()
     rounds = {figure: Rounds(figure, row=row.name) for figure in row.figures}
     for side in sides:

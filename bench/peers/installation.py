@@ -1,4 +1,4 @@
-"""Installs MirrorMaker 2, Flink SQL and Quix Streams into the user's cache: `python -m bench.peers.installation`."""
+"""Installs MirrorMaker 2 and other stream processors into the user's cache: `python -m bench.peers.installation`."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from tests.support import peer
 
 FLINK_VERSION = "2.2.1"  # as in flink.pom.xml
 QUIX_VERSION = "3.28.1"
+PATHWAY_VERSION = "0.33.0"
 HERE = Path(__file__).parent
 # The parallel collector needs less CPU than the default one. Compiler threads must not exit: their time is subtracted.
 FLINK_JVM = ("-Xms4G", "-Xmx4G", "-XX:+UseParallelGC", "-XX:-UseDynamicNumberOfCompilerThreads")
@@ -26,6 +27,11 @@ def flink_command() -> list[str]:
 def quix_command() -> list[str]:
     """Raises ClientFailed if Quix Streams is not installed."""
     return [str(_installed(_quix_home()) / "bin" / "python"), "-I", str(HERE / "quix_jobs.py")]
+
+
+def pathway_command() -> list[str]:
+    """Return the command that runs a view in Pathway. Raise ClientFailed if Pathway is not installed."""
+    return [str(_installed(_pathway_home()) / "bin" / "python"), "-I", str(HERE / "pathway_jobs.py")]
 
 
 def mirror_maker_class_path() -> str:
@@ -42,19 +48,29 @@ def install_mirror_maker() -> None:
         _stamp(libraries).touch()
 
 
+def install_pathway() -> None:
+    """Create Pathway's environment if it is missing. Pathway cannot be imported with a newer OpenTelemetry."""
+    _install_environment(_pathway_home(), f"pathway=={PATHWAY_VERSION}", "opentelemetry-sdk<1.40")
+
+
 def install() -> None:
     """Fetch what is missing. Raises CalledProcessError or FileNotFoundError."""
     install_mirror_maker()
-    if not _stamp(home := _quix_home()).exists():
-        venv.create(home, clear=True, symlinks=True)  # of this interpreter, so that both sides run on the same
-        pip = [sys.executable, "-m", "pip", "--python", str(home / "bin" / "python")]
-        subprocess.run([*pip, "install", "-q", f"quixstreams=={QUIX_VERSION}"], check=True)
-        _stamp(home).touch()
+    _install_environment(_quix_home(), f"quixstreams=={QUIX_VERSION}")
+    install_pathway()
     if not _stamp(libraries := _flink_libraries()).exists():
         shutil.rmtree(libraries, ignore_errors=True)
         maven = ["mvn", "-q", "-B", "-f", str(HERE / "flink.pom.xml"), "dependency:copy-dependencies"]
         subprocess.run([*maven, f"-DoutputDirectory={libraries}"], check=True)
         _stamp(libraries).touch()
+
+
+def _install_environment(home: Path, *requirements: str) -> None:
+    if not _stamp(home).exists():
+        venv.create(home, clear=True, symlinks=True)  # of this interpreter, so that both sides run on the same
+        pip = [sys.executable, "-m", "pip", "--python", str(home / "bin" / "python")]
+        subprocess.run([*pip, "install", "-q", *requirements], check=True)
+        _stamp(home).touch()
 
 
 def _flink_libraries() -> Path:
@@ -67,6 +83,10 @@ def _mirror_maker_libraries() -> Path:
 
 def _quix_home() -> Path:
     return peer.home().parent / f"quixstreams-{QUIX_VERSION}"
+
+
+def _pathway_home() -> Path:
+    return peer.home().parent / f"pathway-{PATHWAY_VERSION}"
 
 
 def _stamp(directory: Path) -> Path:

@@ -1,0 +1,134 @@
+"""Maintains a view of `bench/views/queries.py` in Pathway, and writes it to the topic `result`.
+
+The program runs in an environment of its own. The arguments are BOOTSTRAP, QUERY, and the tables as JSON.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+from datetime import date
+
+import pathway as pw
+from pathway import reducers, this
+
+# Pathway has no decimals or UUIDs. Dates and times stay the numbers that the events contain.
+_TYPES = {"VARCHAR": str, "UUID": str, "BOOLEAN": bool, "DECIMAL(15,2)": float}
+_NULLABLE = ("shipped_at", "note")
+_DISCOUNTED = this.l_extendedprice * (1 - this.l_discount)
+
+
+def day(text: str) -> int:
+    return (date.fromisoformat(text) - date(1970, 1, 1)).days
+
+
+def during(column: pw.ColumnReference, begin: str, end: str) -> pw.ColumnExpression:
+    return (column >= day(begin)) & (column < day(end))
+
+
+def join(left: pw.Table, right: pw.Table, *columns: str, **on: str) -> pw.Table:
+    """Join two tables on pairs of column names, and keep only `columns`."""
+    pairs = left.join(right, *(left[name] == right[other] for name, other in on.items()))
+    return pairs.select(*(this[name] for name in columns))
+
+
+def sales(customer: pw.Table, orders: pw.Table, lineitem: pw.Table, *columns: str) -> pw.Table:
+    """Return the sold items, with these columns of their orders and customers."""
+    placed = join(orders, customer, "o_orderkey", *columns, o_custkey="c_custkey")
+    items = lineitem.select(this.l_orderkey, this.l_suppkey, price=_DISCOUNTED)
+    return join(items, placed, *items.column_names(), *columns, l_orderkey="o_orderkey")
+
+
+def revenue_by(items: pw.Table, *columns: str) -> pw.Table:
+    groups = [items[name] for name in columns]
+    return items.groupby(*groups).reduce(*groups, revenue=reducers.sum(this.price))
+
+
+def top(groups: pw.Table, limit: int) -> pw.Table:
+    """Return the rows with the highest revenue. Pathway has no operator for LIMIT."""
+    ranked = groups.reduce(pairs=reducers.sorted_tuple(pw.make_tuple(-this.revenue, this.id)))
+    best = ranked.select(pair=pw.make_tuple(*(this.pairs.get(at) for at in range(limit)))).flatten(this.pair)
+    best = best.filter(this.pair.is_not_none()).select(row=pw.declare_type(pw.Pointer, this.pair[1]))
+    return best.join(groups, best.row == groups.id).select(*pw.right)
+
+
+def by_region(orders: pw.Table, customers: pw.Table) -> pw.Table:
+    placed = join(orders.filter(this.status != "cancelled"), customers, "region", "amount", customer_id="pk")
+    return placed.groupby(this.region).reduce(this.region, n=reducers.count(), amount=reducers.sum(this.amount))
+
+
+def q1(lineitem: pw.Table) -> pw.Table:
+    groups = lineitem.filter(this.l_shipdate <= day("1998-09-02")).groupby(this.l_returnflag, this.l_linestatus)
+    sums = groups.reduce(
+        this.l_returnflag,
+        this.l_linestatus,
+        quantity=reducers.sum(this.l_quantity),
+        price=reducers.sum(this.l_extendedprice),
+        discount=reducers.sum(this.l_discount),
+        revenue=reducers.sum(_DISCOUNTED),
+        charge=reducers.sum(_DISCOUNTED * (1 + this.l_tax)),
+        n=reducers.count(),
+    )
+    return sums.with_columns(**{f"mean_{name}": this[name] / this.n for name in ("quantity", "price", "discount")})
+
+
+def q3(customer: pw.Table, orders: pw.Table, lineitem: pw.Table) -> pw.Table:
+    customer = customer.filter(this.c_mktsegment == "BUILDING")
+    orders = orders.filter(this.o_orderdate < day("1995-03-15"))
+    lineitem = lineitem.filter(this.l_shipdate > day("1995-03-15"))
+    columns = "o_orderdate", "o_shippriority"
+    return top(revenue_by(sales(customer, orders, lineitem, *columns), "l_orderkey", *columns), 10)
+
+
+def q5(
+    customer: pw.Table, orders: pw.Table, lineitem: pw.Table, supplier: pw.Table, nation: pw.Table, region: pw.Table
+) -> pw.Table:
+    orders = orders.filter(during(this.o_orderdate, "1994-01-01", "1995-01-01"))
+    items = sales(customer, orders, lineitem, "c_nationkey")
+    items = join(items, supplier, "price", "s_nationkey", l_suppkey="s_suppkey", c_nationkey="s_nationkey")
+    items = join(items, nation, "price", "n_name", "n_regionkey", s_nationkey="n_nationkey")
+    items = join(items, region.filter(this.r_name == "ASIA"), "price", "n_name", n_regionkey="r_regionkey")
+    return revenue_by(items, "n_name")
+
+
+def q6(lineitem: pw.Table) -> pw.Table:
+    is_small = (this.l_discount >= 0.05) & (this.l_discount <= 0.07) & (this.l_quantity < 24)
+    items = lineitem.filter(during(this.l_shipdate, "1994-01-01", "1995-01-01") & is_small)
+    return items.reduce(revenue=reducers.sum(this.l_extendedprice * this.l_discount))
+
+
+def q10(customer: pw.Table, orders: pw.Table, lineitem: pw.Table, nation: pw.Table) -> pw.Table:
+    columns = "c_custkey", "c_name", "c_acctbal", "c_address", "c_phone", "c_comment"
+    orders = orders.filter(during(this.o_orderdate, "1993-10-01", "1994-01-01"))
+    items = sales(customer, orders, lineitem.filter(this.l_returnflag == "R"), "c_nationkey", *columns)
+    items = join(items, nation, "price", "n_name", *columns, c_nationkey="n_nationkey")
+    return top(revenue_by(items, "n_name", *columns), 20)
+
+
+def read(bootstrap: str, topic: str, columns: dict[str, str], key: list[str]) -> pw.Table:
+    """Read a captured table."""
+    definitions = {}
+    for name, kind in columns.items():
+        dtype = _TYPES.get(kind, int) | None if name in _NULLABLE else _TYPES.get(kind, int)
+        definitions[name] = pw.column_definition(dtype=dtype, primary_key=name in key)
+    settings = {
+        "bootstrap.servers": bootstrap,
+        "group.id": topic,
+        "auto.offset.reset": "earliest",
+        "fetch.queue.backoff.ms": "10",
+    }
+    return pw.io.debezium.read(settings, topic, schema=pw.schema_builder(definitions), autocommit_duration_ms=100)
+
+
+def main(bootstrap: str, query: str, tables_json: str) -> None:
+    # Pathway sends telemetry only with a license key or a monitoring server, which the environment could set.
+    pw.set_license_key(None)
+    pw.set_monitoring_config(server_endpoint=None)
+    view = {"q1": q1, "q3": q3, "q5": q5, "q6": q6, "q10": q10}.get(query, by_region)
+    result = view(*(read(bootstrap, *table) for table in json.loads(tables_json)))
+    pw.io.kafka.write(result, {"bootstrap.servers": bootstrap}, "result")
+    pw.run(monitoring_level=pw.MonitoringLevel.NONE, runtime_typechecking=False)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

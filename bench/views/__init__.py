@@ -1,0 +1,1 @@
+"""The benchmark of views over captured tables, beside Pathway."""
