@@ -27,6 +27,8 @@ class CurrentJoinNode(OperatorNode):
     where: PairCondition | None
     combine: Callable[[Any, Any], Any]
 
+    state_format = " in the format of version 0.5"
+
     @property
     def shape(self) -> str:
         fields = " and ".join(f"({', '.join(side.value.schema)})" for side in self.sides)

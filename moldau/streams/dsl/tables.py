@@ -70,12 +70,16 @@ class TableJoinNode(OperatorNode):
 class ForeignKeyJoinNode(TableJoinNode):
     """Describes the last step of a foreign-key join, which combines each left row with its `Match`."""
 
+    state_format = " in the format of version 0.5"
+
 
 @dataclass(frozen=True, eq=False)
 class MatchNode(OperatorNode):
     """Describes the first step of a foreign-key join, which finds the right row for each left key."""
 
     on: Sequence[Expr]
+
+    state_format = " in the format of version 0.5"
 
     @property
     def shape(self) -> str:

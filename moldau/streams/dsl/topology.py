@@ -357,6 +357,8 @@ class OperatorNode(ABC):
     name: str
 
     takes_row_keys = False  # whether input records keep the column ROW_KEY, which has a row's original key
+    # Names the stored format, if it has changed. It is stored after the shape, so that older versions reject the state.
+    state_format = ""
 
     @property
     @abstractmethod

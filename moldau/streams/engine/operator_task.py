@@ -117,7 +117,7 @@ class OperatorTask:
             raise
         stored = shuffle_format.decode_checkpoint(self._kept) if self._kept else OperatorCheckpoint("", UNKNOWN)
         self._shape = plan.layout.stored_shape(plan.what.shape)
-        if stored.shape not in ("", self._shape, *plan.layout.earlier_shapes):
+        if stored.shape.removesuffix(plan.what.state_format) not in ("", self._shape, *plan.layout.earlier_shapes):
             raise StateMismatch(plan.what.name, f"it holds {stored.shape}, and the program needs {plan.what.shape}")
         self._labels = [plan.inputs[index].stored_label for index in sorted(plan.inputs)]
         if stored.labels != self._labels and sorted(stored.labels) == sorted(self._labels):
@@ -197,9 +197,9 @@ class OperatorTask:
         self._flow.commit(progress, now_ms)
         self._changelog.write(*self.store.take_changes(), self._reached)
         senders = sorted((*sender, time.shown) for sender, time in self._senders.items())
-        relayed = self._relay.positions or msgspec.UNSET
+        shape, relayed = self._shape + self.plan.what.state_format, self._relay.positions or msgspec.UNSET
         stored = shuffle_format.encode(
-            OperatorCheckpoint(self._shape, self.watermark, self._partitions, senders, self._labels, relayed)
+            OperatorCheckpoint(shape, self.watermark, self._partitions, senders, self._labels, relayed)
         )
         if self._is_used and stored != self._kept:
             self._kept = stored

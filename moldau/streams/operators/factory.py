@@ -39,7 +39,8 @@ from moldau.streams.operators.exact_lookup import ExactLookup
 from moldau.streams.operators.final_results import FinalResults
 from moldau.streams.operators.joined_rows import JoinedRows
 from moldau.streams.operators.joins.asof import AsofJoin
-from moldau.streams.operators.joins.current_rows import CurrentJoin
+from moldau.streams.operators.joins.join_operators import CurrentJoin, MatchFinder
+from moldau.streams.operators.joins.joined_table import ForeignKeyJoin, TableJoin
 from moldau.streams.operators.joins.semi import SemiJoinOperator
 from moldau.streams.operators.keyed_rows import KeyedRows, OutputKeys
 from moldau.streams.operators.latest_rows import LatestRows
@@ -52,7 +53,6 @@ from moldau.streams.operators.recent_results import RecentResults
 from moldau.streams.operators.row_versions import RowVersions
 from moldau.streams.operators.stream_join import StreamJoinOperator
 from moldau.streams.operators.table_lookup import TableLookupOperator
-from moldau.streams.operators.tables import ForeignKeyJoin, MatchFinder, TableJoin
 from moldau.streams.operators.versions.group_versions import GroupVersions
 from moldau.streams.operators.versions.join_versions import JoinVersions
 from moldau.streams.operators.versions.keyed_versions import KeyedVersions

@@ -373,8 +373,8 @@ def test_a_lookup_as_of_a_time_finds_no_row_before_the_first() -> None:
         (
             lambda left, right: left.join_current(right, "k", how="left", prefix="r_"),
             {
-                "313100007245ae653d8f65b3a33451b75f658e82": b'\x93\xc4 {"k":1,"n":2,"at":1700000000000}\x01\x00',
-                "303100007245ae653d8f65b3a33451b75f658e82": b'\x93\xc4 {"k":1,"n":2,"at":1700000000000}\x01\x01',
+                "420031": b'\x81\xc4 {"k":1,"n":2,"at":1700000000000}\x01',
+                "410031": b'\x81\xc4 {"k":1,"n":2,"at":1700000000000}\x01',
             },
         ),
         (
