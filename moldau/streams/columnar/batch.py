@@ -12,13 +12,16 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
+from functools import cache
 from typing import Any
 
 import numpy as np
 import polars as pl
 
-from moldau.streams.columnar.columns import field_column
+from moldau.streams.columnar.columns import DTYPES, field_column
+from moldau.streams.columnar.frames import set_columns, take_columns
 from moldau.streams.columnar.headers import last_values
+from moldau.streams.columnar.json_cells import ROWS_MIN, cell_class, parsed_cells
 from moldau.streams.dsl.values.field_types import RECORD_MARK, TYPE_MARK
 from moldau.streams.dsl.values.schema import ValueType
 
@@ -47,15 +50,33 @@ class ChangeKind(IntEnum):
 class LazyValues:
     """The values of a batch, decoded on demand, so that filtered-out records are never decoded.
 
-    `decode` returns the values at the given indexes. `json`, if set, returns their original JSON.
+    `decode` returns the values at the given indexes. `json`, if set, returns their original JSON. `cells`, if set,
+    returns one field of all values, as described in `json_cells`. Both return None if the values must be decoded.
     """
 
     decode: Callable[[Sequence[int]], list[Any]]
     size: int
-    json: Callable[[Any], pl.Series] | None = None
+    json: Callable[[Any], pl.Series | None] | None = None
+    cells: Callable[[str], pl.Series | None] | None = None
 
     def __call__(self) -> list[Any]:
         return self.decode(range(self.size))
+
+
+def deferred_values(
+    build: Callable[[], list[Any]],
+    size: int,
+    cells: Callable[[str], pl.Series | None] | None = None,
+    json: Callable[[Any], pl.Series | None] | None = None,
+) -> LazyValues:
+    """Return values that `build` creates when the first one is needed. Values and cells are computed only once."""
+    values: list[Any] = []
+
+    def decode(at: Sequence[int]) -> list[Any]:
+        values.extend(() if values else build())
+        return values if at == range(size) else [values[index] for index in at]
+
+    return LazyValues(decode, size, json, cache(cells) if cells and size >= ROWS_MIN else None)
 
 
 class ColumnBatch:
@@ -101,6 +122,15 @@ class ColumnBatch:
             return self._rows.json(self.frame[ROW].to_numpy())
         return None
 
+    def cells(self, name: str) -> pl.Series | None:
+        """Return a field of each record as JSON cells. Return None if the field must be read from Python objects."""
+        if self.has_rows or (kind := self.value.schema.get(name)) is None or cell_class(kind) is None:
+            return None
+        if kind.is_exact and name in self.frame.columns and self.frame[name].dtype == DTYPES[kind]:
+            return self.frame[name]
+        cells = self._rows.cells(name) if isinstance(self._rows, LazyValues) and self._rows.cells else None
+        return None if cells is None else take_columns([cells], self.frame[ROW].to_numpy())[0]
+
     def keys(self) -> list[bytes | None]:
         return self.frame[KEY].to_list()
 
@@ -110,14 +140,18 @@ class ColumnBatch:
         A value that does not fit its column raises OverflowError, ValueError or TypeError.
         """
         missing = [name for name in names if name not in self.frame.columns or self.frame[name].dtype == pl.Object]
-        if missing:
-            values = [] if all(name.startswith(RECORD_MARK) for name in missing) else self.selected()
-            self.frame = self.frame.with_columns(
-                _record_column(name, self.frame)
-                if name.startswith(RECORD_MARK)
-                else field_column(name, values, self.value)
-                for name in missing
-            )
+        columns, values = [], None
+        for name in missing:
+            if name.startswith(RECORD_MARK):
+                column: pl.Series | None = _record_column(name, self.frame)
+            else:
+                column = None if (cells := self.cells(name)) is None else parsed_cells(cells, self.value.schema[name])
+            if column is None:
+                values = values or self.selected()
+                column = field_column(name, values, self.value)
+            columns.append(column.alias(name))
+        if columns:
+            self.frame = set_columns(self.frame, columns)
         return self.frame
 
     def copied(self) -> ColumnBatch:
@@ -138,7 +172,7 @@ class ColumnBatch:
 
 def numbered_batch(frame: pl.DataFrame, value: ValueType, rows: Sequence[Any]) -> ColumnBatch:
     """Return the batch of records whose values are `rows`, in the same order."""
-    return ColumnBatch(frame.with_columns(row_numbers(ROW, frame.height)), value, rows)
+    return ColumnBatch(set_columns(frame, [row_numbers(ROW, frame.height)]), value, rows)
 
 
 def internal_columns(frame: pl.DataFrame) -> list[str]:

@@ -15,6 +15,7 @@ import polars as pl
 
 from moldau.core.base.decoding import described
 from moldau.serialization.schemas.values import EPOCH
+from moldau.streams.columnar.json_cells import ROWS_MIN, cells_of, parsed_cells
 from moldau.streams.dsl.values.expression_types import EXACT_FLOAT_MAX
 from moldau.streams.dsl.values.field_types import DECIMAL_DIGITS, PRESENCE, WIDE_INTEGER_HINT, FieldType
 from moldau.streams.dsl.values.schema import ValueType
@@ -23,6 +24,8 @@ _EXACT = Context(prec=DECIMAL_DIGITS, traps=[Inexact, InvalidOperation])
 _MICROSECOND = timedelta(microseconds=1)
 _CLASSES = {"int": int, "float": (int, float), "str": str, "bool": bool, "bytes": bytes, "uuid": UUID}
 _CLASSES |= {"datetime": datetime, "date": date, "decimal": (Decimal, int), "list": (list, tuple, set, frozenset)}
+# Many values of these classes are converted faster through their text. A datetime's text has a rounded offset.
+_FROM_TEXT = {"decimal": Decimal, "date": date, "uuid": UUID}
 
 
 class _Dtypes(dict[FieldType, Any]):
@@ -77,6 +80,10 @@ def to_column(
     kind = FieldType.STR if kind is FieldType.ANY else kind
     if is_untyped:
         values = _validated(field, kind, values)
+    python = _FROM_TEXT.get(kind.family) if len(values) >= ROWS_MIN else None
+    is_uniform = python is not None and {python, type(None)}.issuperset(map(type, values))
+    if is_uniform and (column := parsed_cells(cells_of(values, kind), kind)) is not None:
+        return column.alias(name)
     try:
         if kind is FieldType.DATETIME:
             micros = [None if value is None else (to_cell(kind, value) - EPOCH) // _MICROSECOND for value in values]

@@ -1,13 +1,26 @@
-"""Turns the rows that an operator stores as JSON into the values of a batch. A row is decoded only on demand."""
+"""Turns the rows that an operator stores as JSON into the values of a batch.
+
+With Numba, the fields of a large batch are read by column. Rows become objects only if a step needs objects, or if the
+compiled parser rejects the batch.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import cache, cached_property
 from typing import Any
 
-from moldau.streams.columnar.batch import LazyValues
+import numpy as np
+import polars as pl
+
+from moldau.streams.columnar.batch import LazyValues, deferred_values
+from moldau.streams.columnar.frames import take_columns
+from moldau.streams.columnar.json_cells import ROWS_MIN, canonical_cells, cell_class
+from moldau.streams.columnar.projection import MAX_FIELDS, JsonProjection
+from moldau.streams.columnar.records import ValueSpans, load_kernels
 from moldau.streams.columnar.serde import Broken, ValueSerde
-from moldau.streams.dsl.values.schema import ValueType
+from moldau.streams.dsl.values.field_annotations import without_none
+from moldau.streams.dsl.values.schema import ValueType, struct_type
 from moldau.streams.errors import StateMismatch
 
 
@@ -16,6 +29,8 @@ class EncodedRows:
 
     def __init__(self, name: str, value_type: ValueType, is_external: bool = False) -> None:
         self._name = name
+        self._value = value_type
+        self._hints = {field.name: field.type for field in value_type.fields}
         self._serde = ValueSerde(value_type, is_external=is_external)
 
     def decode(self, rows: Sequence[bytes | None]) -> list[Any]:
@@ -30,7 +45,44 @@ class EncodedRows:
 
     def lazy(self, rows: Sequence[bytes | None]) -> LazyValues:
         """Return the values of the rows without decoding them yet."""
-        return LazyValues(lambda at: self.decode([rows[index] for index in at]), len(rows))
+        if len(rows) < ROWS_MIN or (projection := self._projection) is None:
+            return deferred_values(lambda: self.decode(rows), len(rows))
+        kinds, parsed = self._value.schema, cache(lambda: _parsed(projection, rows))
+
+        def cells(name: str) -> pl.Series | None:
+            column = parsed() if cell_class(kinds[name]) else None
+            return None if column is None else canonical_cells(column(name), kinds[name], self._hints[name])
+
+        def json(at: Any) -> pl.Series | None:
+            # The parser accepts only rows that have every field, so the receiver cannot apply other defaults.
+            is_safe = all(map(cell_class, kinds.values())) and parsed() is not None
+            return take_columns([pl.Series(rows, dtype=pl.Binary)], at)[0] if is_safe else None
+
+        return deferred_values(lambda: self.decode(rows), len(rows), cells, json)
+
+    @cached_property
+    def _projection(self) -> JsonProjection | None:
+        """The parser for the fields that have JSON cells, or None if the rows must be decoded as objects."""
+        value = self._value
+        if not value.is_json_object or len(value.schema) > MAX_FIELDS or not (kernels := load_kernels("json_kernels")):
+            return None
+        classes: dict[str, Any] = {name: cell_class(kind) or Any for name, kind in value.schema.items()}
+        classes |= {name: classes[name] | None for name, hint in self._hints.items() if without_none(hint) != hint}
+        flat = struct_type("Cells", [field._replace(type=classes[field.name]) for field in value.fields])
+        return JsonProjection(flat, [name for name, kind in value.schema.items() if cell_class(kind)], kernels)
+
+
+def _parsed(projection: JsonProjection, rows: Sequence[bytes | None]) -> Callable[[str], pl.Series] | None:
+    """Parse rows, and return a function that builds a field's column. Return None if the parser rejects a row."""
+    present = [row for row in rows if row is not None]
+    sizes = np.fromiter(map(len, present), np.int64, len(present))
+    data = np.frombuffer(bytearray(b"\n").join([*present, b""]), np.uint8)
+    column = projection.parse(ValueSpans(data, np.cumsum(sizes + 1) - sizes - 1, sizes)) if present else None
+    if column is None or len(present) == len(rows):
+        return column
+    is_present = pl.Series([row is not None for row in rows])
+    indexes = (is_present.cum_sum() - 1).set(~is_present, None)
+    return lambda name: column(name).gather(indexes)
 
 
 def joined_values(
@@ -41,5 +93,11 @@ def joined_values(
     combine: Callable[[Any, Any], Any],
 ) -> LazyValues:
     """Return the results of a join. The Struct `result` has the left side's fields, and then the right side's."""
-    assert len(result.schema) == len(sides[0].schema) + len(sides[1].schema)
-    return LazyValues(lambda at: list(map(combine, left.decode(at), right.decode(at))), left.size)
+    fields = [(values, name) for values, side in zip((left, right), sides, strict=True) for name in side.schema]
+    sources = dict(zip(result.schema, fields, strict=True))
+
+    def cells(name: str) -> pl.Series | None:
+        values, field = sources[name]
+        return None if values.cells is None else values.cells(field)
+
+    return deferred_values(lambda: list(map(combine, left(), right())), left.size, cells)

@@ -6,8 +6,9 @@ give. If the kernel rejects a batch, the caller decodes it in full.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from datetime import datetime
+from functools import partial
 from types import ModuleType
 from typing import Any
 
@@ -77,41 +78,42 @@ class JsonProjection:
 
         The values must not be null.
         """
+        column = self.parse(values)
+        return None if column is None else {name: column(name) for name in self._columns}
+
+    def parse(self, values: ValueSpans) -> Callable[[str], pl.Series] | None:
+        """Parse values like `read`, but return a function that builds the column of one needed field."""
         if self._paused:  # back off after failures: trying every batch would cost more than it saves
             self._paused -= 1
             return None
-        columns = self._read(values)
+        columns = self._parse(values)
         self._pause = 0 if columns is not None else min(2 * self._pause + 1, _LONGEST_PAUSE)
         self._paused = self._pause
         return columns
 
-    def _read(self, values: ValueSpans) -> dict[str, pl.Series] | None:
-        """Run the compiled JSON parser and build the columns. Return None if the parser rejects a value."""
+    def _parse(self, values: ValueSpans) -> Callable[[str], pl.Series] | None:
+        """Run the compiled JSON parser, and return a function that builds a column. Return None if parsing fails."""
         shape, data = (self._width, len(values.sizes)), values.data
         arrays = np.empty(shape, np.int64), np.empty(shape, np.int64), np.zeros(shape, np.bool_)
-        numbers, ends, present = arrays
         escaped = self._kernels.project(*values, *self._schema, *arrays) if shape[1] else -1
         if escaped < 0:
             return None
-        if not present.all():  # Zero the entries of nulls, which the kernel leaves uninitialized.
-            numbers *= present
-            ends *= present
         if not all(self._kernels.instants(data, *(array[place] for array in arrays)) for place in self._times):
             return None
-        return {
-            name: self._column(name, kind, data, *(array[place] for array in arrays), has_escapes=escaped >> place & 1)
-            for place, (name, kind) in enumerate(self._columns.items())
-        }
+        return partial(self._column, data, arrays, escaped)
 
-    def _column(
-        self, name: str, kind: FieldType, data: Any, numbers: Any, ends: Any, present: Any, *, has_escapes: int
-    ) -> pl.Series:
+    def _column(self, data: Any, arrays: Iterable[Any], escaped: int, name: str) -> pl.Series:
         """Build a polars column from the compiled parser's output arrays for one field."""
         import pyarrow as pa
 
+        kind, place = self._columns[name], list(self._columns).index(name)
+        numbers, ends, present = (array[place] for array in arrays)
+        if not present.all():  # Zero the entries of nulls, which the kernel leaves uninitialized.
+            numbers *= present
+            ends *= present
         if kind in (FieldType.STR, FieldType.FLOAT):
             texts, text_ends = ValueSpans(data, numbers, ends - numbers).concatenated()
-            if has_escapes:
+            if escaped >> place & 1:
                 self._kernels.gather(data, numbers, ends, texts, text_ends)
             column = arrow_column(pa.large_string(), present, text_ends, texts).alias(name)
         else:

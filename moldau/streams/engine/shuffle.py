@@ -26,7 +26,7 @@ from moldau.streams.columnar.batch import (
 from moldau.streams.columnar.column_reader import ColumnReader
 from moldau.streams.columnar.frames import drop_columns, frame_of, select_columns, set_columns, take_rows
 from moldau.streams.columnar.grouping import sort_order
-from moldau.streams.columnar.json_encoder import json_values
+from moldau.streams.columnar.json_encoder import json_column
 from moldau.streams.columnar.keys import group_keys, partitions_of
 from moldau.streams.columnar.serde import ValueSerde, to_json
 from moldau.streams.dsl.async_steps import AsyncNode
@@ -36,6 +36,7 @@ from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.row_versions import TopicVersionsNode
 from moldau.streams.dsl.stateless import RecordMapNode
 from moldau.streams.dsl.stream_joins import StreamJoinNode
+from moldau.streams.dsl.tables import ForeignKeyJoinNode, MatchNode, TableJoinNode
 from moldau.streams.dsl.topology import AggregationNode, MapNode
 from moldau.streams.dsl.values.expressions import fields_of
 from moldau.streams.engine.error_handling import (
@@ -93,6 +94,8 @@ class ShuffleWriter:
         # Omit each row's source topic, partition and offset when an aggregation feeds a stream join. Aggregated rows
         # have no such position, and the join does not need it.
         self._sends_places = not (isinstance(node, StreamJoinNode) and isinstance(plan.root.what, AggregationNode))
+        # Other operators may identify a row by its bytes, so they need every value in msgspec's own notation.
+        self._reuses_json = type(node) in (ProcessNode, TableJoinNode, ForeignKeyJoinNode, MatchNode)
         serde = ValueSerde(value)
         self._encode = partial(_with_tombstones, serde) if plan.root.is_table else serde.encode_column
         self._check = serde.decode if _has_user_values(plan) else None
@@ -181,10 +184,11 @@ class ShuffleWriter:
         """Return a batch's encoded values, reusing the input's JSON where possible."""
         # Reuse only small values. Encoding a large value again removes its undeclared fields, so that it may fit in the
         # topic.
-        if (original := batch.original_json()) is not None and (original.bin.size() <= CHUNK_BYTES).all():
+        original = batch.original_json() if self._reuses_json else None
+        if original is not None and (original.bin.size() <= CHUNK_BYTES).all():
             return original
-        texts = json_values(batch)
-        values = pl.Series(texts, dtype=pl.Binary) if texts else self._encode(batch.selected())
+        if (values := json_column(batch)) is None:
+            values = self._encode(batch.selected())
         # Check the type before writing. An invalid value in the topic would stop the program at every restart.
         if self._check is not None:
             self._check(values.drop_nulls().to_list())

@@ -22,6 +22,7 @@ from moldau.streams.columnar.batch import (
     TIME,
     ChangeKind,
     ColumnBatch,
+    deferred_values,
     internal_columns,
     row_metadata,
     row_numbers,
@@ -30,6 +31,7 @@ from moldau.streams.columnar.batch import (
 from moldau.streams.columnar.frames import drop_columns, select_columns
 from moldau.streams.columnar.headers import pack_headers, unpack_headers
 from moldau.streams.columnar.integer_arithmetic import integer_column
+from moldau.streams.columnar.json_cells import cells_of
 from moldau.streams.columnar.keys import group_keys
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.serde import key_of
@@ -136,12 +138,20 @@ class Evaluator:
             added = zip(*fields.values(), strict=True)
             return [{**old, **dict(zip(fields, row, strict=True))} for old, row in zip(values, added, strict=True)]
 
+        def cells(name: str) -> pl.Series | None:
+            """Return an output field of a `select` step as JSON cells, or None if the input has no such cells."""
+            kind = value.schema[name]
+            if name in compiled:
+                return cells_of(kind.from_cells(frame[name].to_list()), kind)
+            return source.cells(what.passed[name]) if source.value.schema.get(what.passed[name]) == kind else None
+
         # Build the rows lazily only if that cannot fail. Reading a nested field, or a field of a function's result, may
         # raise, and the error must occur now so that the caller can find the record.
         is_safe = all(
             name in known or (not batch.has_rows and field in batch.value.schema) for name, field in what.passed.items()
         )
-        return ColumnBatch(frame, value, rows if is_safe and not what.extends else rows())
+        is_lazy = is_safe and not what.extends
+        return ColumnBatch(frame, value, deferred_values(rows, len(batch), cells) if is_lazy else rows())
 
     def _compile(self, expr: Expr, value: ValueType) -> tuple[pl.Expr, list[str]]:
         key = id(expr), id(value)

@@ -207,12 +207,12 @@ WIDE_GOOD = (
 
 def is_read_as_by_msgspec(line: bytes) -> bool:
     """Whether the line is taken. If it is, its columns must be right."""
-    columns = wide_projection()._read(spans(line))
-    if columns is not None:
+    column = wide_projection()._parse(spans(line))
+    if column is not None:
         row = msgspec.json.decode(line, type=Wide)
-        assert [columns[name][0] for name in WIDE_FIELDS] == [getattr(row, name) for name in WIDE_FIELDS]
+        assert [column(name)[0] for name in WIDE_FIELDS] == [getattr(row, name) for name in WIDE_FIELDS]
         assert repr(columns["share"][0]) == repr(row.share)
-    return columns is not None
+    return column is not None
 
 
 @cache
@@ -295,8 +295,8 @@ def test_numbers_and_utf8_of_any_length_are_what_msgspec_decodes(seed: int) -> N
             ["é€😀".encode(), bytes([rng.choice(edges[7:]), *rng.choices(edges[:7], k=rng.randint(1, 3))])]
         )
         line = b'{"number":%s,"a_name_longer_than_a_pattern":"%s"}' % (number, b"a" * rng.randrange(40) + odd)
-        if (columns := found._read(spans(line))) is not None:
-            assert Note(**{name: column[0] for name, column in columns.items()}) == msgspec.json.decode(line, type=Note)
+        if (column := found._parse(spans(line))) is not None:
+            assert Note(*(column(name)[0] for name in Note.__struct_fields__)) == msgspec.json.decode(line, type=Note)
             taken += 1
     assert taken > 150
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 import copy
 import typing
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, is_dataclass
 from operator import attrgetter
 from typing import Any
 
@@ -81,14 +81,23 @@ class ValueType:
         return self.union.fields if self.union else fields_of_class(self.type) or ()
 
     @property
+    def is_json_object(self) -> bool:
+        """Whether a value's JSON is an object with exactly its fields, and the class has no hook that changes them."""
+        if hasattr(self.type, "__post_init__"):
+            return False
+        if not self.is_struct:
+            return is_dataclass(self.type)
+        config = self.type.__struct_config__
+        return config.tag is None and not config.array_like and not config.omit_defaults
+
+    @property
     def json_names(self) -> list[str]:
         """The JSON names of the fields. Empty if a value's JSON cannot be written from its columns alone."""
-        config = self.type.__struct_config__ if self.is_struct else None
-        if config is None or config.tag is not None or config.array_like or config.omit_defaults:
+        if not self.is_struct or not self.is_json_object:
             return []
         if (form := row_format(self.type)) is not None and not form.is_plain:
             return []
-        if hasattr(self.type, "__post_init__") or self.is_nested or FieldType.BYTES in self.schema.values():
+        if self.is_nested or FieldType.BYTES in self.schema.values():
             return []
         return [field.encode_name for field in self.fields]
 

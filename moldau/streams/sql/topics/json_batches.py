@@ -16,6 +16,7 @@ from duckdb.sqltypes import DuckDBPyType
 
 from moldau.serialization.changes.payloads import UNREADABLE, Payload, PayloadReader, json_payload
 from moldau.streams.columnar.columns import DTYPES
+from moldau.streams.columnar.json_cells import UUID_TEXT
 from moldau.streams.columnar.projection import MAX_FIELDS, JsonProjection
 from moldau.streams.columnar.records import RecordColumns, load_kernels
 from moldau.streams.columnar.serde import ValueSerde, format_hint
@@ -171,7 +172,7 @@ def _notation(kind: DuckDBPyType) -> str:
     if kind.id == "decimal":
         precision, scale = precision_and_scale(kind)
         return rf"-?(0|[0-9]{{0,{precision - scale}}})(\.[0-9]{{0,{scale}}})?"
-    return "[1-9][0-9]{3}-[0-9]{2}-[0-9]{2}" if kind.id == "date" else "[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"
+    return "[1-9][0-9]{3}-[0-9]{2}-[0-9]{2}" if kind.id == "date" else UUID_TEXT
 
 
 def _flat_struct(rows: DeclaredRows, time: type) -> type:
