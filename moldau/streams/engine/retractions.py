@@ -16,9 +16,11 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Sequence
+from itertools import chain
 from typing import Any
 
 import msgspec
+import numpy as np
 import polars as pl
 from msgspec.msgpack import decode, encode
 
@@ -39,6 +41,8 @@ from moldau.streams.columnar.batch import (
     with_keys,
 )
 from moldau.streams.columnar.columns import DTYPES
+from moldau.streams.columnar.frames import drop_columns, select_columns, set_columns, take_rows
+from moldau.streams.columnar.records import Numbers
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.sent_results import SentPlan
 from moldau.streams.dsl.topology import InputNode
@@ -112,12 +116,18 @@ class SentResults:
     def _prepared(self, batch: ColumnBatch) -> tuple[pl.DataFrame, list[Any], list[Record]]:
         """Return the columns and values to pass on, and the records to store."""
         frame = batch.with_fields(self._fields)
-        records = frame[[*(name for name in _KINDS if name in frame), *self._fields]].to_dicts()
+        columns = {name: frame[name].to_list() for name in (*_KINDS, *self._fields) if name in frame}
         has_values = batch.has_rows or self._stores_values or not self._is_input
         values = batch.selected() if has_values else [None] * len(batch)
-        for record, value in zip(records, values, strict=True) if self._stores_values else ():
-            record[VALUE] = b"null" if value is None else self._serde.encode(value)
-        return frame[[*internal_columns(frame), *self._fields]], values, records
+        if self._stores_values and self._value.type in (str, bytes):
+            columns[VALUE] = [b"null" if value is None else self._serde.encode(value) for value in values]
+        elif self._stores_values:
+            columns[VALUE] = self._serde.encode_column(values).to_list()
+        records = [{KEY: key} for key in columns.pop(KEY)]
+        for name, column in columns.items():
+            for record, cell in zip(records, column, strict=True):
+                record[name] = cell
+        return select_columns(frame, [*internal_columns(frame), *self._fields]), values, records
 
     def release(self, changes: pl.DataFrame, ids: Sequence[bytes]) -> ColumnBatch:
         """Empty the buffer filled by `hold()`, and return the batch for the receiving step.
@@ -130,49 +140,59 @@ class SentResults:
         `changes` has the rows as the stateful step has emitted them, and `ids` identifies these rows.
         """
         held, self.held = self.held, []
-        changes = changes[internal_columns(changes)]
+        changes = select_columns(changes, internal_columns(changes))
         frame = pl.concat([piece for piece, _, _ in held] or [changes.clear()], how="diagonal_relaxed")
         values = [value for _, piece, _ in held for value in piece]
         records = [record for _, _, piece in held for record in piece]
-        kept, retracted = self._exchange(changes, ids, frame, records)
-        result = frame.with_columns(row_numbers(ROW, len(values)))[kept]
-        if retracted:
-            indexes, records = map(list, zip(*retracted, strict=True))
-            templates = pl.concat([frame[internal_columns(frame)], changes], how="diagonal_relaxed")[indexes]
-            old = self._restored(templates.with_columns(changes[KEY, CHANGE][templates[ORIGIN]]), records)
-            old = old.with_columns(row_numbers(ROW, len(records)) + len(values))
-            result = pl.concat([result, old], how="diagonal_relaxed").sort(ORIGIN, maintain_order=True)
+        kept, indexes, records = self._exchange(changes, ids, frame, records)
+        result = take_rows(set_columns(frame, [row_numbers(ROW, len(values))]), kept)
+        if records:
+            if indexes.min() >= frame.height:
+                old = take_rows(changes, indexes - frame.height)
+            else:
+                old = pl.concat([frame[internal_columns(frame)], changes], how="diagonal_relaxed")[indexes]
+                old = old.with_columns(changes[KEY, CHANGE][old[ORIGIN]])
+            old = set_columns(self._restored(old, records), [row_numbers(ROW, len(records)) + len(values)])
+            result = pl.concat([result, old], how="diagonal_relaxed")
             values += self._old_values(records)
-        return ColumnBatch(result.drop(SAME_VALUE, strict=False), self._value, values)
+        result = take_rows(result, np.argsort(result[ORIGIN].to_numpy(), kind="stable"))
+        return ColumnBatch(drop_columns(result, SAME_VALUE), self._value, values)
 
     def _exchange(
         self, changes: pl.DataFrame, ids: Sequence[bytes], frame: pl.DataFrame, records: Sequence[Record]
-    ) -> tuple[list[int], list[tuple[int, Record]]]:
+    ) -> tuple[Numbers, Numbers, list[Record]]:
         """Store the results of new rows, and take the results of retracted rows out of the store.
 
-        Return two lists:
+        Return three values:
 
         - The indexes of the `records` to pass on.
-        - A pair (row index, stored record) for each record to retract. The retraction takes its timestamp and headers
-          from that row. The index counts the rows of `frame` first, and then the rows of `changes`.
+        - A row index for each record to retract. The retraction takes its timestamp and headers from that row. The
+          index counts the rows of `frame` first, and then the rows of `changes`.
+        - The stored records to retract.
         """
-        by_origin, signs = defaultdict(list), cells(frame, CHANGE, 1)
-        for index, origin in enumerate(frame[ORIGIN].to_list()):
-            by_origin[origin].append(index)
-        kept, retracted = list[int](), list[tuple[int, Record]]()
-        columns = cells(changes, CHANGE, 1), changes[STREAM_TIME].to_list(), cells(changes, SAME_VALUE, False)
-        for origin, (row, change, time, is_same) in enumerate(zip(ids, *columns, strict=True)):
-            indexes = by_origin[origin]
-            if is_same and not indexes and not by_origin[origin - change]:
-                continue  # Skip an update that changed only metadata and was dropped before the receiving step.
-            if change > 0:
-                self.results.put(row, encode([records[index] for index in indexes if signs[index] > 0]), time)
-            elif (stored := self.results.pop(row, time)) is not None:
-                old = decode(stored)
-                retracted += zip(indexes + [len(records) + origin] * len(old), old, strict=False)
-                continue
-            kept += indexes
-        return kept, retracted
+        kinds, origins = cells(changes, CHANGE, 1), frame[ORIGIN].to_list()
+        if SAME_VALUE in changes:
+            # Skip an update that changed only metadata and was dropped before the receiving step.
+            arrived, rows = set(origins), enumerate(zip(ids, kinds, changes[SAME_VALUE], strict=True))
+            ids = [b"" if is_same and arrived.isdisjoint((at, at - kind)) else row for at, (row, kind, is_same) in rows]
+        results: list[list[Record] | None] = [[] if kind > 0 else None for kind in kinds]
+        recomputed = defaultdict(list)  # the indexes of the records that the steps have computed from each old row
+        for index, (origin, kind) in enumerate(zip(origins, cells(frame, CHANGE, 1), strict=True)):
+            if (result := results[origin]) is None:
+                recomputed[origin].append(index)
+            elif kind > 0:
+                result.append(records[index])
+        encoded = [None if result is None else encode(result) for result in results]
+        removed = self.results.exchange(ids, encoded, changes[STREAM_TIME].to_list())
+        olds = list(map(decode, removed.values()))
+        old_origins = np.repeat(np.fromiter(removed, np.int64), list(map(len, olds)))
+        indexes, is_kept = old_origins + len(records), np.ones(len(records), np.bool_)
+        for origin in recomputed.keys() & removed.keys():
+            is_kept[recomputed[origin]] = False
+        for at, origin in enumerate(old_origins.tolist()) if recomputed else ():
+            if recomputed[origin]:
+                indexes[at] = recomputed[origin].pop(0)
+        return np.flatnonzero(is_kept), indexes, list(chain.from_iterable(olds))
 
     def _restored(self, frame: pl.DataFrame, records: Sequence[Record]) -> pl.DataFrame:
         """Fill the retractions in `frame` with the keys and fields of their stored records."""
@@ -183,8 +203,10 @@ class SentResults:
                 stored = msgspec.convert([record.get(name) for record in records], list[kind.stored | None])  # type: ignore[name-defined]
             except msgspec.ValidationError as error:
                 raise StateMismatch(self.plan.path[0].label, f"its field {name} has another type: {error}") from None
-            columns[name] = pl.Series(stored, dtype=DTYPES[kind])
-        frame = with_keys(frame, columns[KEY]).with_columns(**columns)
+            columns[name] = pl.Series(name, stored, DTYPES[kind])
+        if not columns[KEY].null_count() and columns[KEY].equals(frame[KEY]):
+            return set_columns(frame, columns.values())
+        frame = set_columns(with_keys(frame, columns[KEY]), columns.values())
         # Use an explicit retraction if the key is null, because a new value cannot then replace the old one.
         has_lost_key = frame[KEY].is_null() & self.plan.path[-2].is_rekeyed
         return frame.with_columns(frame[CHANGE].set(has_lost_key, int(ChangeKind.RETRACT)))

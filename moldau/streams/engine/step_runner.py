@@ -117,7 +117,7 @@ class StepRunner:
         """
         stores = [sent.results for sent in self.sent.values()]
         ids, signs = stores[0].ids(batch), cells(batch.frame, CHANGE, 1)
-        self._stored_origins = set.intersection(*(store.known(zip(ids, signs, strict=True)) for store in stores))
+        self._stored_origins = set.intersection(*(store.known(ids, signs) for store in stores))
         self._run(root, batch, rejections)
         rejections.replaced = set()
         for receiver, sent in self.sent.items():

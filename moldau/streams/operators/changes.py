@@ -3,21 +3,28 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Iterable, Sequence
+from itertools import chain, compress, islice, repeat
+from operator import is_not, itemgetter
 from typing import Any
 
+import numpy as np
 import polars as pl
 
 from moldau.core.base.log_limiter import LogLimiter
 from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, ROW_TIME, SAME_VALUE, TIME, ChangeKind
+from moldau.streams.columnar.encoded_rows import EncodedRows
+from moldau.streams.columnar.frames import frame_of, take_columns
 from moldau.streams.dsl.row_metadata import stored_metadata
 from moldau.streams.operators.operator import OperatorContext
-from moldau.streams.state.formats.metadata_format import metadata_columns, plain_value
+from moldau.streams.state.formats.metadata_format import metadata_columns, plain_value, plain_values
 
 logger = logging.getLogger("moldau.streams")
 
-_SCHEMA = {KEY: pl.Binary, TIME: pl.Int64, CHANGE: pl.Int8, HEADERS: pl.Binary}
 _INSERT, _UPDATE_BEFORE = int(ChangeKind.INSERT), int(ChangeKind.UPDATE_BEFORE)
-_BATCH_ROWS = 1 << 16
+_BATCH_CHANGES = 1 << 15
+
+Change = tuple[bytes, int, Any, Any, bytes | None]  # a key, a timestamp, the old row, the new row, and headers
 
 
 class RowMetadata:
@@ -65,24 +72,44 @@ class RowChanges:
         self._removal = int(removal)
         self._context = context
         self.metadata = RowMetadata(context)
-        self._records: list[tuple[bytes, int, int, bytes | None]] = []
-        self._values: list[Any] = []
+        self._changes: list[Change] = []
 
     def add(self, key: bytes, time: int, old: Any, new: Any, headers: bytes | None = None) -> None:
         """Buffer the change of a row. `old` is None for an insert, and `new` is None for a removal."""
-        if old is not None:
-            self._records.append((key, time, self._removal if new is None else _UPDATE_BEFORE, headers))
-            self._values.append(old)
-        if new is not None:
-            self._records.append((key, time, _INSERT, headers))
-            self._values.append(new)
-        if len(self._values) >= _BATCH_ROWS:
+        self._changes.append((key, time, old, new, headers))
+        if len(self._changes) >= _BATCH_CHANGES:
             self.flush()
 
     def flush(self) -> None:
         """Emit the buffered changes of a table's rows as one batch."""
-        records, values, self._records, self._values = self._records, self._values, [], []
-        if records:
-            frame = pl.DataFrame(dict(zip(_SCHEMA, zip(*records, strict=True), strict=True)), _SCHEMA)
-            frame = self.metadata.added_to(frame)
-            self._context.emit(frame.drop(HEADERS) if frame[HEADERS].null_count() == frame.height else frame, values)
+        changes, self._changes = self._changes, []
+        if changes:
+            self._emit(changes, None)
+
+    def emit_stored(self, changes: Iterable[Change], encoded: EncodedRows) -> None:
+        """Emit changes whose rows are in `metadata_format`. Later steps decode only the parts that they need."""
+        remaining = iter(changes)
+        while batch := list(islice(remaining, _BATCH_CHANGES)):
+            self._emit(batch, encoded)
+
+    def _emit(self, changes: Sequence[Change], encoded: EncodedRows | None) -> None:
+        """Emit the old and the new row of each change. The rows are objects if `encoded` is None."""
+        keys, times, olds, news, headers = (list(map(itemgetter(at), changes)) for at in range(5))
+        rows: Sequence[Any] = list(chain.from_iterable(zip(olds, news, strict=True)))
+        if encoded is not None:
+            rows = plain_values(rows)
+            if self._context.plan.step.value.type not in (str, bytes) and b"null" in rows:
+                rows = [None if row == b"null" else row for row in rows]  # A value of None is not a row.
+            for at, (old, new) in enumerate(zip(olds, news, strict=True)) if self.metadata.parts else ():
+                self.metadata.add(None if rows[2 * at] is None else old, None if rows[2 * at + 1] is None else new)
+        is_present = bytes(map(is_not, rows, repeat(None)))
+        if not (rows := list(compress(rows, is_present))):
+            return
+        mask = np.frombuffer(is_present, np.bool_)
+        indexes = np.flatnonzero(mask)  # An old row has an even index, and its new row has the next index.
+        kinds = np.where(indexes & 1, _INSERT, np.where(mask[indexes | 1], _UPDATE_BEFORE, self._removal))
+        columns = [pl.Series(KEY, keys, pl.Binary), pl.Series(TIME, times, pl.Int64)]
+        if headers.count(None) < len(headers):
+            columns.append(pl.Series(HEADERS, headers, pl.Binary))
+        frame = frame_of([*take_columns(columns, indexes >> 1), pl.Series(CHANGE, kinds.astype(np.int8))])
+        self._context.emit(self.metadata.added_to(frame), rows if encoded is None else encoded.lazy(rows))

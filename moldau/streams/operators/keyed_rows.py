@@ -15,12 +15,14 @@ import polars as pl
 
 from moldau.core.base.log_limiter import LogLimiter
 from moldau.streams.columnar.batch import CHANGE, HEADERS, ROW_KEY, STREAM_TIME, TIME, ChangeKind
+from moldau.streams.columnar.encoded_rows import EncodedRows
 from moldau.streams.dsl.keyed_rows import KeyedRowsNode
 from moldau.streams.dsl.sinks import TOPIC_END, OutputKeysNode
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
 from moldau.streams.operators.changes import RowChanges
-from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender, optional_values
+from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.table_queries import StoredTable
+from moldau.streams.operators.versions.spans import cells
 from moldau.streams.state.formats.metadata_format import plain_value, with_metadata
 from moldau.streams.state.key_claims import VISIBLE, update_claims, visible_value
 from moldau.streams.state.keyed_store import time_key
@@ -28,8 +30,6 @@ from moldau.streams.state.keyed_store import time_key
 logger = logging.getLogger("moldau.streams")
 
 DUPLICATE_KEY = "duplicate-key"
-
-_DEFAULTS = {ROW_KEY: b"", CHANGE: int(ChangeKind.INSERT), HEADERS: None}
 
 
 @dataclass(slots=True)
@@ -54,14 +54,16 @@ class _ClaimedKeys(StoredTable):
 
     def __init__(self, context: OperatorContext) -> None:
         super().__init__(context, VISIBLE)
+        self._rows = EncodedRows(context.plan.what.name, context.plan.inputs[0].step.value)
         self._updates: dict[bytes, _KeyUpdate] = {}  # by the stored key
 
     def _collect(self, stored_keys: Sequence[bytes], frame: pl.DataFrame) -> None:
         """Add the inserts and retractions in `frame` to the pending update of each key."""
-        frame = frame.with_columns(pl.lit(cell).alias(name) for name, cell in _DEFAULTS.items() if name not in frame)
-        rows = frame.select(GROUP_KEY, pl.col(ROW_KEY).fill_null(b""), VALUE, CHANGE, TIME, STREAM_TIME, HEADERS)
-        for stored_key, row in zip(stored_keys, rows.iter_rows(), strict=True):
-            key, row_key, value, change, time, stream_time, headers = row
+        columns = [frame[name].to_list() for name in (GROUP_KEY, VALUE, TIME, STREAM_TIME)]
+        columns += cells(frame, ROW_KEY, b""), cells(frame, CHANGE, 1), cells(frame, HEADERS, None)
+        for stored_key, key, value, time, stream_time, row_key, change, headers in zip(
+            stored_keys, *columns, strict=True
+        ):
             update = self._updates.get(stored_key) or self._updates.setdefault(stored_key, _KeyUpdate(key))
             update.time, update.stream_time = max(update.time, time), max(update.stream_time, stream_time)
             update.headers = headers
@@ -73,11 +75,8 @@ class _ClaimedKeys(StoredTable):
                 if update.last_inserted == row_key:
                     update.last_inserted = None
 
-    def _decoded(self, values: Sequence[bytes | None]) -> list[Any]:
-        return optional_values(self._context, 0, [value and plain_value(value) for value in values])
-
     def _row(self, stored: bytes) -> Any:
-        return self._decoded([visible_value(stored)])[0]
+        return self._rows.decode([plain_value(visible_value(stored))])[0]
 
 
 class KeyedRows(_ClaimedKeys):
@@ -109,17 +108,10 @@ class KeyedRows(_ClaimedKeys):
             final_at = update.stream_time + 1 if self._node.is_windowed else None
             change = update_claims(store, stored_key, update.claims, final_at)
             if change.old != change.new:
-                changed.append((update, change))
+                changed.append((update.key, update.time, change.old, change.new, update.headers))
             if update.has_repeats or (change.is_shared and any(row is not None for row in update.claims.values())):
                 shared.append(update.key)
-        olds = self._decoded([change.old for _, change in changed])
-        news = self._decoded([change.new for _, change in changed])
-        metadata = self._results.metadata
-        for (update, change), old, new in zip(changed, olds, news, strict=True):
-            if metadata.parts:
-                metadata.add(None if old is None else change.old, None if new is None else change.new)
-            self._results.add(update.key, update.time, old, new, update.headers)
-        self._results.flush()
+        self._results.emit_stored(changed, self._rows)
         if shared:
             self._report(shared)
         if self._node.is_windowed:
@@ -155,7 +147,7 @@ class OutputKeys(_ClaimedKeys):
     def add(self, _sender: Sender, frame: pl.DataFrame) -> None:
         """Buffer the new values for the output topic, and track which rows have each output key."""
         self._inserts.append(frame.filter(pl.col(CHANGE) > 0) if CHANGE in frame else frame)
-        frame = frame.drop_nulls(GROUP_KEY)
+        frame = frame.drop_nulls(GROUP_KEY) if frame[GROUP_KEY].null_count() else frame
         keys = frame[GROUP_KEY].to_list()
         if self._is_routed:
             keys = [self._topic_prefix(value) + key for key, value in zip(keys, frame[VALUE], strict=True)]

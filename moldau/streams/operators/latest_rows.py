@@ -6,14 +6,15 @@ the same.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
+from itertools import compress
+from operator import itemgetter, ne
 from typing import Any
 
 import polars as pl
 
-from moldau.streams.aggregation.summaries import stored_values
 from moldau.streams.columnar.batch import HEADERS, TIME
-from moldau.streams.columnar.serde import ValueSerde
+from moldau.streams.columnar.encoded_rows import EncodedRows
 from moldau.streams.dsl.tables import LatestRowsNode
 from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.operators.changes import RowChanges
@@ -28,7 +29,7 @@ class LatestRows(StoredTable):
     def __init__(self, node: LatestRowsNode, context: OperatorContext) -> None:
         """Set up the operator that keeps the latest value of each key."""
         super().__init__(context)
-        self._name, self._serde = node.name, ValueSerde(node.row)
+        self._rows = EncodedRows(node.name, node.row)
         self._store = context.store
         self._results = RowChanges(context)
         self._new: dict[bytes, tuple[bytes | None, int, bytes | None]] = {}
@@ -43,26 +44,15 @@ class LatestRows(StoredTable):
     def advance(self, _progress: InputProgress, _now_ms: int) -> TimeProgress:
         """Store the latest buffered value of each key, and emit the rows that changed."""
         new, self._new = self._new, {}
-        changed = [(key, old) for key, old in zip(new, self._store.get_many(new), strict=True) if old != new[key][0]]
-        olds = self._decode([old for _, old in changed])
-        news = self._decode([new[key][0] for key, _ in changed])
-        metadata = self._results.metadata
-        for (key, replaced), old, value in zip(changed, olds, news, strict=True):
-            stored, time, headers = new[key]
-            self._store.put_or_delete(key, stored)
-            if metadata.parts:
-                metadata.add(None if old is None else replaced, None if value is None else stored)
-            self._results.add(key, time, old, value, headers)
-        self._results.flush()
+        values, times, headers = (list(map(itemgetter(at), new.values())) for at in range(3))
+        olds = self._store.get_many(new)
+        is_changed = list(map(ne, olds, values))
+        self._store.put_many(compress(new, is_changed), list(compress(values, is_changed)))
+        self._results.emit_stored(compress(zip(new, times, olds, values, headers, strict=True), is_changed), self._rows)
         return TimeProgress(idle=True)
 
     def _row(self, stored: bytes) -> Any:
-        return self._decode([stored])[0]
+        return self._rows.decode([plain_value(stored)])[0]
 
     def rows(self, window: int, start: bytes = b"", stop: bytes | None = None) -> Iterator[tuple[bytes, Any]]:
         return ((key, row) for key, row in super().rows(window, start, stop) if row is not None)
-
-    def _decode(self, values: Sequence[bytes | None]) -> list[Any]:
-        with stored_values(self._name):
-            rows = iter(self._serde.decode([plain_value(value) for value in values if value is not None]))
-        return [None if value is None else next(rows) for value in values]

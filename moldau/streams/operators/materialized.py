@@ -16,17 +16,19 @@ from typing import Any
 import polars as pl
 from msgspec.msgpack import decode, encode
 
-from moldau.streams.columnar.batch import CHANGE, TIME
+from moldau.streams.columnar.batch import CHANGE, TIME, ChangeKind
+from moldau.streams.columnar.encoded_rows import EncodedRows
 from moldau.streams.dsl.materialized import MaterializedNode
 from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.operators.changes import RowChanges
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.table_queries import StoredTable
+from moldau.streams.operators.versions.spans import cells
 
 _ROW, _COUNT = b"r", b"n"
 _DIGEST_DIGITS = 32
 
-_Change = tuple[bytes, bool, int]  # a value, whether it is inserted, and its time
+_Change = tuple[bytes, int, int]  # a value, its `ChangeKind`, and its time
 
 
 def content_digest(content: bytes) -> bytes:
@@ -45,29 +47,29 @@ class MaterializedRows(StoredTable):
         """Set up the operator that applies results and their retractions to a stored table."""
         super().__init__(context, _ROW)
         self._is_keyed = node.is_keyed
+        self._rows = EncodedRows(node.name, context.plan.inputs[0].step.value)
         self._results = RowChanges(context)
         self._changes: dict[bytes, list[_Change]] = {}
 
     def add(self, _sender: Sender, frame: pl.DataFrame) -> None:
         """Buffer inserts and retractions by key, to apply them to the table at the next commit."""
-        is_insert = pl.col(CHANGE) > 0 if CHANGE in frame.columns else pl.lit(value=True)
-        for row in frame.select(GROUP_KEY, VALUE, is_insert, TIME).iter_rows():
-            self._changes.setdefault(row[0], []).append(row[1:])
+        changes = zip(frame[VALUE].to_list(), cells(frame, CHANGE, 1), frame[TIME].to_list(), strict=True)
+        for key, change in zip(frame[GROUP_KEY].to_list(), changes, strict=True):
+            self._changes.setdefault(key, []).append(change)
 
     def advance(self, progress: InputProgress, _now_ms: int) -> TimeProgress:
         """Apply the buffered inserts and retractions to the store, and emit the rows that changed."""
         by_key, self._changes = self._changes if self._is_keyed else dict(self._numbered()), {}
-        store, changed = self._context.store, []
-        for (key, changes), stored in zip(by_key.items(), store.get_many(_ROW + key for key in by_key), strict=True):
+        store, written, changed = self._context.store, {}, []
+        for (key, changes), stored in zip(by_key.items(), store.get_many(by_key, _ROW), strict=True):
             before = [] if stored is None else decode(stored)
             if (after := _applied(before, changes)) != before:
-                store.put_or_delete(_ROW + key, encode(after) if after else None)
-            if after[-1:] != before[-1:]:
-                changed.append((key, changes[-1][2], before[-1:], after[-1:]))
-        rows = iter(self._decoded([value for _, _, old, new in changed for value in old + new]))
-        for key, time, old, new in changed:
-            self._results.add(key, time, next(rows) if old else None, next(rows) if new else None)
-        self._results.flush()
+                written[key] = encode(after) if after else None
+                old, new = before[-1] if before else None, after[-1] if after else None
+                if old != new:
+                    changed.append((key, changes[-1][2], old, new, None))
+        store.put_many(written, list(written.values()), _ROW)
+        self._results.emit_stored(changed, self._rows)
         return progress.combined
 
     def _numbered(self) -> Iterator[tuple[bytes, list[_Change]]]:
@@ -77,20 +79,20 @@ class MaterializedRows(StoredTable):
         """
         store = self._context.store
         for content, changes in self._changes.items():
-            if not (added := sum(1 if is_insert else -1 for _, is_insert, _ in changes)):
+            if not (added := sum(1 if kind > 0 else -1 for _, kind, _ in changes)):
                 continue
             digest, (value, _, time) = content_digest(content), changes[-1]
             before = decode(store.get(_COUNT + digest) or encode(0))
             after = before + added
             store.put_or_delete(_COUNT + digest, encode(after) if after else None)
             for number in range(max(0, min(before, after)), max(before, after)):
-                yield numbered_key(digest, number + 1), [(value, added > 0, time)]
-
-    def _decoded(self, values: Sequence[bytes]) -> list[Any]:
-        return self._context.values(0, pl.Series(VALUE, values, pl.Binary).to_frame()) if values else []
+                yield (
+                    numbered_key(digest, number + 1),
+                    [(value, ChangeKind.INSERT if added > 0 else ChangeKind.DELETE, time)],
+                )
 
     def _row(self, stored: bytes) -> Any:
-        return self._decoded(decode(stored)[-1:])[0]
+        return self._rows.decode(decode(stored)[-1:])[0]
 
 
 def _applied(before: Sequence[bytes], changes: Sequence[_Change]) -> list[bytes]:
@@ -100,8 +102,8 @@ def _applied(before: Sequence[bytes], changes: Sequence[_Change]) -> list[bytes]
     non-deterministic function in an earlier step.
     """
     values = list(before)
-    for value, is_insert, _ in changes:
-        if is_insert:
+    for value, kind, _ in changes:
+        if kind > 0:
             values.append(value)
         elif values:
             del values[values.index(value) if value in values else 0]

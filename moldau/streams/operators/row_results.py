@@ -8,7 +8,7 @@ streams the key is not unique, so the id is a digest that also covers the row's 
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 from hashlib import blake2b
 
 from msgspec.msgpack import decode, encode
@@ -40,31 +40,59 @@ class RowResults:
         """
         frame = batch.frame
         names = [KEY, *[TIME] * self._is_timed, *[OWNER] * (OWNER in frame)]
-        ids = list(map(encode, frame[names].iter_rows()))
+        ids = list(map(encode, zip(*(frame[name].to_list() for name in names), strict=True)))
         if not self._is_unique:
             # Use the columns if there are no value objects. A stream join, for example, emits only columns.
             fields = frame.drop(set(internal_columns(frame)) - {KEY})
-            values = map(canonical_json, batch.selected() if batch.has_rows else fields.iter_rows())
+            values = map(canonical_json, batch.selected() if batch.has_rows or batch.is_encoded else fields.iter_rows())
             rows = zip(ids, cells(frame, ROW_KEY, b""), values, strict=True)
             ids = [blake2b(encode(row), digest_size=16).digest() for row in rows]
         return [
             b"w" + row if end == FOREVER else b"" for row, end in zip(ids, cells(frame, UNTIL, FOREVER), strict=True)
         ]
 
-    def known(self, changes: Iterable[tuple[bytes, int]]) -> set[int]:
-        """Return the indexes of the retractions in `changes` whose row will have a stored result.
+    def known(self, ids: Sequence[bytes], kinds: Sequence[int]) -> set[int]:
+        """Return the indexes of the retractions in a batch of changes whose row will have a stored result.
 
-        Each change is a row id with a positive number for an insert, or a negative one for a retraction. Earlier
-        changes in the list are taken into account.
+        Each change has a row id and a `ChangeKind`. Earlier changes in the batch are taken into account.
         """
-        counts: dict[bytes, int] = {}
+        retracted = [row for row, kind in zip(ids, kinds, strict=True) if kind < 0 and row]
+        stored = (
+            map(bool, self._store.get_many(retracted))
+            if self._is_unique
+            else (sum(self._entry(row).values()) for row in retracted)
+        )
+        counts: dict[bytes, int] = dict(zip(retracted, stored, strict=True))
         indexes = set()
-        for index, (row, change) in enumerate(changes):
-            count = counts[row] if row in counts else sum(self._entry(row).values())
-            counts[row] = count + 1 if change > 0 else max(count - 1, 0)
-            if change < 0 and count and row:
+        for index, row in enumerate(ids) if counts else ():
+            if kinds[index] > 0:
+                counts[row] = counts.get(row, 0) + 1
+            elif row and counts[row]:
+                counts[row] -= 1
                 indexes.add(index)
         return indexes
+
+    def exchange(self, ids: Sequence[bytes], results: Sequence[bytes | None], times: Sequence[int]) -> dict[int, bytes]:
+        """Store the results of a batch's new rows, and remove the results of its retracted rows, in order.
+
+        `results` has None for each retraction. Return the removed results by the index of their retraction.
+        """
+        removed = {}
+        if self._is_timed or not self._is_unique:
+            for index, (row, result, time) in enumerate(zip(ids, results, times, strict=True)):
+                if result is not None:
+                    self.put(row, result, time)
+                elif (old := self.pop(row, time)) is not None:
+                    removed[index] = old
+            return removed
+        retracted = [row for row, result in zip(ids, results, strict=True) if result is None]
+        entries = dict(zip(retracted, self._store.get_many(retracted), strict=True))
+        for index, (row, result) in enumerate(zip(ids, results, strict=True)):
+            if result is None and (entry := entries[row]):
+                (removed[index],) = decode(entry)
+            entries[row] = encode({result: 1}) if result is not None and row else None
+        self._store.put_many(entries, list(entries.values()))
+        return removed
 
     def put(self, row: bytes, result: bytes, stream_time: int) -> None:
         """Store the result of a new row."""

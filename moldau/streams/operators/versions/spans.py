@@ -47,7 +47,10 @@ _HORIZON = b"H"
 
 def cells(frame: pl.DataFrame, name: str, default: Any) -> list[Any]:
     """Return a column as a list, with `default` for nulls or if the column is missing."""
-    return frame[name].fill_null(default).to_list() if name in frame.columns else [default] * frame.height
+    if name not in frame.columns:
+        return [default] * frame.height
+    column = frame[name]
+    return (column.fill_null(default) if column.null_count() and default is not None else column).to_list()
 
 
 def spans_of(frame: pl.DataFrame) -> Iterator[Span]:
