@@ -211,7 +211,7 @@ def is_read_as_by_msgspec(line: bytes) -> bool:
     if column is not None:
         row = msgspec.json.decode(line, type=Wide)
         assert [column(name)[0] for name in WIDE_FIELDS] == [getattr(row, name) for name in WIDE_FIELDS]
-        assert repr(columns["share"][0]) == repr(row.share)
+        assert repr(column("share")[0]) == repr(row.share)
     return column is not None
 
 
