@@ -24,8 +24,8 @@ import polars as pl
 
 from moldau.core.base.decoding import described
 from moldau.streams.columnar.batch import ROW, TIME, ColumnBatch
-from moldau.streams.columnar.column_reader import ColumnReader
-from moldau.streams.columnar.frames import take_rows
+from moldau.streams.columnar.column_reader import ColumnReader, read_column
+from moldau.streams.columnar.frames import set_columns, take_rows
 from moldau.streams.columnar.grouping import Groups
 from moldau.streams.columnar.model_hooks import read_internal, write_internal
 from moldau.streams.columnar.polars_expressions import to_polars
@@ -44,6 +44,7 @@ ARRIVAL = (TIME, PARTITION, OFFSET)
 
 _ARGUMENT = "\0argument"
 _EXTREMES = ("min", "max")
+_NETTED_ROWS = 64  # In a smaller batch, combining equal values costs more than encoding all of them.
 _WORST_FLOAT = b"\xff" * 8
 _INVERTED = bytes(range(255, -1, -1))
 _TOP_BIT = np.uint64(1 << 63)
@@ -126,7 +127,7 @@ class Arguments:
             )
         if self._of is None:
             return frame
-        frame = frame.with_columns(self._of.alias(_ARGUMENT))
+        frame = set_columns(frame, [read_column(frame, self._of).alias(_ARGUMENT)])
         column = frame[_ARGUMENT]
         if column.dtype.is_float() and not self._takes_nan:
             return frame.filter(column.is_not_nan())
@@ -147,7 +148,7 @@ class Arguments:
             return self._kind.from_cells(selected[_ARGUMENT].to_list())
         if self._from_columns:
             return self._value.from_columns(selected)
-        records = batch.having(selected.select(ROW)).selected()
+        records = batch.having(selected[ROW].to_frame()).selected()
         if self._field is None:
             return records
         return list(self._value.field_values(self._field, records))
@@ -215,7 +216,7 @@ class Elements:
                 frame = frame.filter(pl.col(name).is_not_nan() for name in floats)
         if best_only and self._size is not None:
             frame = self._candidates(frame, self._size, rows.groups if frame.height == rows.frame.height else None)
-        if self._is_own_rank:
+        if self._is_own_rank and frame.height >= _NETTED_ROWS:
             # Keep 0.0 and -0.0 in separate groups. Otherwise polars would use whichever comes first, and a later
             # retraction could be encoded differently.
             signs = [(1 / pl.col(_ARGUMENT) < 0).alias("\0negative")] if frame.schema[_ARGUMENT].is_float() else []
@@ -283,7 +284,7 @@ def value_counts(arguments: Arguments, rows: GroupedRows, *, as_floats: bool) ->
 
     `as_floats` converts the values to floats first. It is set for `quantile`, but not for `count_distinct`.
     """
-    frame = arguments.netted(rows)
+    frame = arguments.netted(rows) if rows.frame.height >= _NETTED_ROWS else arguments.selected(rows)
     column = arguments.column(frame)
     keys = sort_keys(column.cast(pl.Float64) if as_floats else column)
     return counts_by_group(frame[GROUP].to_list(), keys, frame[SIGN].to_list())

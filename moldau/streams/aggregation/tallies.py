@@ -24,9 +24,10 @@ from functools import reduce
 from heapq import merge
 from itertools import chain, groupby
 from operator import itemgetter
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 import numpy as np
+import numpy.typing as npt
 import polars as pl
 
 from moldau.streams.aggregation.columns import argument
@@ -44,9 +45,14 @@ from moldau.streams.aggregation.elements import (
 )
 from moldau.streams.aggregation.summaries import Accumulation, added, create_summary
 from moldau.streams.columnar.batch import ROW, TIME
+from moldau.streams.columnar.column_reader import read_column
+from moldau.streams.columnar.frames import set_columns
+from moldau.streams.columnar.grouping import Groups
+from moldau.streams.columnar.records import Numbers
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.regrouping import StoredAggregationNode
+from moldau.streams.dsl.values.field_types import trimmed
 from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.state.keyed_store import KeyedStore, prefix_end
 
@@ -66,16 +72,14 @@ class Multiset(NamedTuple):
 
     def add(self, counts: Mapping[bytes, int]) -> list[tuple[bytes, int, int]]:
         """Add positive or negative counts. Return each changed element with its old and new count."""
-        store, prefix, changed = self.store, self.prefix, []
-        keys = [prefix + element for element in counts]
-        for (element, count), key, stored in zip(counts.items(), keys, store.get_many(keys), strict=True):
-            old = 0 if stored is None else int(stored)
-            if (new := max(0, old + count)) != old:
-                changed.append((element, old, new))
-                if new:
-                    store.put(key, b"%d" % new)
-                else:
-                    store.delete(key)
+        olds = [int(stored) if stored else 0 for stored in self.store.get_many(counts, self.prefix)]
+        changed = [
+            (element, old, new)
+            for (element, count), old in zip(counts.items(), olds, strict=True)
+            if (new := old + count if old > -count else 0) != old
+        ]
+        values = [b"1" if new == 1 else b"%d" % new if new else None for _, _, new in changed]
+        self.store.put_many(map(itemgetter(0), changed), values, self.prefix)
         return changed
 
     def add_new(self, elements: Sequence[bytes]) -> int:
@@ -148,10 +152,12 @@ def create_tally(aggregate: Aggregate, node: StoredAggregationNode) -> Tally:
 class CountTally(Tally):
     def __init__(self, aggregate: Aggregate, value: ValueType) -> None:
         is_all = aggregate.of is None and aggregate.where is None
-        self._signs = pl.col(SIGN) if is_all else pl.col(SIGN) * argument(aggregate, value.schema).is_not_null()
+        self._of = None if is_all else argument(aggregate, value.schema)
 
     def changes(self, rows: GroupedRows) -> Mapping[int, int]:
-        return dict(rows.frame.select(GROUP, self._signs).group_by(GROUP).sum().iter_rows())
+        assert rows.groups is not None
+        signs = rows.frame[SIGN].to_numpy() if self._of is None else _signs(rows, read_column(rows.frame, self._of))
+        return dict(enumerate(rows.groups.sums(signs).tolist()))
 
     def updated(self, state: int | None, change: int, _entries: Multiset) -> int:
         return max(0, (state or 0) + change)
@@ -167,43 +173,48 @@ class SumTally(Tally):
     """
 
     def __init__(self, aggregate: Aggregate, value: ValueType) -> None:
-        self._of = argument(aggregate, value.schema).alias("value")
+        self._of = argument(aggregate, value.schema)
         self._is_mean = aggregate.kind == "mean"
         self._null_if_empty = self._is_mean or aggregate.null_if_empty
         self._kind = Aggregate("sum", aggregate.of).result(value.schema)
+        self._family = "float" if self._is_mean else self._kind.family
 
     def changes(self, rows: GroupedRows) -> Mapping[int, Any]:
-        """Return each group's partial sums, one for each binary exponent, as (exponent, sum of mantissas, count).
-
-        NaN, inf and -inf are counted under the special exponents NEVER, NEVER + 1 and NEVER + 2.
-        """
-        frame = rows.frame.select(GROUP, SIGN, self._of).drop_nulls("value")
-        mantissas, exponents = frame["value"].to_physical(), np.zeros(frame.height, np.int64)
-        if mantissas.dtype.is_float():
-            numbers = mantissas.to_numpy()
-            fractions, powers = np.frexp(np.where(np.isfinite(numbers), numbers, 0.0))
-            mantissas = pl.Series(np.ldexp(fractions, _MANTISSA_BITS).astype(np.int64))
-            special = [np.isnan(numbers), numbers == np.inf, numbers == -np.inf]
-            exponents = np.select(special, [NEVER, NEVER + 1, NEVER + 2], powers.astype(np.int64) - _MANTISSA_BITS)
-        frame = frame.with_columns(value=mantissas.cast(pl.Int128) * frame[SIGN], exponent=exponents)
-        terms = defaultdict(list)
-        for group, *term in frame.group_by(GROUP, "exponent").agg(pl.sum("value"), pl.sum(SIGN)).iter_rows():
-            terms[group].append(term)
-        return terms
+        """Return the exact sum of each group as (count, mantissa, exponent, NaN count, +inf count, -inf count)."""
+        assert rows.groups is not None
+        groups, column = rows.groups, read_column(rows.frame, self._of)
+        signs = _signs(rows, column)
+        column = column if column.dtype in (pl.Int64, pl.Float64) else column.to_physical()
+        column = column.fill_null(0) if column.null_count() else column
+        exponents = np.zeros(len(groups.firsts), np.int64)
+        special = [exponents] * 3
+        if column.dtype.is_float():
+            numbers = column.to_numpy()
+            if not (is_finite := np.isfinite(numbers)).all():
+                special = [groups.sums(signs * test(numbers)) for test in (np.isnan, np.isposinf, np.isneginf)]
+            mantissas, exponents = _float_sums(np.where(is_finite, numbers, 0.0) * signs, groups)
+        else:
+            fits = max(cast(int, column.max()), -cast(int, column.min())) * len(column) < 1 << 63
+            mantissas = groups.sums(
+                signs * (column.cast(pl.Int64).to_numpy() if fits else np.array(column.to_list(), object))
+            )
+        parts = (groups.sums(signs), mantissas, exponents, *special)
+        return dict(enumerate(zip(*(part.tolist() for part in parts), strict=True)))
 
     def updated(self, state: Any, change: Any, _entries: Multiset) -> Any:
-        """Add terms to the exact sum. Return the new state, or None if no values remain."""
-        count, digits, least, *special = state or (0, "0", 0, 0, 0, 0)
-        total = int(digits, 16)
-        for exponent, mantissa, more in change:
-            count += more
-            if exponent >= NEVER:
-                special[exponent - NEVER] += more
-                continue
-            if exponent < least:
-                total, least = total << (least - exponent), exponent
-            total += mantissa << (exponent - least)
-        return [count, f"{total:x}", least, *special] if count > 0 else None
+        """Add a batch's sum to the exact sum. Return the new state, or None if no values remain."""
+        count, total, least, nans, infinite, negative = change
+        if state is not None:
+            count, nans, infinite, negative = (
+                count + state[0],
+                nans + state[3],
+                infinite + state[4],
+                negative + state[5],
+            )
+            if state[2] < least:
+                total, least = total << (least - state[2]), state[2]
+            total += int(state[1], 16) << (state[2] - least)
+        return [count, f"{total:x}", least, nans, infinite, negative] if count > 0 else None
 
     def result(self, state: Any, _entries: Multiset) -> Any:
         """Convert the exact sum into the sum or mean of the result type."""
@@ -213,12 +224,37 @@ class SumTally(Tally):
         total, kind = int(digits, 16), self._kind
         if nans or infinite or negative:
             return math.nan if nans or (infinite and negative) else math.inf if infinite else -math.inf
-        if not self._is_mean and kind.family != "float":
-            return total if kind.family == "int" else kind.from_cells([Decimal(f"{total}E-{kind.scale}")])[0]
+        if self._family == "int":
+            return total
+        if self._family != "float":
+            number = Decimal(f"{total}E-{kind.scale}")
+            return number if kind.is_padded else trimmed(number)
         try:
             return total / ((count if self._is_mean else 1) * 10**kind.scale << -least)
         except OverflowError:
             return math.inf if total > 0 else -math.inf
+
+
+def _signs(rows: GroupedRows, column: pl.Series) -> Numbers:
+    """Return 1 for each insert and -1 for each retraction, but 0 where `column` is null."""
+    signs = rows.frame[SIGN].to_numpy()
+    return np.where(column.is_null().to_numpy(), 0, signs) if column.null_count() else signs
+
+
+def _float_sums(numbers: npt.NDArray[np.float64], groups: Groups) -> tuple[npt.NDArray[Any], Numbers]:
+    """Return the exact sum of each group's finite numbers, as a Python integer and a binary exponent.
+
+    Each iteration adds the highest remaining bits of all numbers. It takes so few bits that their sum fits in 64 bits.
+    """
+    exponents, totals = np.zeros(len(groups.firsts), np.int64), np.zeros(len(groups.firsts), object)
+    np.minimum.at(exponents, groups.numbers, np.frexp(numbers)[1].astype(np.int64) - _MANTISSA_BITS)
+    lowest, bits = int(exponents.min()), 63 - len(numbers).bit_length()
+    while largest := float(np.abs(numbers).max()):
+        exponent = max(lowest, math.frexp(largest)[1] - bits)
+        digits = np.trunc(np.ldexp(numbers, -exponent))
+        numbers = numbers - np.ldexp(digits, exponent)
+        totals += groups.sums(digits.astype(np.int64)).astype(object) << (exponent - lowest)
+    return totals >> (exponents - lowest), exponents
 
 
 class DistinctTally(Tally):
@@ -327,16 +363,15 @@ class RankingTally(Tally):
         """
         frame = rows.frame
         changes: dict[int, dict[int | None, Counts]] = defaultdict(dict)
-        is_final = frame[FINAL_AT].is_null()
-        if is_final.any():
-            final = rows._replace(frame=frame.filter(is_final))
+        if finals := frame[FINAL_AT].null_count():
+            final = GroupedRows(frame.filter(frame[FINAL_AT].is_null()), rows.batch)
             for group, counts in self._elements.counts(final, best_only=True).items():
                 changes[group][None] = counts
-        if not is_final.all():
-            frame = frame.filter(~is_final)
+        if finals < frame.height:
+            frame = frame.drop_nulls(FINAL_AT) if finals else frame
             times, places = np.unique(frame[FINAL_AT].to_numpy(), return_inverse=True)
             numbers = pl.Series(GROUP, frame[GROUP].to_numpy().astype(np.int64) * len(times) + places)
-            split = rows._replace(frame=frame.with_columns(numbers))
+            split = GroupedRows(set_columns(frame, [numbers]), rows.batch)
             for number, counts in self._elements.counts(split, best_only=False).items():
                 changes[number // len(times)][int(times[number % len(times)])] = counts
         return changes

@@ -39,3 +39,8 @@ class ColumnReader:
         for name, text in self._constants.items():
             columns[name] = constant_column(name, text, pl.String, frame.height)
         return [columns[name] for name in self._names]
+
+
+def read_column(frame: pl.DataFrame, expr: pl.Expr) -> pl.Series:
+    """Evaluate one expression for each row of `frame`."""
+    return frame[expr.meta.output_name()] if expr.meta.is_column() else frame.with_columns(value=expr)["value"]

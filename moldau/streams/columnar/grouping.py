@@ -11,12 +11,14 @@ from itertools import takewhile
 from typing import Any, NamedTuple
 
 import numpy as np
+import numpy.typing as npt
 import polars as pl
 
 from moldau.streams.columnar.frames import take_columns, take_rows
 from moldau.streams.columnar.records import Numbers, load_kernels
 
 ROWS_MIN = 2048  # Smaller batches skip the kernels, so that tests need not wait for compilation.
+_QUERY_ROWS = 512  # A dict groups fewer rows than this faster than a polars query.
 _INLINE_BYTES = 12  # Arrow stores strings up to this size inside their 16-byte view, padded with zeros.
 _MULTIPLIER = np.uint64(secrets.randbits(64) | 1)  # random, so that nobody can craft colliding keys
 _INDEX = "\0index"
@@ -35,6 +37,12 @@ class Groups(NamedTuple):
     def counts(self) -> Numbers:
         return np.bincount(self.numbers, minlength=len(self.firsts))
 
+    def sums(self, values: npt.NDArray[Any]) -> npt.NDArray[Any]:
+        """Return the sum of each group, in the type of `values`."""
+        sums = np.zeros(len(self.firsts), values.dtype)
+        np.add.at(sums, self.numbers, values)
+        return sums
+
     def reduced(self, column: pl.Series, operation: str) -> Numbers | None:
         """Return the sum, min or max of each group.
 
@@ -47,9 +55,7 @@ class Groups(NamedTuple):
             return values[self.extreme_rows(values, is_max=operation == "max")]
         if max(int(values.max()), -int(values.min())) * len(values) >= 1 << 63:
             return None
-        sums = np.zeros(len(self.firsts), np.int64)
-        np.add.at(sums, self.numbers, values)
-        return sums
+        return self.sums(values)
 
     def extreme_rows(self, values: Numbers, *, is_max: bool) -> Numbers:
         """Return, for each group, the index of the first row with the group's largest or smallest value."""
@@ -136,6 +142,9 @@ def first_rows(frame: pl.DataFrame, by: Sequence[str]) -> pl.Series:
     """Return, for each row, the index of the first row of its group."""
     if (groups := groups_of([frame[name] for name in by])) is not None:
         return pl.Series(groups.firsts.astype(np.uint32)[groups.numbers])
+    if frame.height < _QUERY_ROWS and all(frame[name].dtype in (pl.Int64, pl.String, pl.Binary) for name in by):
+        keys = zip(*(frame[name].to_list() for name in by), strict=True)
+        return pl.Series(list(map(dict[Any, int]().setdefault, keys, range(frame.height))), dtype=pl.UInt32)
     return frame.with_row_index(_INDEX).select(pl.first(_INDEX).over(by)).to_series()
 
 

@@ -18,11 +18,10 @@ from typing import Any
 import polars as pl
 
 from moldau.streams.aggregation.elements import GROUP, SIGN, GroupedRows
-from moldau.streams.aggregation.stored.stored_groups import GroupChange, StoredGroups, group_id, key_of_group
+from moldau.streams.aggregation.stored.stored_groups import GroupChange, StoredGroups, key_of_group
 from moldau.streams.aggregation.summaries import stored_values
 from moldau.streams.aggregation.tallies import FINAL_AT, NEVER
-from moldau.streams.columnar.batch import CHANGE, STREAM_TIME, evaluated, numbered_batch
-from moldau.streams.columnar.polars_expressions import to_polars
+from moldau.streams.columnar.batch import CHANGE, STREAM_TIME, numbered_batch
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.row_versions import RowVersionsNode
@@ -134,11 +133,9 @@ class VersionAggregator:
     def __init__(self, node: StoredAggregationNode, context: OperatorContext, *, retracts: bool) -> None:
         self.groups = StoredGroups(node, context.store, context.clock.size_limit)
         self._node = node
-        self._what = what = node.aggregation
+        self._what = node.aggregation
         self._context = context
         self._retracts = retracts
-        self._by = [to_polars(expr, what.of.schema) for expr in what.group.by.values()]
-        self._by = self._by or [pl.col(GROUP_KEY).cast(pl.String)]
 
     def apply(self, frame: pl.DataFrame, expires_ms: int | None = None) -> list[RowVersion]:
         """Aggregate records that are sorted by the SINCE column, and return the resulting row versions."""
@@ -149,6 +146,8 @@ class VersionAggregator:
 
     def _aggregate(self, frame: pl.DataFrame, expires_ms: int | None) -> Iterator[RowVersion]:
         """Apply records to their groups, and yield one row version for each group and time."""
+        if frame.is_empty():
+            return
         groups, values = self.groups, self._context.values(0, frame) if VALUE in frame.columns else ()
         try:
             versions, rows = self._versions(frame, values)
@@ -173,15 +172,9 @@ class VersionAggregator:
         Return a (change, key, time) for each version, and the records labeled with their version's number.
         """
         batch = numbered_batch(frame, self._what.of, values)
-        frame = batch.with_fields(self._what.columns)
-        frame = frame.with_row_index(GROUP).with_columns(pl.first(GROUP).over(GROUP_KEY, SINCE))
-        totals = frame.group_by(GROUP).agg(pl.sum(SIGN), pl.max(FINAL_AT).fill_null(UNKNOWN)).sort(GROUP)
-        firsts = frame[totals[GROUP]]
-        keys, times = firsts[GROUP_KEY].to_list(), firsts[SINCE].to_list()
-        cells = evaluated(firsts, [expr.alias(str(at)) for at, expr in enumerate(self._by)]).iter_rows()
-        numbers, signs, finals = (column.to_list() for column in totals)
-        changes = map(GroupChange, (group_id(0, key) for key in keys), numbers, cells, signs, finals)
-        return list(zip(changes, keys, times, strict=True)), GroupedRows(frame, batch)
+        batch.with_fields(self._what.columns)
+        changes, rows, firsts = self.groups.grouped(batch, [GROUP_KEY, SINCE])
+        return list(zip(changes, firsts[GROUP_KEY].to_list(), firsts[SINCE].to_list(), strict=True)), rows
 
     def _bisect(self, frame: pl.DataFrame, expires_ms: int | None, error: Exception) -> Iterator[RowVersion]:
         """Retry each half of a failed frame, until the failing record is found."""

@@ -9,14 +9,16 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import groupby
+from operator import itemgetter
 from typing import Any, cast
 
 import numpy as np
 import polars as pl
 
-from moldau.streams.aggregation.elements import GROUP, SIGN, GroupedRows
+from moldau.streams.aggregation.elements import SIGN
 from moldau.streams.aggregation.partial.window_assignment import assign_panes, pane_start, pane_windows
 from moldau.streams.aggregation.stored.stored_groups import (
+    WINDOW,
     GroupChange,
     PreparedBatch,
     StoredGroups,
@@ -33,13 +35,12 @@ from moldau.streams.columnar.batch import (
     STREAM_TIME,
     TIME,
     ChangeKind,
+    ColumnBatch,
     concat_rows,
-    evaluated,
     numbered_batch,
     row_numbers,
 )
-from moldau.streams.columnar.keys import canonical_column
-from moldau.streams.columnar.polars_expressions import to_polars
+from moldau.streams.columnar.frames import constant_column, set_columns
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.topology import TOTAL
 from moldau.streams.dsl.windows import Hopping
@@ -50,7 +51,6 @@ from moldau.streams.operators.operator import GROUP_KEY, InputProgress, Operator
 from moldau.streams.operators.table_queries import CommittedStore, QueryableOperator
 from moldau.streams.state.keyed_store import KeyedStore, key_time
 
-_WINDOW = "\0window"
 _RECORD = "\0record"  # numbers the input records; both rows of an update have the same number
 
 
@@ -67,8 +67,8 @@ class StoredAggregation(QueryableOperator):
         committed = cast(KeyedStore, CommittedStore(context.store.view))  # The cast is safe, because queries only read.
         self._queried = StoredGroups(node, committed, context.clock.size_limit, context.plan.layout)
         self._results = RowChanges(context, ChangeKind.DELETE if what.group.window is None else ChangeKind.RETRACT)
-        self._by = {f"\0by{at}": to_polars(expr, what.of.schema) for at, expr in enumerate(what.group.by.values())}
-        self._by = self._by or {"\0by": pl.col(GROUP_KEY).cast(pl.String)}
+        self._by = [GROUP_KEY, *[WINDOW] * (what.group.window is not None), *[_RECORD] * what.group.emits_each]
+        self._skips_same = node.takes_retractions and not what.group.emits_each
         self._new: list[tuple[Sender, pl.DataFrame]] = []
         self._changed: dict[bytes, tuple[Any, Any]] = {}  # each group's result before and after this commit
         self._windows: StoredWindows | None = None
@@ -164,10 +164,13 @@ class StoredAggregation(QueryableOperator):
         """
         new, self._new = self._new, []
         frame = concat_rows([rows for _, rows in new])
-        signs = frame[CHANGE].sign().cast(pl.Int64) if CHANGE in frame.columns else pl.lit(1, pl.Int64)
-        frame = frame.with_columns(signs.alias(SIGN))
+        signs = (
+            np.sign(frame[CHANGE].to_numpy(), dtype=np.int64) if CHANGE in frame else np.ones(frame.height, np.int64)
+        )
+        frame = set_columns(frame, [pl.Series(SIGN, signs)])
         if not self._node.becomes_final:
-            return frame.with_columns(pl.lit(NEVER if self._node.takes_retractions else None, pl.Int64).alias(FINAL_AT))
+            final_at = NEVER if self._node.takes_retractions else None
+            return set_columns(frame, [constant_column(FINAL_AT, final_at, pl.Int64, frame.height)])
         shown = [progress.senders.get(sender, TimeProgress()).shown for sender, _ in new]
         watermarks = pl.Series(np.repeat(shown, [rows.height for _, rows in new]))
         time = pl.col(STREAM_TIME)
@@ -208,18 +211,18 @@ class StoredAggregation(QueryableOperator):
         if frame.height:
             rules.admit(min(starts[0] for starts in accepting if starts), self._now_ms)
         column = pl.Series(accepting, dtype=pl.List(pl.Int64)) if isinstance(window, Hopping) else pl.Series(distinct)
-        return frame.with_columns(column.gather(places).alias(_WINDOW))
+        return frame.with_columns(column.gather(places).alias(WINDOW))
 
     def _apply(self, frame: pl.DataFrame, expires_ms: int | None) -> None:
         """Aggregate rows into their groups. If that raises, find and report the failing rows and apply the rest."""
         values = self._context.values(0, frame) if self._what.fields is None else ()
         try:
-            groups, rows = self._grouped(frame, values)
+            groups, rows, firsts = self._groups.grouped(self._batch(frame, values), self._by)
             changes = self._groups.changes(rows)
         except RECORD_ERRORS as error:
             self._bisect(frame, expires_ms, error)
             return
-        for record, changed in self._by_record(groups, rows):
+        for record, changed in self._by_record(groups, firsts):
             try:
                 batch = self._groups.prepare_changes(changed, changes)
             except RECORD_ERRORS as error:
@@ -230,15 +233,15 @@ class StoredAggregation(QueryableOperator):
                 self._emit_changed()
 
     def _by_record(
-        self, groups: list[GroupChange], rows: GroupedRows
+        self, groups: list[GroupChange], firsts: pl.DataFrame
     ) -> Iterator[tuple[int | None, list[GroupChange]]]:
-        """Yield (record number, changes to groups) for each input record.
+        """Yield (record number, changes to groups) for each input record. `firsts` has a row for each change.
 
         If the table does not emit a result per record, yield a single pair: None and all changes.
         """
         if not self._group.emits_each:
             return iter([(None, groups)])
-        records = rows.frame[_RECORD].to_list()
+        records = firsts[_RECORD].to_list()
         return ((record, list(changes)) for record, changes in groupby(groups, lambda change: records[change.number]))
 
     def _bisect(self, frame: pl.DataFrame, expires_ms: int | None, error: Exception) -> None:
@@ -252,6 +255,8 @@ class StoredAggregation(QueryableOperator):
     def _update(self, batch: PreparedBatch, expires_ms: int | None) -> None:
         """Write a prepared batch to the store, and remember the old and new results that have to be emitted."""
         places = self._emitting(batch.groups)
+        if self._skips_same and self._groups.only_adds:
+            places = [(at, group) for at, group in places if batch.old[at] != batch.new[at]]
         olds = [self._groups.result(group, batch.old[at]) for at, group in places]
         self._groups.apply(batch, expires_ms)
         for (at, group), old in zip(places, olds, strict=True):
@@ -262,24 +267,11 @@ class StoredAggregation(QueryableOperator):
         """Report an error for the group with the given id."""
         self._context.fail(0, {GROUP_KEY: key_of_group(group)}, error)
 
-    def _grouped(self, frame: pl.DataFrame, rows: Sequence[Any]) -> tuple[list[GroupChange], GroupedRows]:
-        """Number the rows by group and window. Return a summary of each group's change, and the numbered rows."""
+    def _batch(self, frame: pl.DataFrame, rows: Sequence[Any]) -> ColumnBatch:
+        """Return the rows with the columns that the aggregates read. A row is repeated for each of its windows."""
         batch = numbered_batch(frame, self._what.of, rows)
         frame = batch.with_fields(self._what.columns)
-        if self._group.window is None:
-            frame = frame.with_columns(pl.lit(0, pl.Int64).alias(_WINDOW))
-        elif isinstance(self._group.window, Hopping):
-            frame = frame.explode(_WINDOW)
-        by = [GROUP_KEY] if self._group.window is None else [GROUP_KEY, _WINDOW]
-        by += [_RECORD] if self._group.emits_each else []
-        frame = frame.with_row_index(GROUP).with_columns(pl.first(GROUP).over(by))
-        totals = frame.group_by(GROUP).agg(pl.sum(SIGN), pl.max(FINAL_AT).fill_null(UNKNOWN)).sort(GROUP)
-        firsts = frame[totals[GROUP]]
-        ids = map(group_id, firsts[_WINDOW].to_list(), firsts[GROUP_KEY].to_list())
-        columns = evaluated(firsts, [expr.alias(name) for name, expr in self._by.items()])
-        cells = pl.DataFrame(list(map(canonical_column, columns))).iter_rows()
-        numbers, signs, times = (column.to_list() for column in totals)
-        return list(map(GroupChange, ids, numbers, cells, signs, times)), GroupedRows(frame, batch)
+        return batch.having(frame.explode(WINDOW)) if isinstance(self._group.window, Hopping) else batch
 
     # Output.
 
@@ -300,11 +292,10 @@ class StoredAggregation(QueryableOperator):
 
     def _emit_changed(self) -> None:
         """Emit and forget the remembered result changes, ordered by window and group."""
-        skips_same = self._node.takes_retractions and not self._group.emits_each
         changed = [
             (group, old, new)
-            for group, (old, new) in sorted(self._changed.items())
-            if not (old == new if skips_same else old is None and new is None)
+            for group, (old, new) in sorted(self._changed.items(), key=itemgetter(0))
+            if not (old == new if self._skips_same else old is None and new is None)
         ]
         self._changed = {}
         for window, rows in groupby(changed, lambda row: row[0][:8]):

@@ -11,21 +11,40 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from itertools import chain, islice
+from itertools import chain, islice, repeat
 from typing import Any, NamedTuple
 
 import msgspec
+import numpy as np
+import polars as pl
 
 from moldau.streams.aggregation.column_layout import UNEDITED, CellOrder, ColumnLayout
-from moldau.streams.aggregation.elements import GroupedRows
+from moldau.streams.aggregation.elements import GROUP, SIGN, GroupedRows
 from moldau.streams.aggregation.summaries import ResultFailed
-from moldau.streams.aggregation.tallies import NEVER, Multiset, RankingTally, create_tally
+from moldau.streams.aggregation.tallies import (
+    FINAL_AT,
+    NEVER,
+    CollectTally,
+    CountTally,
+    Multiset,
+    RankingTally,
+    SumTally,
+    create_tally,
+)
+from moldau.streams.columnar.batch import ColumnBatch
+from moldau.streams.columnar.column_reader import read_column
+from moldau.streams.columnar.frames import select_columns, set_columns, take_rows
+from moldau.streams.columnar.grouping import find_groups
+from moldau.streams.columnar.keys import canonical_column
+from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.serde import stored_row
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.engine.stream_time import UNKNOWN
+from moldau.streams.operators.operator import GROUP_KEY
 from moldau.streams.state.keyed_store import KeyedStore, key_prefix, key_time, prefix_end, time_key
 from moldau.streams.state.size_limit import SizeLimit
 
+WINDOW = "\0window"  # the column with the start of a row's window
 _GROUP, _MEMBER, _FINAL = b"g", b"m", b"f"
 _STATES = 3  # In a group's stored row, the states of the aggregates start at this index.
 
@@ -35,7 +54,7 @@ _encode = msgspec.msgpack.encode
 _decode = msgspec.msgpack.decode
 
 
-class GroupChange(NamedTuple):
+class GroupChange(msgspec.Struct, gc=False):
     """Summarizes the rows that a batch has for one group.
 
     `number` is the group's number in the batch, and `cells` holds the values that it is grouped by. `rows` is the
@@ -85,7 +104,11 @@ class StoredGroups:
         self._keeps_empty = node.is_total
         self._window = None if what.group.window is None else what.group.fixed_window
         self._kinds = list(what.group.kinds.values())
-        self._are_exact = all(kind.is_exact for kind in self._kinds)
+        self._inexact = [(at, kind) for at, kind in enumerate(self._kinds) if not kind.is_exact]
+        self._by = [to_polars(expr, what.of.schema) for expr in what.group.by.values()] or [
+            pl.col(GROUP_KEY).cast(pl.String)
+        ]
+        self._unused = Multiset(store, b"")
         self._decode_cells = msgspec.msgpack.Decoder(stored_row(self._kinds)).decode
         self._tallies = [create_tally(aggregate, node) for aggregate in what.aggregates.values()]
         order = CellOrder(layout, list(what.aggregates), [None] * len(self._tallies), _STATES)
@@ -99,6 +122,28 @@ class StoredGroups:
             self._encode = lambda row: _encode(order.to_stored(row))
         # A column that was removed from the program may still have store entries. They are deleted with their group.
         self._has_entries = layout.is_edited or any(tally.has_entries for tally in self._tallies)
+        self.only_adds = all(isinstance(tally, CountTally | SumTally) for tally in self._tallies)
+        self._collects = any(isinstance(tally, CollectTally) for tally in self._tallies)
+
+    def grouped(self, batch: ColumnBatch, by: Sequence[str]) -> tuple[list[GroupChange], GroupedRows, pl.DataFrame]:
+        """Divide a batch into groups of rows that are equal in the columns `by`.
+
+        Return a summary of each group's change, the rows with their group numbers, and the first row of each group.
+        """
+        frame = batch.frame
+        groups = find_groups(select_columns(frame, by))
+        firsts = take_rows(frame, groups.firsts)
+        windows = map(time_key, firsts[WINDOW].to_list()) if WINDOW in by else repeat(time_key(0))
+        ids = map(bytes.__add__, windows, map(key_prefix, firsts[GROUP_KEY].to_list()))
+        cells = zip(*(canonical_column(read_column(firsts, expr)).to_list() for expr in self._by), strict=True)
+        finals, times = np.full(firsts.height, UNKNOWN), frame[FINAL_AT]
+        if times.null_count() < frame.height:
+            np.maximum.at(
+                finals, groups.numbers, (times.fill_null(UNKNOWN) if times.null_count() else times).to_numpy()
+            )
+        counts = groups.sums(frame[SIGN].to_numpy()).tolist()
+        rows = GroupedRows(set_columns(frame, [pl.Series(GROUP, groups.numbers.astype(np.uint32))]), batch, groups)
+        return list(map(GroupChange, ids, range(firsts.height), cells, counts, finals.tolist())), rows, firsts
 
     def changes(self, rows: GroupedRows) -> list[Mapping[int, Any]]:
         """Return each aggregate's changes by group number. Raise if a value is too large for the changelog."""
@@ -115,7 +160,7 @@ class StoredGroups:
         All errors from bad records are raised here or in the method `changes`. The later call of `apply` therefore
         cannot fail halfway through a batch.
         """
-        stored = self._store.get_many([_GROUP + delta.group for delta in groups])
+        stored = self._store.get_many([delta.group for delta in groups], _GROUP)
         old = [None if data is None else self._decode(data) for data in stored]
         empty = [None] * len(self._tallies)
         new: list[list[Any]] = [
@@ -124,12 +169,11 @@ class StoredGroups:
             else [row[0], row[1] + delta.rows, max(row[2], delta.final_at), *row[_STATES:]]
             for delta, row in zip(groups, old, strict=True)
         ]
-        unused = Multiset(self._store, b"")
         for (place, _, tally), by_group in zip(self._numbered, changes, strict=True):
             if not tally.has_entries:
                 for delta, row in zip(groups, new, strict=True):
                     if row[1] > 0 and (change := by_group.get(delta.number)) is not None:
-                        row[place] = tally.updated(row[place], change, unused)
+                        row[place] = tally.updated(row[place], change, self._unused)
         if self._reduces:
             self._limit.check(max((len(row[_STATES] or b"") for row in new), default=0), self._name)
         return PreparedBatch(groups, old, new, changes)
@@ -145,15 +189,19 @@ class StoredGroups:
                         )
                         if isinstance(tally, RankingTally):
                             self._schedule(delta.group, number, change)
+        written: dict[bytes, bytes | None] = {}
         for delta, old, row in zip(batch.groups, batch.old, batch.new, strict=True):
             if row[1] <= 0:
                 self._delete_entries(delta.group)
             if row[1] <= 0 and self._keeps_empty:
                 row[1], row[_STATES:] = 0, [None] * len(self._tallies)
             if row[1] <= 0 and not self._keeps_empty:
-                self._store.delete(_GROUP + delta.group)
-            elif row != old or expires_ms is not None:
+                written[delta.group] = None
+            elif expires_ms is not None:
                 self._store.put(_GROUP + delta.group, self._encode(row), expires_ms)
+            elif row != old:
+                written[delta.group] = self._encode(row)
+        self._store.put_many(written, list(written.values()), _GROUP)
 
     def _schedule(self, group: bytes, number: bytes, change: Mapping[int | None, Mapping[bytes, int]]) -> None:
         """Record the watermark after which each added value can no longer be retracted, for `finalize`."""
@@ -194,11 +242,11 @@ class StoredGroups:
         """
         if row is None or (row[1] <= 0 and not self._keeps_empty):
             return None
-        store, prefix = self._store, _MEMBER + group
         values = []
         for at, number, tally in self._numbered:
+            entries = Multiset(self._store, _MEMBER + group + number) if self._collects else self._unused
             try:
-                values.append(tally.result(row[at], Multiset(store, prefix + number)))
+                values.append(tally.result(row[at], entries))
             except ResultFailed as error:
                 if failed is not None:
                     failed(group, error)
@@ -206,8 +254,8 @@ class StoredGroups:
         if self._reduces:
             return values[0]
         cells = self._decode_cells(row[0])
-        if not self._are_exact:
-            cells = [kind.from_cells([cell])[0] for kind, cell in zip(self._kinds, cells, strict=True)]
+        for at, kind in self._inexact:
+            cells = (*cells[:at], *kind.from_cells([cells[at]]), *cells[at + 1 :])
         if self._window is None:
             return self._row(*cells, *values)
         start = key_time(group)

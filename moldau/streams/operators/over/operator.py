@@ -34,6 +34,7 @@ from moldau.streams.operators.over.candidates import due_times
 from moldau.streams.operators.over.results import Results
 from moldau.streams.operators.over.rows import Row, RowBuilder
 from moldau.streams.operators.over.sorted_groups import RowChange, SortedGroups
+from moldau.streams.operators.versions.spans import cells
 from moldau.streams.state.keyed_store import key_prefix, key_time, prefix_end, time_key
 
 _PENDING, _ROWS, _APPLIED, _EXPIRED_BEFORE = b"p", b"r", b"a", b"t"
@@ -61,6 +62,8 @@ class OverOperator:
         self._failures: list[Exception] = []  # errors from the group that is being updated
         self._groups = SortedGroups(node, context.store, self._failures.append)
         self._results = Results(node, context)
+        # The changes received since the last commit, by due time and group key, and then by the row's key.
+        self._new: dict[tuple[int, bytes], dict[bytes, RowChange]] = defaultdict(dict)
         self._expired_before = key_time(self._store.get(_EXPIRED_BEFORE) or time_key(UNKNOWN))
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:  # noqa: ARG002
@@ -77,8 +80,13 @@ class OverOperator:
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
         """Apply the changes that are due, delete unneeded rows, and return the time progress of the output."""
         times, node = progress.combined, self._node
+        # Changes without event time are due at once, so they bypass the store unless earlier changes are waiting there.
+        if node.is_timed or any(self._store.range(_PENDING, prefix_end(_PENDING))):
+            self._store_new()
         if not node.is_timed:
+            self._new = defaultdict(dict, sorted(self._new.items(), reverse=True))
             is_done = self._context.in_pieces(partial(self._apply, FUTURE, now_ms))
+            self._store_new()
             return times if is_done else TimeProgress()
         final, closed = (self._window_start(time - node.grace_ms) for time in (times.shown, times.closing))
         times = times._replace(shown=final, closing=closed)
@@ -102,10 +110,10 @@ class OverOperator:
         return frame.filter(~is_dropped)
 
     def _hold(self, frame: pl.DataFrame) -> None:
-        """Store input records as pending changes. A retraction cancels a pending insert of the same row."""
-        node, store = self._node, self._store
+        """Buffer input records as changes. A retraction cancels a buffered insert of the same row."""
+        node = self._node
         values = self._context.values(0, frame) if VALUE in frame.columns else node.of.from_columns(frame)
-        signs = frame[CHANGE].sign().to_list() if CHANGE in frame.columns else [1] * frame.height
+        signs = [1 if kind > 0 else -1 for kind in cells(frame, CHANGE, 1)]
         group_keys = frame[GROUP_KEY].to_list()
         try:
             rows = self._builder.rows(frame, values)
@@ -122,10 +130,19 @@ class OverOperator:
             return
         dues = due_times(node, frame[TIME]).to_list() if node.is_timed else repeat(0)
         for (row_key, row), group_key, due, sign in zip(rows, group_keys, dues, signs, strict=False):
-            key = _PENDING + time_key(due) + key_prefix(group_key) + row_key
-            stored = store.get(key)
-            copies = sign if stored is None else sign + _decode_pending(stored).copies
-            store.put_or_delete(key, _encode((group_key, copies, row)) if copies else None)
+            changes = self._new[due, group_key]
+            if copies := sign + changes.pop(row_key).copies if row_key in changes else sign:
+                changes[row_key] = RowChange(row_key, copies, row)
+
+    def _store_new(self) -> None:
+        """Move the buffered changes to the store, and add them to the pending changes of the same rows."""
+        for (due, group_key), changes in self._new.items():
+            prefix = _PENDING + time_key(due) + key_prefix(group_key)
+            for key, change in changes.items():
+                stored = self._store.get(prefix + key)
+                copies = change.copies + (_decode_pending(stored).copies if stored else 0)
+                self._store.put_or_delete(prefix + key, _encode((group_key, copies, change.row)) if copies else None)
+        self._new.clear()
 
     def _apply(self, before: int, now_ms: int, most_rows: int) -> int:
         """Apply about `most_rows` changes that are due before a time, emit the results, and return the count."""
@@ -148,7 +165,12 @@ class OverOperator:
 
         All changes with the same group and due time are taken together, so that no result reflects only some of them.
         """
-        changes, prefix = defaultdict(list), b""
+        changes, prefix, count = defaultdict[tuple[int, bytes], list[RowChange]](list), b"", 0
+        while self._new and count < most_rows:
+            group, new = self._new.popitem()  # `advance` has put the lowest group key last.
+            if new:
+                changes[group] = [new[key] for key in sorted(new)]
+                count += len(new)
         for count, (key, data) in enumerate(self._store.range(_PENDING, _PENDING + time_key(before))):
             if count >= most_rows and not key.startswith(prefix):
                 break

@@ -18,7 +18,8 @@ import msgspec
 import polars as pl
 
 from moldau.streams.aggregation.elements import ARRIVAL, canonical_json, sort_keys
-from moldau.streams.columnar.batch import TIME, evaluated, numbered_batch
+from moldau.streams.columnar.batch import TIME, numbered_batch
+from moldau.streams.columnar.column_reader import read_column
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.aggregates import Aggregate
@@ -89,7 +90,7 @@ class RowBuilder:
         return list(zip(keys, rows, strict=True))
 
     def _column(self, frame: pl.DataFrame, expr: Expr) -> pl.Series:
-        return evaluated(frame, [to_polars(expr, self._node.of.schema).alias("value")]).to_series()
+        return read_column(frame, to_polars(expr, self._node.of.schema))
 
     def _terms(self, function: WindowFunction, frame: pl.DataFrame, values: Sequence[Any]) -> list[Any]:
         """Return a separate aggregate state for each row. A row gets None if the window function skips it.
@@ -126,6 +127,8 @@ class RowBuilder:
 
 def order_keys(column: pl.Series, *, descending: bool = False, nulls_first: bool = False) -> list[bytes]:
     """Encode a column as sortable bytes, in the requested order. The column may have nulls."""
+    if not column.null_count():
+        return [b"\1" + key for key in sort_keys(column, descending=descending)]
     present = iter(sort_keys(column.drop_nulls(), descending=descending))
     null = b"\0" if nulls_first else b"\2"
     return [null if is_null else b"\1" + next(present) for is_null in column.is_null().to_list()]

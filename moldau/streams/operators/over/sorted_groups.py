@@ -7,11 +7,13 @@ The functions' results are stored with each row, so a retraction repeats exactly
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from copy import copy
 from heapq import merge
 from itertools import islice
 from typing import NamedTuple
+
+import msgspec
 
 from moldau.streams.dsl.over.frames import UNBOUNDED, Reach
 from moldau.streams.dsl.over.functions import RANKS
@@ -22,10 +24,11 @@ from moldau.streams.state.keyed_store import KeyedStore, prefix_end, time_key
 
 Entry = tuple[bytes, Row]
 _NUMBER_BYTES = 4
+_FIRST, _SECOND = (number.to_bytes(_NUMBER_BYTES) for number in (0, 1))
 _NO_REACH = Reach()
 
 
-class RowChange(NamedTuple):
+class RowChange(msgspec.Struct, gc=False):
     """An insert of `copies` equal rows, or a retraction if `copies` is negative."""
 
     key: bytes
@@ -63,16 +66,15 @@ class SortedGroups:
         else:
             old, new = self._leading(group, added, *self._node.limit)
         old_results, new_results = ({key: row.results for key, row in entries} for entries in (old, new))
-        outdated = [(key, row) for key, row in [*removed, *old] if row.results not in (None, new_results.get(key))]
-        changed = [(key, row) for key, row in new if row.results not in (None, old_results.get(key))]
+        outdated = [(key, row) for key, row in [*removed, *old] if row.results and row.results != new_results.get(key)]
+        changed = [(key, row) for key, row in new if row.results and row.results != old_results.get(key)]
         revision = max((row.revision + 1 for _, row in outdated), default=0)
         for _, row in changed:
             row.revision = revision
-        for key, row in new:
-            # In a top-N, a row outside the first N can return only if another row is retracted. So if the input has no
-            # retractions, the row need not be stored.
-            is_kept = row.results is not None or self._node.takes_retractions
-            self._store.put_or_delete(key, encode_row(row) if is_kept else None)
+        # In a top-N, a row outside the first N can return only if another row is retracted. So if the input has no
+        # retractions, the row need not be stored.
+        keeps_all = self._node.takes_retractions
+        self._store.put_many(new_results, [encode_row(row) if keeps_all or row.results else None for _, row in new])
         return GroupUpdate(outdated, changed, revision)
 
     def trim(self, group: bytes, time: int) -> None:
@@ -87,27 +89,31 @@ class SortedGroups:
             first_kept, _ = [*self._before(group, last, self._back, one_more=True), last][0]
             self._store.delete_range(group, first_kept)
 
-    def _numbered(self, group: bytes, changes: Iterable[RowChange]) -> tuple[list[Entry], list[Entry]]:
+    def _numbered(self, group: bytes, changes: Sequence[RowChange]) -> tuple[list[Entry], list[Entry]]:
         """Delete retracted rows from the store. Return the rows to add and the deleted rows.
 
         Equal rows get numbered keys. The retraction of an unknown row is ignored.
         """
         added, removed = [], []
-        for key, copies, row in changes:
-            prefix = group + key
-            stored = self._copies(prefix)
-            added += [(_with_number(prefix, number), copy(row)) for number in range(stored, stored + copies)]
-            for number in range(max(0, stored + copies), stored):
-                numbered = _with_number(prefix, number)
-                removed.append((numbered, decode_row(self._store.get(numbered) or b"")))
+        keys = [group + change.key + _FIRST for change in changes]
+        for change, key, first in zip(changes, keys, self._store.get_many(keys), strict=True):
+            if first is None and change.copies == 1:
+                added.append((key, change.row))
+                continue
+            prefix = group + change.key
+            stored = 0 if first is None else self._copies(prefix)
+            if change.copies > 0:
+                added += [(_with_number(prefix, stored + number), copy(change.row)) for number in range(change.copies)]
+            for number in range(max(0, stored + change.copies), stored):
+                numbered = _with_number(prefix, number) if number else key
+                removed.append((numbered, decode_row((self._store.get(numbered) if number else first) or b"")))
                 self._store.delete(numbered)
         return added, removed
 
     def _copies(self, prefix: bytes) -> int:
-        """Return the number of equal rows that are stored under `prefix`."""
-        for number in (0, 1):  # Try direct lookups first, because they are cheaper than a range scan.
-            if self._store.get(_with_number(prefix, number)) is None:
-                return number
+        """Return the number of equal rows that are stored under `prefix`. There must be at least one."""
+        if self._store.get(prefix + _SECOND) is None:  # A direct lookup is cheaper than a range scan.
+            return 1
         last, _ = next(self._store.range(prefix, prefix_end(prefix), reverse=True))
         return int.from_bytes(last[-_NUMBER_BYTES:]) + 1
 
