@@ -8,7 +8,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Any, NamedTuple
 
 from msgspec import inspect as mi
@@ -23,6 +23,8 @@ from moldau.serialization.changes.renames import ColumnNames, DeclaredRename, Re
 from moldau.serialization.changes.snapshot_marks import READ_AGAIN_SUFFIX, RENAMES_HEADER
 from moldau.serialization.changes.wrappers import is_envelope
 
+LayoutListener = Callable[[Collection[str], Sequence[str]], None]
+
 _ANY = mi.AnyType()
 _DELETED = "__deleted"
 _PLACEHOLDERS = Placeholder(PLACEHOLDER).forms
@@ -31,6 +33,19 @@ _PLACEHOLDERS = Placeholder(PLACEHOLDER).forms
 def is_omitted(value: Any) -> bool:
     """Return whether a value is the placeholder for a large column that an update did not change."""
     return value in _PLACEHOLDERS.get(type(value), ())
+
+
+def omitted_indexes(column: Sequence[Any]) -> list[int]:
+    """Return the indexes of the values for which `is_omitted` is true."""
+    classes = _PLACEHOLDERS.keys() & set(map(type, column))
+    if not classes or (classes == {str} and set(_PLACEHOLDERS[str]).isdisjoint(column)):
+        return []
+    return [index for index, value in enumerate(column) if is_omitted(value)]
+
+
+def table_name(source: Mapping[str, Any]) -> str:
+    """Return the qualified name of the table in an envelope's `source`."""
+    return f"{source.get('db')}.{source.get('schema')}.{source.get('table')}"
 
 
 class RowHeaders:
@@ -86,11 +101,11 @@ class ChangeEventReader:
     is_table: bool
     ignores_case: bool = False
     zero_date_is_null: bool = False
-    on_layout: Callable[[Collection[str], Sequence[str]], None] = lambda _fields, _columns: None
+    on_layout: LayoutListener | None = None
 
     def __post_init__(self) -> None:
-        self._rename_times = [time for _, _, time in self.renames]
-        self._conversions = lru_cache(CACHED_SCHEMAS)(self._new_conversions)
+        self.count_renames = partial(bisect_right, [time for _, _, time in self.renames])  # up to a given time
+        self.conversions = lru_cache(CACHED_SCHEMAS)(self._new_conversions)
 
     def event(self, data: bytes | None, headers: RowHeaders, time: int) -> ChangeEvent:
         """Decode the change event in a record's value. `time` is the record's timestamp."""
@@ -112,7 +127,7 @@ class ChangeEventReader:
     def _of_envelope(self, envelope: dict[str, Any], types: ColumnType, headers: RowHeaders, time: int) -> ChangeEvent:
         """Convert a Debezium envelope to a ChangeEvent."""
         operation, source, after = envelope["op"], envelope["source"], envelope.get("after")
-        table, order = f"{source.get('db')}.{source.get('schema')}.{source.get('table')}", _order(envelope)
+        table, order = table_name(source), _order(envelope)
         changed_ms = _valid_time(source.get("ts_ms"))
         if operation in ("d", "t"):
             return ChangeEvent(None, (), operation == "t", table, order, time_ms=changed_ms)
@@ -126,8 +141,8 @@ class ChangeEventReader:
         """Convert a change event's row. Return its JSON, and the names of the fields omitted as unchanged."""
         columns.update(headers.values)
         row, unchanged = {}, []
-        renamed = bisect_right(self._rename_times, time)
-        for field, column, convert in self._conversions(tuple(columns), types, headers, renamed):
+        renamed = self.count_renames(time)
+        for field, column, convert in self.conversions(tuple(columns), types, headers, renamed, self.on_layout):
             value = columns[column]
             try:
                 if column in headers.texts:
@@ -145,7 +160,12 @@ class ChangeEventReader:
         return dump_json(row), unchanged
 
     def _new_conversions(
-        self, columns: tuple[str, ...], types: ColumnType, headers: RowHeaders, renamed: int
+        self,
+        columns: tuple[str, ...],
+        types: ColumnType,
+        headers: RowHeaders,
+        renamed: int,
+        report: LayoutListener | None = None,
     ) -> list[tuple[str, str, Conversion | None]]:
         """Return (field, column, conversion) for each value of a row with these columns.
 
@@ -159,7 +179,8 @@ class ChangeEventReader:
         if self.is_table:
             names.check(matches)
         matches = {fields.get(spelled, spelled): column for spelled, column in matches.items()}
-        self.on_layout(matches, columns)
+        if report is not None:
+            report(matches, columns)
         return [
             (field, name, conversion(types.of(name), self.fields.get(field, _ANY))) for field, name in matches.items()
         ]

@@ -12,12 +12,15 @@ import struct
 from collections.abc import Callable, Sequence
 from datetime import UTC, date, datetime
 from decimal import Decimal
+from functools import partial
 from typing import Any
+from uuid import UUID
 
 import msgspec
 import numpy as np
 
 from moldau.core.base.decoding import described
+from moldau.serialization.changes.batches import mapped, read_keys
 from moldau.serialization.changes.column_types import UNKNOWN_TYPE, ColumnType, effective_type
 from moldau.serialization.changes.column_values import TIME_UNITS, dump_json, key_part, load_json
 from moldau.serialization.changes.payloads import UNREADABLE, Payload, PayloadReader, json_payload, msgpack_payload
@@ -29,6 +32,8 @@ from moldau.streams.dsl.key_formats import JAVA_NUMBERS
 KeyEncoder = Callable[[bytes], bytes]
 
 _MSGPACK_MAPS = range(0x81, 0x90)  # the first byte of a map; no UTF-8 text starts with it
+# `key_part` does not change the values of these column types.
+_PLAIN_TYPES = ("", "int8", "int16", "int32", "int64", "int", "long", "string", "Uuid")
 _NANOSECONDS = re.compile(r"[.,]\d{6}0*[1-9]")
 
 
@@ -49,6 +54,25 @@ def decoded_key(read: PayloadReader, data: bytes, declared: ColumnType = UNKNOWN
         return None if key is None else key_of([key_part(types, key)])
     except UNREADABLE as error:
         raise ValueError(f"the key {data[:60]!r} cannot be read: {error}") from None
+
+
+def keys_of(columns: list[list[Any]]) -> list[bytes] | None:
+    """Apply `key_of` to each row of the columns. Return None unless each column has only integers, texts or UUIDs."""
+    classes = [set(map(type, column)) for column in columns]
+    if not columns or any(members not in ({int}, {str}, {UUID}) for members in classes):
+        return None
+    if len(columns) > 1:
+        return list(map(dump_json, zip(*columns, strict=True)))
+    return list(map(dump_json, columns[0]) if classes == [{int}] else map(str.encode, msgspec.to_builtins(columns[0])))
+
+
+def decoded_keys(read: PayloadReader, keys: list[Any], declared: ColumnType, unusual: set[int]) -> list[Any]:
+    """Apply `decoded_key` to a batch of keys. Add the indexes of null and unreadable keys to `unusual`."""
+    columns, types = read_keys(read, keys, declared)
+    is_plain = all(types.of(name).name in _PLAIN_TYPES for name in columns)
+    return (is_plain and keys_of([*columns.values()])) or mapped(
+        partial(decoded_key, read, declared=declared), keys, unusual
+    )
 
 
 def typed_key(key: bytes | None, kinds: Sequence[type]) -> bytes | None:

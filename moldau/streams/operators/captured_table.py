@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from itertools import compress, groupby
+from operator import ne
 from typing import Any
 
+import numpy as np
 import polars as pl
 
-from moldau.streams.aggregation.summaries import stored_values
 from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, TIME, ChangeKind
+from moldau.streams.columnar.encoded_rows import EncodedRows
+from moldau.streams.columnar.frames import frame_of, take_columns
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.engine.stream_time import TimeProgress
@@ -18,17 +21,9 @@ from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, O
 from moldau.streams.operators.table_queries import StoredTable
 from moldau.streams.operators.versions.topic_versions import SNAPSHOT
 from moldau.streams.state.captured_rows import CapturedRows, IncompleteRow
-from moldau.streams.state.formats.captured_format import ROW_PREFIX, decode_message, decode_row
-from moldau.streams.state.formats.metadata_format import metadata_prefixes, plain_value
+from moldau.streams.state.formats.captured_format import ROW_PREFIX, RowChange, decode_message, decode_row
+from moldau.streams.state.formats.metadata_format import metadata_prefixes, plain_value, plain_values
 
-_RESULT_COLUMNS = {
-    KEY: pl.Binary,
-    VALUE: pl.Binary,
-    TIME: pl.Int64,
-    CHANGE: pl.Int8,
-    HEADERS: pl.Binary,
-    SNAPSHOT: pl.Boolean,
-}
 _INSERT, _UPDATE_BEFORE, _DELETE = map(int, (ChangeKind.INSERT, ChangeKind.UPDATE_BEFORE, ChangeKind.DELETE))
 
 
@@ -38,14 +33,15 @@ class CapturedTable(StoredTable):
     def __init__(self, node: CapturedRowsNode, context: OperatorContext) -> None:
         """Set up the operator that applies database change events to a stored table."""
         super().__init__(context, ROW_PREFIX)
-        self._name = node.name
+        self._values = EncodedRows(node.name, node.row, is_external=True)
         self._wait_ms = node.snapshot_wait_ms
         self._serde = ValueSerde(node.row, is_external=True)
         self._rows = CapturedRows(context.store, self._note_version, lambda row: self._serde.decode([row]))
         self._alignment = CutoffAlignment(context, self._rows)
         self._metadata = RowMetadata(context)
         self._frames: list[pl.DataFrame] = []
-        self._results: list[tuple[bytes, bytes, int, int, bytes | None, bool]] = []
+        # For each changed row, these lists have its key, time, old row, new row, headers and `_is_initial`.
+        self._versions: list[list[Any]] = [[] for _ in range(6)]
         self._headers: bytes | None = None  # the headers of the event that is being applied
         self._is_initial = False  # whether that event belongs to the initial snapshot
         self._waiting_since_ms: int | None = None
@@ -88,15 +84,30 @@ class CapturedTable(StoredTable):
         cells = frame[HEADERS].to_list() if HEADERS in frame.columns else [None] * frame.height
         parts = self._metadata.parts
         prefixes = metadata_prefixes(frame, parts) if parts else [b""] * frame.height
-        for index, (key, value) in enumerate(frame.select(GROUP_KEY, VALUE).iter_rows()):
-            message, self._headers = decode_message(value), cells[index]
-            self._is_initial = getattr(message, "is_initial", False)
-            try:
-                self._rows.apply(key, message, prefixes[index])
-            except (Broken, IncompleteRow) as error:
-                self._context.fail(0, frame.row(index, named=True) | {VALUE: message.row}, error)
+        keys, messages = frame[GROUP_KEY].to_list(), list(map(decode_message, frame[VALUE].to_list()))
+        stop = 0
+        for is_ordinary, flags in groupby(self._rows.are_ordinary(messages)):
+            run = slice(stop, stop := stop + len(list(flags)))
+            if is_ordinary:
+                self._replace(keys[run], messages[run], prefixes[run], cells[run])
+                continue
+            for index, message in enumerate(messages[run], run.start):
+                self._headers, self._is_initial = cells[index], getattr(message, "is_initial", False)
+                try:
+                    self._rows.apply(keys[index], message, prefixes[index])
+                except (Broken, IncompleteRow) as error:
+                    self._context.fail(0, frame.row(index, named=True) | {VALUE: message.row}, error)
         self._headers = None
         self._emit()
+
+    def _replace(self, keys: list[bytes], changes: list[RowChange], prefixes: list[bytes], cells: list[Any]) -> None:
+        """Apply ordinary changes at once, and buffer the rows' versions. `cells` has the events' packed headers."""
+        rows = [change.row and prefix + change.row for prefix, change in zip(prefixes, changes, strict=True)]
+        old = self._rows.replace(keys, changes, rows)
+        times, is_initial = [change.origin.timestamp for change in changes], [change.is_initial for change in changes]
+        is_changed = list(map(ne, old, rows))
+        for buffered, column in zip(self._versions, (keys, times, old, rows, cells, is_initial), strict=True):
+            buffered.extend(compress(column, is_changed))
 
     def _complete_snapshots(self, progress: InputProgress, now_ms: int) -> None:
         """Stop waiting for snapshot rows that will not arrive.
@@ -120,25 +131,29 @@ class CapturedTable(StoredTable):
         return count
 
     def _note_version(self, key: bytes, time: int, old: bytes | None, new: bytes | None) -> None:
-        """Buffer the output records for a row that changed from `old` to `new`."""
-        if self._metadata.parts:
-            self._metadata.add(old, new)
-        if old is not None:
-            self._results.append((key, old, time, _DELETE if new is None else _UPDATE_BEFORE, self._headers, False))
-        if new is not None:
-            self._results.append((key, new, time, _INSERT, self._headers, self._is_initial))
+        """Buffer the change of a row from `old` to `new`."""
+        for buffered, value in zip(self._versions, (key, time, old, new, self._headers, self._is_initial), strict=True):
+            buffered.append(value)
 
     def _emit(self) -> None:
-        results, self._results = self._results, []
-        if results:
-            columns = dict(zip(_RESULT_COLUMNS, zip(*results, strict=True), strict=True))
-            frame = pl.DataFrame(columns, _RESULT_COLUMNS)
-            unused = [name for name in (HEADERS, SNAPSHOT) if not any(columns[name])]
-            self._context.emit(self._metadata.added_to(frame.drop(unused)), self._decode(columns[VALUE]))
-
-    def _decode(self, rows: Sequence[bytes]) -> list[Any]:
-        with stored_values(self._name):
-            return self._serde.decode(list(map(plain_value, rows)))
+        """Emit the buffered changes. Each gives a record for its old row and one for its new row, if these exist."""
+        (keys, times, old, new, cells, is_initial), self._versions = self._versions, [[] for _ in self._versions]
+        if not keys:
+            return
+        rows = old + new
+        rows[::2], rows[1::2] = old, new
+        exists = np.fromiter(rows, np.bool_).reshape(-1, 2)
+        at, is_new = exists.nonzero()
+        kinds = np.where(is_new, _INSERT, np.where(exists[at, 1], _UPDATE_BEFORE, _DELETE)).astype(np.int8)
+        columns = [pl.Series(KEY, keys, pl.Binary), pl.Series(TIME, times, pl.Int64)]
+        columns += [pl.Series(HEADERS, cells, pl.Binary)] if any(cells) else []
+        columns = [*take_columns(columns, at), pl.Series(CHANGE, kinds)]
+        if any(is_initial) and (is_read := np.array(is_initial)[at] & (is_new == 1)).any():
+            columns.append(pl.Series(SNAPSHOT, is_read))
+        for version in zip(old, new, strict=True) if self._metadata.parts else ():
+            self._metadata.add(*version)
+        rows = plain_values(list(filter(None, rows)))
+        self._context.emit(self._metadata.added_to(frame_of(columns)), self._values.lazy(rows))
 
     def _row(self, stored: bytes) -> Any:
-        return self._decode([decode_row(stored).row])[0]
+        return self._values.decode([plain_value(decode_row(stored).row)])[0]

@@ -10,7 +10,7 @@ An update may omit large unchanged values (PostgreSQL's TOAST). They are filled 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from itertools import islice
 
 import msgspec
@@ -68,6 +68,43 @@ class CapturedRows:
         else:
             self._count(message)
 
+    def are_ordinary(self, messages: Sequence[ChangeMessage]) -> list[bool]:
+        """Return for each message whether `replace` can apply it.
+
+        The message must have a whole row or be a delete, and must be newer than every truncate and snapshot.
+        """
+        classes = set(map(type, messages))
+        if self.is_sweeping or Truncate in classes or SnapshotProgress in classes:  # These can make rows obsolete.
+            return [False] * len(messages)
+        flags = [type(message) is RowChange and not message.unchanged for message in messages]
+        for cutoff in self._removals.cutoffs:
+            flags = [
+                flag and not _precedes(message.origin, cutoff) for flag, message in zip(flags, messages, strict=True)
+            ]
+        return flags
+
+    def replace(
+        self, keys: Sequence[bytes], changes: Sequence[RowChange], rows: Sequence[bytes | None]
+    ) -> list[bytes | None]:
+        """Apply ordinary changes at once, without calling `on_version`. `rows` has their rows, with any metadata.
+
+        Return the row that each change has replaced. For an ignored change, return its own row.
+        """
+        written: dict[bytes, bytes | None] = {}
+        replaced: list[bytes | None] = []
+        for key, change, row, first in zip(keys, changes, rows, self._store.get_many(keys, ROW_PREFIX), strict=True):
+            if (stored := written.get(key, first)) is None:
+                replaced.append(None)
+            elif _is_late(change.origin, (old := captured_format.decode_row(stored)).origin):
+                replaced.append(row)
+                continue
+            else:
+                replaced.append(old.row)
+            if row or stored:
+                written[key] = row and captured_format.encode(StoredRow(change.origin, row))
+        self._store.put_many(written, list(written.values()), ROW_PREFIX)
+        return replaced
+
     def is_new_cutoff(self, message: ChangeMessage) -> bool:
         """Return whether a message starts a new removal of rows.
 
@@ -119,8 +156,8 @@ class CapturedRows:
         """Apply an insert, update or delete. Values that an update omits are taken from the stored row."""
         origin, row, stored = change.origin, change.row, self._store.get(ROW_PREFIX + key)
         old = None if stored is None else self._unless_gone(key, captured_format.decode_row(stored))
-        if old is not None and old.origin.partition != origin.partition and old.origin.order > origin.order:
-            return  # Ignore a late event from the key's old partition. Keys move when partitions are added.
+        if old is not None and _is_late(origin, old.origin):
+            return
         if row is not None and change.unchanged:
             if old is None and self._cutoff_after(origin) is not None:
                 return
@@ -141,7 +178,7 @@ class CapturedRows:
             # now. It was stored first so that lookups of earlier times find it.
             self._unless_gone(key, new)
 
-    def _skip(self, key: bytes, unchanged: list[str]) -> None:
+    def _skip(self, key: bytes, unchanged: Collection[str]) -> None:
         """Note that an update of this row was skipped.
 
         The stored row is now outdated, except for the fields in `unchanged`, which the update did not modify.
@@ -196,6 +233,11 @@ class CapturedRows:
         self._store.put(REMOVALS_KEY, captured_format.encode(self._removals))
 
 
+def _is_late(event: EventOrigin, stored: EventOrigin) -> bool:
+    """Return whether an event comes late from its key's old partition. Keys move when partitions are added."""
+    return stored.partition != event.partition and stored.order > event.order
+
+
 def _scope(cutoff: EventOrigin) -> tuple[int, int]:
     """Return the connector and the table that an event belongs to."""
     return cutoff.writer, cutoff.table
@@ -207,7 +249,7 @@ def _precedes(row: EventOrigin, cutoff: EventOrigin) -> bool:
     A topic may have rows of several connectors and tables. A truncate affects only its own table, and a snapshot
     affects all tables of its own connector.
     """
-    if any(own and other and own != other for own, other in zip(_scope(row), _scope(cutoff), strict=True)):
+    if 0 != row.writer != cutoff.writer != 0 or 0 != row.table != cutoff.table != 0:  # 0 means unknown
         return False
     if cutoff.snapshot:
         # Compare by time if the row has no snapshot id. This also happens after a connector's offsets were reset.
@@ -215,7 +257,7 @@ def _precedes(row: EventOrigin, cutoff: EventOrigin) -> bool:
     return row.offset < cutoff.offset if row.partition == cutoff.partition else row.order < cutoff.order
 
 
-def _completed(row: bytes, unchanged: list[str], old: StoredRow | None) -> bytes:
+def _completed(row: bytes, unchanged: Collection[str], old: StoredRow | None) -> bytes:
     """Fill a row's omitted `unchanged` values from the stored row. Raise IncompleteRow if one is unknown."""
     known = {} if old is None else _decode_columns(plain_value(old.row))
     if old is not None and old.current is not None:

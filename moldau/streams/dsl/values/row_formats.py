@@ -14,6 +14,8 @@ if TYPE_CHECKING:
     import polars as pl
     from msgspec import inspect as mi
 
+    from moldau.serialization.changes.batches import Columns
+    from moldau.serialization.changes.column_types import ColumnType
     from moldau.serialization.changes.payloads import Payload, PayloadReader
     from moldau.serialization.schema_cache import CachedSchema
     from moldau.streams.columnar.records import RecordColumns
@@ -54,6 +56,12 @@ class RowFormat(Protocol):
 
     def row(self, payload: Payload, key: Sequence[Any] = (), unchanged: Collection[str] = ()) -> Any:
         """Convert a decoded payload to a row. The `unchanged` columns may be null: they are filled in later."""
+
+    def keys(self, columns: Columns, types: ColumnType, unusual: set[int]) -> list[list[Any]] | None:
+        """Apply `key` to keys that are given as columns. Return None if they must be read one by one."""
+
+    def rows(self, columns: Columns, types: ColumnType | None, keys: list[list[Any]], unusual: set[int]) -> list[Any]:
+        """Apply `row` to values and keys that are given as columns. Add the indexes of invalid rows to `unusual`."""
 
     def decoder(self, read: PayloadReader) -> ValueDecoder: ...
 

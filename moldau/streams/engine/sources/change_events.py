@@ -12,15 +12,21 @@ from __future__ import annotations
 import logging
 import re
 import zlib
-from collections.abc import Collection, Iterator, Sequence
-from functools import lru_cache
-from itertools import groupby
-from typing import NamedTuple
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import suppress
+from functools import lru_cache, partial
+from itertools import compress, groupby, repeat
+from operator import attrgetter
+from typing import Any, NamedTuple
 
 import numpy as np
 import polars as pl
 
 from moldau.core.base.log_limiter import LogLimiter
+from moldau.serialization.changes.batches import BATCH_MIN, mapped, row_struct
+from moldau.serialization.changes.column_values import dump_json
+from moldau.serialization.changes.event_batches import EventColumns, read_events
 from moldau.serialization.changes.events import ChangeEvent, ChangeEventReader, RowHeaders
 from moldau.serialization.changes.headers import WRITER_HEADER
 from moldau.serialization.changes.payloads import CACHED_SCHEMAS, UNREADABLE
@@ -34,7 +40,7 @@ from moldau.streams.columnar.struct_mirror import accepted_names, accepts_any_na
 from moldau.streams.dsl.topology import REGISTRY_FORMATS, SourceNode, TableSource
 from moldau.streams.dsl.values.row_formats import row_format
 from moldau.streams.dsl.values.schema import ValueType
-from moldau.streams.engine.key_codecs import decoded_key, typed_key
+from moldau.streams.engine.key_codecs import decoded_key, decoded_keys, typed_key
 from moldau.streams.engine.sources.formatted_rows import RowsWithKeys
 from moldau.streams.engine.sources.source_records import ConvertedRecords, Reject, framed
 from moldau.streams.engine.topic_formats import TopicFormats
@@ -84,6 +90,44 @@ class _Record(NamedTuple):
     cell: bytes | None
     offset: int
     timestamp: int
+
+
+class _Batch:
+    """Holds a batch of change events as lists, and collects the records that they are converted to."""
+
+    def __init__(self, records: RecordColumns) -> None:
+        self.records, self.keys = records, records.keys.to_list()
+        self.cells = [None] * len(records) if records.headers is None else records.headers.to_list()
+        self.is_pending = np.ones(len(records), np.bool_)
+        # For each result, these lists have the index of its event, its key, its value and its timestamp.
+        self._results: tuple[list[Any], ...] = [], [], [], []
+
+    def pending(self) -> Iterator[_Record]:
+        """Return the events that were not converted by column."""
+        records, places = self.records, np.flatnonzero(self.is_pending).tolist()
+        columns = (_at(column, places) for column in (self.keys, records.values, self.cells))
+        return map(_Record, places, *columns, records.offsets[places].tolist(), records.timestamps[places].tolist())
+
+    def add(self, events: EventColumns, keys: list[Any], values: Iterable[Any], times: list[int]) -> None:
+        """Add the results of events that were converted by column. The unusual events stay pending."""
+        is_usual = np.ones(len(keys), np.bool_)
+        is_usual[list(events.unusual)] = False
+        self.is_pending[events.places] = ~is_usual
+        for results, column in zip(self._results, (events.places, keys, values, times), strict=True):
+            results.extend(compress(column, is_usual.tolist()) if events.unusual else column)
+
+    def converted(self, others: list[_Record]) -> ConvertedRecords:
+        """Return all results in the order of their events. `others` has the results of the pending events."""
+        for results, name in zip(self._results, ("at", "key", "value", "timestamp"), strict=True):
+            results.extend(map(attrgetter(name), others))
+        order = np.argsort(self._results[0], kind="stable").tolist()
+        indexes, keys, values, times = (_at(results, order) for results in self._results)
+        inherited = {cell: _capture_headers(cell).inherited for cell, _ in groupby(self.cells)}
+        headers = headers_column([inherited[self.cells[at]] for at in indexes]) if any(inherited.values()) else None
+        places = np.array(times, np.int64), self.records.offsets[indexes]
+        return ConvertedRecords(
+            RecordColumns(pl.Series(keys, dtype=pl.Binary), values, *places, headers=headers), indexes
+        )
 
 
 class _EventDecoder:
@@ -136,11 +180,40 @@ class _EventDecoder:
                 *(self._source.topic, field, ", ".join(columns)),
             )
 
-    def records(self, records: RecordColumns) -> Iterator[_Record]:
-        records = framed(records, self._source)
-        cells = [None] * len(records) if records.headers is None else records.headers.to_list()
-        places = records.offsets.tolist(), records.timestamps.tolist()
-        return map(_Record, range(len(records)), records.keys.to_list(), records.values, cells, *places)
+    def batch(self, records: RecordColumns) -> _Batch:
+        return _Batch(framed(records, self._source))
+
+    def ordinary(self, batch: _Batch) -> Iterator[tuple[EventColumns, list[Any], list[Any], list[int]]]:
+        """Decode a batch's ordinary events by column. Yield groups of them, with their keys, rows and event times."""
+        records, count_renames = batch.records, self._events.count_renames
+        if len(records) < BATCH_MIN or (renamed := count_renames(records.timestamps.min())) != count_renames(
+            records.timestamps.max()
+        ):
+            return
+        for cell, places in _by_headers(batch.cells).items():
+            with suppress(ColumnReplaced, *UNREADABLE):  # The events stay pending, and `decode` reports the error.
+                headers = _row_headers(cell)
+                for events in read_events(self._events, places, _at(records.values, places), headers, renamed):
+                    if len(events.places) > 1:
+                        sent, changed = (
+                            records.timestamps[events.places],
+                            np.array([event.source.ts_ms for event in events.envelopes]),
+                        )
+                        times = np.where(changed, np.minimum(changed, sent), sent).tolist()
+                        yield events, *self._keys_and_rows(_at(batch.keys, events.places), events, headers), times
+
+    def _keys_and_rows(self, keys: list[Any], events: EventColumns, headers: RowHeaders) -> tuple[list[Any], list[Any]]:
+        """Return the internal keys and the JSON rows of events. Mark the invalid events as unusual."""
+        columns, unusual = events.columns, events.unusual
+        if self._rows is not None:
+            return self._rows.batch(keys, columns, None, headers, unusual)
+        if keys.count(None) < len(keys):
+            keys = decoded_keys(self._read_key, keys, headers.key_type, unusual)
+        if self._source.key_types:
+            keys = mapped(partial(typed_key, kinds=self._source.key_types), keys, unusual)
+        if columns is None:
+            return keys, [None] * len(keys)
+        return keys, mapped(dump_json, map(row_struct(tuple(columns)), *columns.values()), unusual, b"")
 
     def decode(self, record: _Record) -> tuple[bytes | None, ChangeEvent]:
         """Return a record's key and change event.
@@ -179,13 +252,15 @@ class StreamChanges:
 
     def convert(self, records: RecordColumns, reject: Reject) -> ConvertedRecords:
         """Convert database change events to records that hold the new rows. Pass invalid events to `reject`."""
-        rows = []
-        for record in self._decoder.records(records):
+        batch, rows = self._decoder.batch(records), []
+        for results in self._decoder.ordinary(batch):
+            batch.add(*results)
+        for record in batch.pending():
             try:
                 rows.append(self._row(record))
             except Broken as error:
                 reject(record.at, error)
-        return _converted(records, rows)
+        return batch.converted(rows)
 
     def _row(self, record: _Record) -> _Record:
         key, event = self._decoder.decode(record)
@@ -205,14 +280,20 @@ class TableChanges:
         self._topic, self._partition = source.topic, partition
         self._decoder = _EventDecoder(source, row, formats, is_table=True)
         self._serde = ValueSerde(row, is_external=True)
+        self._has_user_class = row_format(row.type) is None
         # The latest finished snapshot of each connector that writes to the topic.
         self._reported: dict[int, SnapshotMark] = {}
         self._warnings = LogLimiter(logger)
 
     def convert(self, records: RecordColumns, reject: Reject) -> ConvertedRecords:
         """Return a message for each change, and messages that report the progress of snapshots."""
-        messages = []
-        for (writer, mark), group in groupby(self._decoder.records(records), self._snapshot_of):
+        batch, messages = self._decoder.batch(records), []
+        for events, keys, rows, times in self._decoder.ordinary(batch):
+            if not all(keys):
+                events.unusual.update(index for index, key in enumerate(keys) if key is None)
+            batch.add(events, keys, self._changes(batch, events, rows, times), times)
+        # The first and the last event of each run are always pending, so their indexes give the run's length.
+        for (writer, mark), group in groupby(batch.pending(), lambda record: self._snapshot_of(record.cell)):
             run = list(group)
             if mark and not mark.is_counted and mark.state in _ENDED and self._reported.get(writer) != mark:
                 self._reported[writer] = mark
@@ -224,16 +305,30 @@ class TableChanges:
                     reject(record.at, error)
                     messages += self._skipped(record)
             if mark and mark.is_counted:  # Report the snapshot's row count only after the rows themselves.
-                messages.append(self._progress(run[-1], writer, mark, len(run)))
-        return _converted(records, messages)
+                messages.append(self._progress(run[-1], writer, mark, run[-1].at - run[0].at + 1))
+        return batch.converted(messages)
 
-    def _snapshot_of(self, record: _Record) -> tuple[int, SnapshotMark | None]:
+    def _changes(self, batch: _Batch, events: EventColumns, rows: list[Any], times: list[int]) -> Iterator[bytes]:
+        """Return the encoded messages for events that were decoded by column. Mark invalid rows as unusual."""
+        if events.columns is not None and self._has_user_class:
+            try:
+                self._serde.decode(rows)
+            except Broken:
+                events.unusual.update(error.index for error in self._serde.decode_valid(rows)[1])
+        writer, mark = self._snapshot_of(batch.cells[events.places[0]])
+        shared = map(repeat, (writer, zlib.crc32(events.table.encode()), mark.id if mark else 0, self._partition))
+        offsets, sent = (column[events.places].tolist() for column in (batch.records.offsets, batch.records.timestamps))
+        origins = map(EventOrigin, *shared, offsets, times, events.orders(sent))
+        is_initial = [event.op == "r" and not mark for event in events.envelopes]
+        return map(captured_format.encode, map(RowChange, origins, rows, repeat(()), is_initial))
+
+    def _snapshot_of(self, cell: bytes | None) -> tuple[int, SnapshotMark | None]:
         """Return the id of the connector that wrote a record, and the record's snapshot header.
 
         The snapshot header names the topic that the connector wrote to. If that is a different topic, the record was
         copied from there, and None is returned for the header.
         """
-        writer, mark, *_ = _capture_headers(record.cell)
+        writer, mark, *_ = _capture_headers(cell)
         if mark is not None and mark.state is SnapshotState.KEPT:
             self._warnings.warn(
                 "%s: its source table was emptied or read again. Deleted rows stay in this table, because the "
@@ -278,7 +373,7 @@ class TableChanges:
             )
         if event.row is not None and not event.unchanged:
             self._check(event.row)  # check now, while the original record is available for a dead letter
-        return [_message(record, key, RowChange(origin, event.row, list(event.unchanged), event.is_read and not mark))]
+        return [_message(record, key, RowChange(origin, event.row, tuple(event.unchanged), event.is_read and not mark))]
 
     def _skipped(self, record: _Record) -> list[_Record]:
         """Return a message for the table, to report a skipped change event for this key.
@@ -316,14 +411,24 @@ def _message(record: _Record, key: bytes | None, message: ChangeMessage) -> _Rec
     return _Record(record.at, key, captured_format.encode(message), *record[3:])
 
 
-def _converted(originals: RecordColumns, records: list[_Record]) -> ConvertedRecords:
-    """Convert a list of records back to columns, with the offsets of their originals."""
-    indexes = [record.at for record in records]
-    columns = RecordColumns(
-        pl.Series([record.key for record in records], dtype=pl.Binary),
-        [record.value for record in records],
-        np.array([record.timestamp for record in records], np.int64),
-        originals.offsets[indexes],
-        headers=headers_column([_capture_headers(record.cell).inherited for record in records]),
-    )
-    return ConvertedRecords(columns, indexes)
+def _by_headers(cells: list[bytes | None]) -> dict[bytes | None, list[int]]:
+    """Group the indexes of records by their packed headers, and return the groups that can be decoded by column.
+
+    Consecutive records with the same connector and snapshot header form a run. The first and the last record of a run
+    are left out, because they may have to report the progress of a snapshot.
+    """
+    groups, stop = defaultdict[bytes | None, list[int]](list), 0
+    sizes = ((cell, len(list(equal))) for cell, equal in groupby(cells))
+    for _, run in groupby(sizes, lambda size: _capture_headers(size[0])[:2]):
+        first = stop
+        for cell, size in run:
+            groups[cell] += range(max(stop, first + 1), stop := stop + size)
+        if stop - first > 1:
+            groups[cell].pop()
+    return {
+        cell: places for cell, places in groups.items() if len(places) > 1 and not _capture_headers(cell).is_carrier
+    }
+
+
+def _at(values: Sequence[Any], indexes: list[int]) -> list[Any]:
+    return [values[index] for index in indexes]

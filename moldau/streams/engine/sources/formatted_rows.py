@@ -3,23 +3,26 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
 import msgspec
 import polars as pl
 
-from moldau.serialization.changes.column_types import UNKNOWN_TYPE, effective_type
+from moldau.serialization.changes.batches import Columns, mapped, read_keys
+from moldau.serialization.changes.column_types import UNKNOWN_TYPE, ColumnType, effective_type
 from moldau.serialization.changes.column_values import load_json
 from moldau.serialization.changes.events import ChangeEvent, RowHeaders
 from moldau.serialization.changes.payloads import UNREADABLE, Payload, PayloadReader
 from moldau.streams.aggregation.partial.result_headers import REVISION
 from moldau.streams.columnar.headers import last_values
-from moldau.streams.columnar.keys import group_key
+from moldau.streams.columnar.keys import NULL_GROUP, group_key
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import ValueSerde, format_hint
 from moldau.streams.dsl.topology import REGISTRY_FORMATS, SourceNode, TableSource
 from moldau.streams.dsl.values.row_formats import RowFormat
 from moldau.streams.dsl.values.schema import ValueType
+from moldau.streams.engine.key_codecs import keys_of
 from moldau.streams.engine.sink_writer import RETRACTION
 from moldau.streams.engine.sources.source_records import ConvertedRecords, PlainRecords, Reject, framed
 from moldau.streams.engine.topic_formats import TopicFormats
@@ -50,7 +53,7 @@ class RowsWithKeys:
     ) -> None:
         self._source = source
         self._format = form
-        self._encode = ValueSerde(value).encode
+        self._serde = ValueSerde(value)
         self._read = formats.payload_reader(source.topic, source.format, form)
         self._read_key = _key_reader(source, formats)
         self._stored_names = {field.name: field.encode_name for field in value.fields}
@@ -63,7 +66,7 @@ class RowsWithKeys:
             try:
                 parts = self._key(key)
                 payload = (None, UNKNOWN_TYPE) if value is None or index in retractions else self._read(value)
-                row = None if payload[0] is None else self._encode(self._format.row(payload, parts))
+                row = None if payload[0] is None else self._serde.encode(self._format.row(payload, parts))
                 keys.append(group_key(parts, nulls=True))
             except UNREADABLE as error:
                 hint = "" if self._source.format in REGISTRY_FORMATS else format_hint(value or b"")
@@ -83,8 +86,33 @@ class RowsWithKeys:
         if event.row is not None:
             row = form.row((load_json(event.row), UNKNOWN_TYPE), parts, event.unchanged)
             unchanged = [self._stored_names[form.attributes[column]] for column in event.unchanged]
-            event = event._replace(row=self._encode(row), unchanged=unchanged)
+            event = event._replace(row=self._serde.encode(row), unchanged=unchanged)
         return group_key(parts, nulls=True) if parts else key, event
+
+    def batch(
+        self,
+        keys: list[Any],
+        columns: Columns | None,
+        types: ColumnType | None,
+        headers: RowHeaders | None,
+        unusual: set[int],
+    ) -> tuple[list[Any], list[Any]]:
+        """Return the internal keys and JSON rows of a batch. Add the indexes of invalid records to `unusual`.
+
+        `columns` is None for deletes. Change events have `headers`, and other records have `types`.
+        """
+        form, parts = self._format, list[list[Any]]()
+        if width := len(form.key_columns):
+            parts = form.keys(
+                *read_keys(self._read_key, keys, headers.key_type if headers else UNKNOWN_TYPE), unusual
+            ) or list(
+                map(list, zip(*mapped(partial(self._key, headers=headers), keys, unusual, [None] * width), strict=True))
+            )
+            if not (keys := keys_of(parts) or []) or NULL_GROUP in b"".join(keys):  # Such a key may need an escape.
+                keys = mapped(partial(group_key, nulls=True), zip(*parts, strict=True), unusual)
+        if columns is None:
+            return keys, [None] * len(keys)
+        return keys, self._serde.encode_column(form.rows(columns, types, parts, unusual)).to_list()
 
     def _key(self, data: bytes | None, headers: RowHeaders | None = None) -> Sequence[Any]:
         """Decode a record's key into the values of the primary key's columns."""

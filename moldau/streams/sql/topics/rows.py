@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC
-from functools import cached_property
+from functools import cached_property, partial
+from itertools import compress, count, repeat
+from operator import is_, ne
 from typing import TYPE_CHECKING, Any
 from zoneinfo import ZoneInfo
 
@@ -15,8 +17,9 @@ from duckdb.sqltypes import DuckDBPyType
 from msgspec import inspect as mi
 from msgspec.structs import astuple
 
-from moldau.serialization.changes.column_types import UNKNOWN_TYPE
-from moldau.serialization.changes.column_values import dump_json
+from moldau.serialization.changes.batches import Columns, converted
+from moldau.serialization.changes.column_types import UNKNOWN_TYPE, ColumnType
+from moldau.serialization.changes.column_values import dump_json, load_json
 from moldau.serialization.changes.payloads import Payload, PayloadReader, json_payload
 from moldau.serialization.json_strings import path_of
 from moldau.streams.columnar.keys import plain_key
@@ -26,7 +29,7 @@ from moldau.streams.dsl.values.row_formats import ValueDecoder
 from moldau.streams.sql.topics.field_check import FieldCheck
 from moldau.streams.sql.topics.json_batches import ColumnProjection, RowDecoder, is_plain
 from moldau.streams.sql.topics.options import TEXT
-from moldau.streams.sql.topics.value_readers import folded, is_json, read_fields, value_reader
+from moldau.streams.sql.topics.value_readers import ValueReader, folded, is_json, read_all, read_fields, value_reader
 from moldau.streams.sql.topics.value_writers import Target, ValueWriter, json_paths, row_type, value_writer
 from moldau.streams.sql.values.types import INTEGERS, LISTS, field_type, members
 from moldau.worker.class_fields import ROW_FORMAT
@@ -176,6 +179,37 @@ class SqlRows:
             if fields[column] is None and column not in unchanged:
                 raise ValueError(f"{column} is null or missing, but is declared NOT NULL")
         return self.value.type(*fields.values())
+
+    def keys(self, columns: Columns, types: ColumnType, unusual: set[int]) -> list[list[Any]] | None:
+        """Apply `key` to keys that are given as columns. Return None if they must be read one by one."""
+        if columns.keys() != set(self.key_columns) or any(
+            self.columns[name].id in ("float", "double") for name in columns
+        ):
+            return None
+        return [self._column(name, read, columns[name], types, unusual) for name, read in self._key_readers.items()]
+
+    def rows(self, columns: Columns, types: ColumnType | None, keys: list[list[Any]], unusual: set[int]) -> list[Any]:
+        """Apply `row` to values and keys that are given as columns. `types` is None for the rows of change events."""
+        fields = dict.fromkeys(self.columns, [None] * max(map(len, columns.values())))
+        for name, values in columns.items():
+            fields[name] = self._column(name, self._readers[name], values, types, unusual)
+        for name, parts in zip(self.key_columns, keys, strict=True):
+            if name in columns and fields[name] != parts:
+                unusual.update(compress(count(), map(ne, fields[name], parts)))
+            fields[name] = parts
+        for name in self.required:
+            unusual.update(compress(count(), map(is_, fields[name], repeat(None))))
+        return list(map(self.value.type, *fields.values()))
+
+    def _column(
+        self, name: str, read: ValueReader, values: list[Any], types: ColumnType | None, unusual: set[int]
+    ) -> list[Any]:
+        """Convert a column with `read`. Without `types`, each value passes through JSON, as `ChangeEvent.row` does."""
+        stated = (types or UNKNOWN_TYPE).of(name)
+        shortcut = partial(read_all, self.columns[name], stated)
+        return converted(
+            values, lambda cell: read(cell if types else load_json(dump_json(cell)), stated), shortcut, unusual
+        )
 
     def decoder(self, read: PayloadReader) -> ValueDecoder:
         return RowDecoder(self, read)

@@ -9,10 +9,11 @@ from __future__ import annotations
 import math
 import re
 import struct
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from datetime import UTC, date, datetime, time, timedelta, tzinfo
 from decimal import Context, Decimal, DecimalException, Inexact, InvalidOperation
 from functools import lru_cache, partial
+from itertools import repeat
 from typing import Any, cast
 from uuid import UUID
 
@@ -96,6 +97,30 @@ def _scalar_reader(kind: DuckDBPyType, zone: tzinfo) -> ValueReader:
     return lambda value, types: value if type(value) is cls and types.name not in _ENCODED else read(value, types)
 
 
+def read_all(kind: DuckDBPyType, types: ColumnType, values: list[Any]) -> Iterable[Any] | None:
+    """Convert values of one class as `value_reader` does, but without a Python call for each.
+
+    Return None, or raise one of `UNREADABLE`, if the values must be read one by one.
+    """
+    match None if types.name in _ENCODED or is_json(kind) else kind.id, type(values[0]).__name__:
+        case ("varchar", "str") | ("boolean", "bool") | ("date", "date"):
+            return values
+        case name, "int" if name in INTEGERS:
+            return values if min(values) in (bounds := integer_range(kind)) and max(values) in bounds else None
+        case "double", "int" | "float" | "Decimal":
+            return floats if math.isfinite(sum(floats := list(map(float, values)))) else None
+        case "uuid" | "date", "str":
+            return cast("list[Any]", msgspec.convert(values, list[UUID] if kind.id == "uuid" else list[date]))
+        case "decimal", "int" | "str" | "Decimal":
+            exact, unit = _decimal_limits(kind)
+            numbers = list(map(exact.quantize, map(Decimal, values), repeat(unit)))
+            return map(exact.plus, numbers) if all(map(Decimal.is_finite, numbers)) else None  # `plus` turns -0 into 0.
+        case name, "str" | "datetime" as cls if name in ("timestamp", TIMESTAMPTZ):
+            moments = list(map(datetime.fromisoformat, values)) if cls == "str" else values
+            return moments if all(moment.tzinfo is UTC for moment in moments) else None
+    return None
+
+
 def read_fields(readers: Mapping[str, ValueReader], value: Any, types: ColumnType) -> dict[str, Any] | None:
     """Convert the fields of a decoded object, each with its reader.
 
@@ -175,8 +200,7 @@ def _conversion(kind: DuckDBPyType, zone: tzinfo) -> Callable[[Any], Any]:
     if kind.id in (*INTEGERS, "null"):
         return partial(_integer, integer_range(kind))
     if kind.id == "decimal":
-        precision, scale = precision_and_scale(kind)
-        return partial(_decimal, Context(prec=precision, traps=[Inexact, InvalidOperation]), Decimal(1).scaleb(-scale))
+        return partial(_decimal, *_decimal_limits(kind))
     if kind.id in (*LOCAL_TIMESTAMPS, TIMESTAMPTZ):
         if kind.id == "timestamp_ns":
             return _exact_timestamp
@@ -197,6 +221,12 @@ def _integer(bounds: range, value: Any) -> int:
     if number != int(number):
         raise ValueError("it has a fraction")
     return int(number)
+
+
+def _decimal_limits(kind: DuckDBPyType) -> tuple[Context, Decimal]:
+    """Return a context that enforces a DECIMAL type's precision, and the type's smallest positive value."""
+    precision, scale = precision_and_scale(kind)
+    return Context(prec=precision, traps=[Inexact, InvalidOperation]), Decimal(1).scaleb(-scale)
 
 
 def _decimal(exact: Context, unit: Decimal, value: Any) -> Decimal:

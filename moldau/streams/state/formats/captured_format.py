@@ -16,7 +16,7 @@ import msgspec
 ROW_PREFIX, REMOVALS_KEY = b"r", b"s"
 
 
-class EventOrigin(msgspec.Struct, array_like=True, frozen=True):
+class EventOrigin(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """Where an event is in its table's history.
 
     `writer` is a checksum of the connector's name, and `table` is a checksum of the table's name. `snapshot` is the
@@ -33,10 +33,10 @@ class EventOrigin(msgspec.Struct, array_like=True, frozen=True):
     order: tuple[int, int]
 
 
-class RowChange(msgspec.Struct, array_like=True, tag=0):
+class RowChange(msgspec.Struct, array_like=True, tag=0, gc=False):
     origin: EventOrigin
     row: bytes | None
-    unchanged: list[str]
+    unchanged: tuple[str, ...]
     is_initial: bool  # whether the row comes from the table's first snapshot
 
 
@@ -61,7 +61,7 @@ class SkippedChange(msgspec.Struct, array_like=True, tag=3):
     origin: EventOrigin
 
 
-class StoredRow(msgspec.Struct, array_like=True, omit_defaults=True):
+class StoredRow(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
     """A database row, with the position of the event that last changed it.
 
     If a change event of this row was rejected, `current` lists the fields that are known to be up to date.
