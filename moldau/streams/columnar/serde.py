@@ -106,6 +106,8 @@ class ValueSerde:
 
     def decode(self, values: Sequence[bytes]) -> list[Any]:
         """Decode all values. Raise Broken for the first invalid value."""
+        if self._plain is bytes:
+            return list(values)
         if self._samples_left and len(values):
             self._check_post_init(values[0])
         if self._plain is None and len(values) > 1:

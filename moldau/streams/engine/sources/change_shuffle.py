@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import polars as pl
 
+from moldau.streams.columnar.batch import ColumnBatch
 from moldau.streams.engine.shuffle import ShuffleWriter
 from moldau.streams.operators.operator import GROUP_KEY
 
@@ -13,6 +14,10 @@ class ChangeShuffleWriter(ShuffleWriter):
 
     A message without a key concerns all rows. It is sent to every partition, in order with the other messages.
     """
+
+    def _values(self, batch: ColumnBatch) -> pl.Series:
+        """Return the messages, which are already encoded."""
+        return pl.Series(batch.selected(), dtype=pl.Binary)
 
     def _send(self, frame: pl.DataFrame) -> None:
         """Send change events to their keys' partitions, in order. An event without a key goes to all partitions."""

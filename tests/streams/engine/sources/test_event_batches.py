@@ -1,0 +1,249 @@
+"""Batches of change events give the same bytes, errors and warnings as single events."""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Callable
+from datetime import date, datetime
+from decimal import Decimal
+from random import Random
+from typing import Any, NamedTuple
+from unittest.mock import MagicMock, patch
+from uuid import UUID
+
+import fastavro
+import msgspec
+import pytest
+from duckdb.sqltypes import DuckDBPyType
+
+from moldau.serialization.changes.column_values import dump_json
+from moldau.serialization.changes.events import ChangeEventReader
+from moldau.serialization.changes.headers import TYPES_HEADER, WRITER_HEADER
+from moldau.serialization.changes.placeholder import PLACEHOLDER
+from moldau.serialization.changes.snapshot_marks import SnapshotMark, SnapshotState
+from moldau.serialization.structs.memory_registry import MemoryRegistryClient, memory_cache
+from moldau.serialization.structs.registry import StructRegistry
+from moldau.streams import App
+from moldau.streams.columnar.records import RecordColumns, from_lists
+from moldau.streams.dsl.topology import SourceNode
+from moldau.streams.dsl.values.schema import value_type
+from moldau.streams.engine.sources import change_events
+from moldau.streams.engine.sources.change_events import StreamChanges, TableChanges
+from moldau.streams.engine.topic_formats import TopicFormats
+from moldau.streams.sql.topics.rows import SqlRows
+from moldau.streams.state.captured_rows import CapturedRows
+from moldau.streams.testing import TestDriver
+from tests.support.scale import seed_range
+
+START = 1_700_000_000_000
+EVENTS = 100
+
+
+class Column(NamedTuple):
+    sql: str
+    python: Any
+    avro: str
+    semantic: str
+    usual: list[Any]
+    odd: list[Any]
+
+
+COLUMNS = {
+    "id": Column("INTEGER", int, "long", "", [0, -7, 2**31 - 1], [2**31]),
+    "name": Column("TEXT", str, "string", "", ["", 'ž"\n', "7"], [r"\N", PLACEHOLDER]),
+    "token": Column("UUID", UUID, "string", "Uuid", [str(UUID(int=171)), UUID(int=10).hex.upper()], ["x"]),
+    "day": Column("DATE", date, "int", "Date", [0, -719162, 20000], [2146033979, -719163]),
+    "price": Column("DECIMAL(6,2)", Decimal, "bytes", "Decimal", [b"\0", b"\xff", b"\1\2"], [b"", b"\1" * 60]),
+    "tax": Column("DECIMAL(6,2)", Decimal, "string", "", ["-0.00", "1.5", "1.0E+2"], ["NaN", "1234", "0.001", "."]),
+    "fee": Column("DECIMAL(6,2)", Decimal, "double", "", [-0.0, 1.25], [0.125, 1e16]),
+    "weight": Column("DOUBLE", float, "double", "", [-0.0, 0.1, 1e16], [float("nan"), float("inf")]),
+    "paid": Column("BOOLEAN", bool, "boolean", "", [True, False], []),
+    "at": Column("TIMESTAMP", datetime, "long", "MicroTimestamp", [-1, START * 1000], [2**63 - 1]),
+    "exact": Column("TIMESTAMP_MS", datetime, "long", "NanoTimestamp", [0, 10**6], [1, 1000]),
+    "zoned": Column(
+        "TIMESTAMPTZ",
+        datetime,
+        "string",
+        "ZonedTimestamp",
+        ["2026-01-02T03:04:05.1234567Z"],
+        ["2026-01-02T03:04:05+01:00", "2026-01-02T03:04:05", "20260102"],
+    ),
+    "due": Column("DATE", date, "string", "", ["2026-02-28"], ["2026-02-30"]),
+    "notes": Column("JSON", dict, "string", "Json", ['{"a": 1.50}', "{}"], ["null", "{", PLACEHOLDER]),
+}
+ODD_JSON = [None, True, 1, 2**70, Decimal("1e999"), Decimal("2.0"), "AQ", "AQ=A", [PLACEHOLDER], {"a": 1}]
+
+
+class Producer:
+    """Writes random change events of a random table. Each detail of an event is odd with the probability `odds`."""
+
+    def __init__(self, random: Random, form: str, odds: float) -> None:
+        self.random, self.form, self.odds = random, form, odds
+        self.key = random.sample(list(COLUMNS)[:4], random.choice([1, 1, 2]))
+        self.names = [name for name in COLUMNS if name in self.key or random.random() < 0.6]
+        self.registry = MemoryRegistryClient()
+
+    def pick(self, usual: Any, *odd: Any) -> Any:
+        return self.random.choice(odd) if self.random.random() < self.odds else usual
+
+    def row(self) -> dict[str, Any]:
+        return {
+            name: self.pick(
+                self.random.choice(COLUMNS[name].usual + [None] * (name not in (*self.key, "id"))),
+                *COLUMNS[name].odd,
+                None if self.form == "avro" else self.random.choice(ODD_JSON),
+            )
+            for name in self.names
+        }
+
+    def event(self, row: dict[str, Any]) -> dict[str, Any]:
+        pick, op = self.pick, self.pick(self.random.choice("cruud"), "t", "m")
+        source = {
+            "table": pick("a", "b", None),
+            "ts_ms": pick(START, 0, -1, None, START * 2),
+            "lsn": pick(9, 0, -1, None),
+        }
+        after = pick(row, None, dict(list(row.items())[:-1]), row | {"added": 1})
+        return {
+            "after": None if op == "d" else after,
+            "source": source,
+            "op": op,
+            "ts_ms": pick(START + 1, 0, -1, None),
+            "ts_ns": 5,
+        }
+
+    def encode(self, value: dict[str, Any], names: list[str]) -> bytes:
+        """Encode an envelope or a row that has these columns."""
+        scale = self.pick(2, 1)
+        if self.form == "avro":
+            schema = avro_record("Row", {name: avro_type(COLUMNS[name], scale) for name in names})
+            if "op" in value:
+                source = avro_record("Source", {"table": "string", "ts_ms": "long", "lsn": "long"})
+                schema = avro_record(
+                    "Envelope",
+                    {
+                        "before": schema,
+                        "after": "Row",
+                        "source": source,
+                        "op": "string",
+                        "ts_ms": "long",
+                        "ts_ns": "long",
+                    },
+                )
+            fastavro.schemaless_writer(buffer := io.BytesIO(), schema, value)
+            data = self.registry.register("rows", dump_json(schema).decode()).to_bytes(5) + buffer.getvalue()
+        elif self.form == "schemas":
+            schema = {"type": "struct", "fields": [{"field": name, **connect_type(name, scale)} for name in names]}
+            schema = {"type": "struct", "fields": [{"field": "after", **schema}]} if "op" in value else schema
+            data = dump_json({"schema": schema, "payload": value})
+        else:
+            data = dump_json(value)
+        damaged = data.replace(b'"op"', b'"x":"\xff","op"')
+        return bytes(self.pick(data, data[:-1], data + b" ", damaged, b"", b"null"))
+
+    def records(self, value_of: Callable[[dict[str, Any]], dict[str, Any]]) -> RecordColumns:
+        fields = {name: connect_type(name, 2) for name in self.names}
+        row_type = {"type": "struct", "fields": fields}
+        types = dump_json(
+            {"key": row_type, "value": {"envelope": "a", "row": fields} if value_of == self.event else row_type}
+        )
+        marks = [[SnapshotMark(START, "rows", state, 3).header] for state in SnapshotState]
+        keys, values, headers, mark = [], [], [], self.random.choice([[], *marks[:3]])
+        for _ in range(EVENTS):
+            row, names, mark = self.row(), self.pick(self.key, self.key[::-1]), self.pick(mark, mark, [], *marks[:3])
+            keys.append(self.pick(self.encode({name: self.pick(row[name], None) for name in names}, names), None, b"7"))
+            values.append(None if self.random.random() < 0.1 else self.encode(value_of(row), self.names))
+            headers.append([(TYPES_HEADER, types), *mark, *self.pick([], [("trace", b"1")], [(WRITER_HEADER, b"b")])])
+        return from_lists(keys, values, range(START - 9, START - 9 + EVENTS), range(5, 5 + EVENTS), headers)
+
+
+def connect_type(name: str, scale: int) -> dict[str, Any]:
+    column = COLUMNS[name]
+    return {
+        "type": column.avro,
+        "name": f"io.debezium.data.{column.semantic}",
+        "scale": scale,
+        "parameters": {"scale": scale},
+    }
+
+
+def avro_type(column: Column, scale: int) -> dict[str, Any]:
+    return {
+        "type": column.avro,
+        "connect.name": f"io.debezium.data.{column.semantic}",
+        "connect.parameters": {"scale": scale},
+    }
+
+
+def avro_record(name: str, fields: dict[str, Any]) -> dict[str, Any]:
+    return {
+        "type": "record",
+        "name": name,
+        "fields": [{"name": field, "type": ["null", kind]} for field, kind in fields.items()],
+    }
+
+
+@pytest.mark.parametrize("seed", seed_range("event_batches", test=3, prove=300))
+@pytest.mark.parametrize("language", ["sql", "class", "dict"])
+@pytest.mark.parametrize("form", ["headers", "schemas", "avro"])
+def test_a_batch_is_decoded_like_single_events(
+    form: str, language: str, seed: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    random = Random(f"{form} {language} {seed}")
+    producer = Producer(random, form, [0, 0.003, 0.02][seed % 3])
+    records, is_table = producer.records(producer.event), random.random() < 0.7
+    source = SourceNode("rows", None, "skip", format="avro" if form == "avro" else "json", changes="debezium")
+    formats = TopicFormats(MagicMock(), StructRegistry(memory_cache(producer.registry)))
+    formats.fetch({("rows", schema_id) for schema_id in range(1, 9)})
+    names = [name for name in COLUMNS if name in producer.key or random.random() < 0.8]
+
+    def convert() -> tuple[Any, ...]:
+        if language == "sql":
+            kinds, required = (
+                {name: DuckDBPyType(COLUMNS[name].sql) for name in names},
+                {"id"} & {*names} & {*producer.names},
+            )
+            row = SqlRows("Row", kinds, key_columns=producer.key * is_table, required=list(required)).value
+        else:
+            fields = [(name, COLUMNS[name].python | None, None) for name in names]
+            row = value_type(dict if language == "dict" else msgspec.defstruct("Row", fields))
+        converter = TableChanges(source, row, formats, 1) if is_table else StreamChanges(source, row, formats)
+        caplog.clear()
+        errors: list[tuple[int, str]] = []
+        result, indexes = converter.convert(records, lambda index, error: errors.append((index, repr(error))))
+        headers = None if result.headers is None else result.headers.to_list()
+        return (
+            errors,
+            caplog.messages,
+            list(indexes or ()),
+            headers,
+            *zip(result.pairs(), result.timestamps, result.offsets, strict=True),
+        )
+
+    with patch.object(ChangeEventReader, "event", autospec=True, side_effect=ChangeEventReader.event) as single:
+        by_column = convert()
+    with patch.object(change_events, "BATCH_MIN", EVENTS + 1):
+        assert by_column == convert()
+    assert producer.odds or single.call_count <= 5
+
+
+@pytest.mark.parametrize("seed", seed_range("event_batches", test=3, prove=300))
+def test_a_table_applies_a_batch_like_single_events(seed: int) -> None:
+    def run() -> tuple[Any, ...]:
+        app, random = App("harbour"), Random(seed)
+        app.table("rows", value=dict, changes="debezium", errors="skip").to("out")
+        driver, marks = TestDriver(app, partitions=2), []
+        for at in range(START, START + 2 * EVENTS):
+            op, town = random.choice("cruud" * 15 + "tm"), random.choice([*"abcabc", PLACEHOLDER])
+            if random.random() < 0.01:
+                marks = [SnapshotMark(at, "rows", SnapshotState.READ).header]
+            event = {"after": None if op == "m" else {"town": town}, "source": {}, "op": op, "ts_ms": at}
+            key, headers = f'{{"id":{random.randrange(12)}}}', [*marks, ("trace", b"%d" % (at % 2))]
+            driver.put("rows", event, key=key, at=at, partition=random.randrange(2), headers=headers)
+            if at % 40 == 39:
+                driver.run()
+        return driver.read("out"), driver.dropped
+
+    at_once = run()
+    with patch.object(CapturedRows, "are_ordinary", lambda _, messages: [False] * len(messages)):
+        assert at_once == run()
