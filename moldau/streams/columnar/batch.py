@@ -19,7 +19,7 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.columns import DTYPES, field_column
-from moldau.streams.columnar.frames import set_columns, take_columns
+from moldau.streams.columnar.frames import set_columns, take_rows
 from moldau.streams.columnar.headers import last_values
 from moldau.streams.columnar.json_cells import ROWS_MIN, cell_class, parsed_cells
 from moldau.streams.dsl.values.field_types import RECORD_MARK, TYPE_MARK
@@ -134,7 +134,7 @@ class ColumnBatch:
         if kind.is_exact and name in self.frame.columns and self.frame[name].dtype == DTYPES[kind]:
             return self.frame[name]
         cells = self._rows.cells(name) if isinstance(self._rows, LazyValues) and self._rows.cells else None
-        return None if cells is None else take_columns([cells], self.frame[ROW].to_numpy())[0]
+        return None if cells is None else take_rows(cells.to_frame(), self.frame[ROW].to_numpy()).to_series()
 
     def keys(self) -> list[bytes | None]:
         return self.frame[KEY].to_list()

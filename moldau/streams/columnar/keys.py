@@ -17,7 +17,7 @@ import numpy.typing as npt
 import polars as pl
 
 from moldau.core.protocol.partitioner import partition_of
-from moldau.streams.columnar.frames import take_columns
+from moldau.streams.columnar.frames import frame_of, take_columns
 from moldau.streams.columnar.serde import key_of
 
 NULL_GROUP = rb"\N"
@@ -64,16 +64,24 @@ def group_keys(groups: pl.DataFrame, *, nulls: bool = False) -> pl.Series:
 
 def _keys_without_nulls(groups: pl.DataFrame) -> pl.Series:
     """Return the record key of each row, or null for a row that contains a null."""
+    if groups.height >= _KEYS_MIN and any(dtype in (pl.Date, pl.Decimal) for dtype in groups.dtypes):
+        groups = frame_of(list(map(_key_text, groups)))
     if groups.width == 1 and groups.dtypes[0] in (pl.String, pl.Binary):
         return groups.to_series().cast(pl.Binary)
     if groups.dtypes == [pl.Int64]:
         return integer_keys(groups.to_series())
-    is_large = groups.width > 1 and groups.height >= _KEYS_MIN
-    if all(dtype == pl.Int64 for dtype in groups.dtypes) or (is_large and all(map(_needs_no_escapes, groups))):
+    if groups.width > 1 and groups.height >= _KEYS_MIN and all(map(_needs_no_escapes, groups)):
         cells = ",".join('"{}"' if dtype == pl.String else "{}" for dtype in groups.dtypes)
         return groups.select(pl.format(f"[{cells}]", *map(pl.nth, range(groups.width)))).to_series().cast(pl.Binary)
-    groups = pl.DataFrame(list(map(canonical_column, groups)))
-    return pl.Series([None if None in row else key_of(row) for row in groups.iter_rows()], dtype=pl.Binary)
+    rows = zip(*(canonical_column(column).to_list() for column in groups), strict=True)
+    return pl.Series([None if None in row else key_of(row) for row in rows], dtype=pl.Binary)
+
+
+def _key_text(column: pl.Series) -> pl.Series:
+    """Convert dates and decimals to the text that they have in a key. Return other columns unchanged."""
+    if isinstance(column.dtype, pl.Decimal) and column.dtype.scale:
+        return column.cast(pl.String).str.strip_chars_end("0").str.strip_suffix(".")
+    return column.cast(pl.String) if column.dtype in (pl.Date, pl.Decimal) else column
 
 
 def integer_keys(column: pl.Series) -> pl.Series:
@@ -123,8 +131,10 @@ def _needs_no_escapes(column: pl.Series) -> bool:
 def partitions_of(keys: pl.Series, partitions: int) -> npt.NDArray[np.int64]:
     """Return the partition of each key, using Kafka's murmur2 hash. No key may be null."""
     result = np.zeros(len(keys), np.int64)
-    if partitions == 1 or not len(keys):
+    if partitions == 1:
         return result
+    if len(keys) < _KEYS_MIN:
+        return np.array([partition_of(key, partitions) for key in keys.to_list()], np.int64)
     # Rename the column, because Arrow does not allow NUL in a name.
     array = keys.rechunk().alias("keys").to_arrow(compat_level=pl.CompatLevel.oldest())
     _, offsets, content = array.buffers()

@@ -191,10 +191,10 @@ class ValueSerde:
         """Encode values into a binary column. This is a faster form of calling `encode` for each."""
         if not self._is_raw:
             as_json, as_msgpack = _ENCODERS[self._hook]
-            column = pl.Series(list(map(as_json, values)), dtype=pl.Binary)
+            texts = list(map(as_json, values))
             with suppress(OverflowError):  # msgpack rejects integers beyond 64 bits. Use the slow path then.
-                if not column.bin.contains(b"null").any() or not _NOT_FINITE_MSGPACK.search(as_msgpack(values)):
-                    return column
+                if b"null" not in b"".join(texts) or not _NOT_FINITE_MSGPACK.search(as_msgpack(values)):
+                    return pl.Series(texts, dtype=pl.Binary)
         return pl.Series(list(map(self.encode, values)), dtype=pl.Binary)
 
     def encode(self, value: Any) -> bytes:

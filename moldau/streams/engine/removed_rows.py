@@ -10,6 +10,7 @@ output topic gets only the new items. If there are none, it gets one tombstone.
 
 from __future__ import annotations
 
+import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.batch import (
@@ -21,6 +22,7 @@ from moldau.streams.columnar.batch import (
     ChangeKind,
     ColumnBatch,
 )
+from moldau.streams.columnar.frames import set_columns, take_rows
 from moldau.streams.dsl.row_metadata import (
     EVERYTHING,
     metadata_read,
@@ -40,22 +42,26 @@ def with_removals(batch: ColumnBatch, step: Step) -> ColumnBatch:
     `batch` is the output of `step`.
     """
     frame = batch.frame
-    if CHANGE not in frame.columns or not (frame[CHANGE] == ChangeKind.UPDATE_BEFORE).any():
+    if CHANGE not in frame.columns or not (frame[CHANGE].to_numpy() == ChangeKind.UPDATE_BEFORE).any():
         return batch
+    changes = frame[CHANGE].to_numpy(writable=True)
     identity = [name for name in (KEY, TIME, ROW_KEY, TARGET) if name in frame.columns]
-    is_same_row = (pl.col(name).eq_missing(pl.col(name).shift(-1)) for name in identity)
-    is_alone = _IS_OLD & ~pl.all_horizontal(_IS_INSERT.shift(-1, fill_value=False), *is_same_row)
-    if not frame.select(is_alone.any()).item():
+    is_replaced = changes[1:] == ChangeKind.INSERT
+    for column in map(frame.get_column, identity):
+        these, following = column[:-1], column[1:]
+        # `eq_missing` runs a query, which is slow for a small batch.
+        is_replaced &= (these.eq_missing(following) if column.null_count() else these == following).to_numpy()
+    is_alone = (changes == ChangeKind.UPDATE_BEFORE) & ~np.append(is_replaced, False)
+    if not is_alone.any():
         return batch
     # `flat_map` and `explode` turn one row into several records. An update then has all the old records before the new
     # ones, so look for any later insert, not only at the next record.
     if not step.is_table:
         frame = frame.with_row_index("\0index")
         last_insert = pl.when(_IS_INSERT).then("\0index").max().over(identity)
-        is_alone = _IS_OLD & (last_insert < pl.col("\0index")).fill_null(True)
-    removal = ChangeKind.DELETE if has_table_keys(step) else ChangeKind.RETRACT
-    changes = frame[CHANGE].set(frame.select(is_alone).to_series(), int(removal))
-    return batch.having(batch.frame.with_columns(changes))
+        is_alone = frame.select(_IS_OLD & (last_insert < pl.col("\0index")).fill_null(True)).to_series().to_numpy()
+    changes[is_alone] = ChangeKind.DELETE if has_table_keys(step) else ChangeKind.RETRACT
+    return batch.having(set_columns(batch.frame, [pl.Series(CHANGE, changes)]))
 
 
 def for_topics(batch: ColumnBatch, step: Step) -> ColumnBatch:
@@ -74,7 +80,8 @@ def for_topics(batch: ColumnBatch, step: Step) -> ColumnBatch:
 
 
 def without_old_values(batch: ColumnBatch) -> ColumnBatch:
-    return batch.having(batch.frame.filter(~_IS_OLD))
+    is_kept = batch.frame[CHANGE].to_numpy() != ChangeKind.UPDATE_BEFORE
+    return batch.having(take_rows(batch.frame, np.flatnonzero(is_kept)))
 
 
 def without_unread_updates(batch: ColumnBatch, receiver: Step) -> ColumnBatch:
