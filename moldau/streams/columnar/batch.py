@@ -175,7 +175,7 @@ class ColumnBatch:
         return ColumnBatch(frame, self.value, self._rows)
 
 
-def numbered_batch(frame: pl.DataFrame, value: ValueType, rows: Sequence[Any]) -> ColumnBatch:
+def numbered_batch(frame: pl.DataFrame, value: ValueType, rows: Sequence[Any] | LazyValues) -> ColumnBatch:
     """Return the batch of records whose values are `rows`, in the same order."""
     return ColumnBatch(set_columns(frame, [row_numbers(ROW, frame.height)]), value, rows)
 

@@ -13,9 +13,10 @@ from typing import Any
 import numpy as np
 import polars as pl
 
-from moldau.streams.columnar.batch import LazyValues, deferred_values
+from moldau.streams.columnar.batch import LazyValues, deferred_values, numbered_batch
 from moldau.streams.columnar.frames import take_columns
 from moldau.streams.columnar.json_cells import ROWS_MIN, canonical_cells, cell_class
+from moldau.streams.columnar.json_encoder import json_column
 from moldau.streams.columnar.projection import MAX_FIELDS, JsonProjection
 from moldau.streams.columnar.records import ValueSpans, load_kernels
 from moldau.streams.columnar.serde import Broken, ValueSerde
@@ -59,6 +60,12 @@ class EncodedRows:
             return take_columns([pl.Series(rows, dtype=pl.Binary)], at)[0] if is_safe else None
 
         return deferred_values(lambda: self.decode(rows), len(rows), cells, json)
+
+    def canonical(self, rows: pl.Series) -> list[bytes]:
+        """Encode rows again, so that equal values have the same bytes. No row may be null."""
+        batch = numbered_batch(rows.to_frame(), self._value, self.lazy(rows.to_list()))
+        column = json_column(batch)
+        return (self._serde.encode_column(batch.rows) if column is None else column).to_list()
 
     @cached_property
     def _projection(self) -> JsonProjection | None:

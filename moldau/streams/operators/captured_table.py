@@ -25,6 +25,7 @@ from moldau.streams.state.formats.captured_format import ROW_PREFIX, RowChange, 
 from moldau.streams.state.formats.metadata_format import metadata_prefixes, plain_value, plain_values
 
 _INSERT, _UPDATE_BEFORE, _DELETE = map(int, (ChangeKind.INSERT, ChangeKind.UPDATE_BEFORE, ChangeKind.DELETE))
+_BATCH_ROWS = 1 << 13  # Changes are emitted in large batches, because each batch has a fixed cost in later steps.
 
 
 class CapturedTable(StoredTable):
@@ -55,6 +56,7 @@ class CapturedTable(StoredTable):
         frames, self._frames = self._frames, []
         for frame in frames:
             self._apply(frame)
+        self._emit()
         if self._alignment.is_holding:
             self._context.in_pieces(self._release)
             self._alignment.save()
@@ -77,10 +79,11 @@ class CapturedTable(StoredTable):
         if (frame := self._alignment.take(most)) is None:
             return 0
         self._apply(frame)
+        self._emit()
         return frame.height
 
     def _apply(self, frame: pl.DataFrame) -> None:
-        """Apply a frame of change events to the rows, report the invalid events, and emit the changes."""
+        """Apply a frame of change events to the rows, report the invalid events, and buffer the changes."""
         cells = frame[HEADERS].to_list() if HEADERS in frame.columns else [None] * frame.height
         parts = self._metadata.parts
         prefixes = metadata_prefixes(frame, parts) if parts else [b""] * frame.height
@@ -98,7 +101,8 @@ class CapturedTable(StoredTable):
                 except (Broken, IncompleteRow) as error:
                     self._context.fail(0, frame.row(index, named=True) | {VALUE: message.row}, error)
         self._headers = None
-        self._emit()
+        if len(self._versions[0]) >= _BATCH_ROWS:
+            self._emit()
 
     def _replace(self, keys: list[bytes], changes: list[RowChange], prefixes: list[bytes], cells: list[Any]) -> None:
         """Apply ordinary changes at once, and buffer the rows' versions. `cells` has the events' packed headers."""

@@ -164,6 +164,11 @@ def test_complete_rows_are_passed_on_as_they_are_and_decoded_once() -> None:
     assert values.decode([3])[0] is values()[3]
 
 
+def test_canonical_rows_do_not_depend_on_the_batch_size() -> None:
+    reader, rows = EncodedRows("orders", ORDER), pl.Series(orders(random.Random(0), undeclared=1))
+    assert reader.canonical(rows) == reader.canonical(rows[:9]) + reader.canonical(rows[9:])
+
+
 def test_a_stored_row_of_another_type_is_not_a_failed_record() -> None:
     batch = batch_of(ORDER, EncodedRows("orders", ORDER).lazy(orders(random.Random(0), items="many")))
     rejections = DroppedRecords(mock.Mock(dropped=Counter()), ROWS_MIN + 1, mock.Mock())

@@ -2,7 +2,8 @@
 
 import random
 from dataclasses import dataclass
-from datetime import timedelta
+from datetime import date, timedelta
+from decimal import Decimal
 
 import msgspec
 import polars as pl
@@ -146,10 +147,15 @@ def test_keys_and_partitions_of_columns_equal_those_of_single_values():
         "other": [random_.randrange(10) for _ in range(2000)],
         "str": ["".join(random_.choices('aä\0"', k=random_.randrange(7))) for _ in range(2000)],
         "plain": [random_.choice([None, "", "a b", "ä/\x7f\u2028😀"]) for _ in range(2000)],
+        "day": random_.choices([None, date.min, date(2024, 2, 29), date.max], k=2000),
+        "price": random_.choices([None, *map(Decimal, ["0", "100", "-0.50", "0.000000001"])], k=2000),
+        "whole": random_.choices([Decimal(0), Decimal(-100)], k=2000),
     }
-    for names in (["int"], ["str"], ["int", "other"], ["str", "int"], ["int", "plain"], ["plain", "str"]):
-        frame = pl.DataFrame(columns).select(names)
+    for names in ("int", "str", "int other", "str int", "int plain", "plain str", "day", "price", "whole day price"):
+        frame = pl.DataFrame(columns).select(names.split())
         keys = group_keys(frame)
         assert keys.to_list() == [None if None in row else key_of(row) for row in frame.iter_rows()]
+        assert group_keys(frame[:9]).equals(keys[:9])
         keys = keys.drop_nulls()[5:]
+        assert partitions_of(keys[:9], 7).tolist() == partitions_of(keys, 7)[:9].tolist()
         assert partitions_of(keys, 7).tolist() == [partition_of(key, 7) for key in keys]

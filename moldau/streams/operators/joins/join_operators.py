@@ -22,7 +22,7 @@ from moldau.streams.operators.joins.changing_rows import ChangingJoin, Pair
 from moldau.streams.operators.joins.old_state import migrate_rows
 from moldau.streams.operators.joins.pairs import PairTest
 from moldau.streams.operators.joins.stored_values import BATCH_ROWS, Results, change_frame, latest_values, signs
-from moldau.streams.operators.operator import GROUP_KEY, InputProgress, OperatorContext, Sender, optional_values
+from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender, optional_values
 from moldau.streams.state.row_queue import RowQueue
 
 _INSERT, _DELETE = int(ChangeKind.INSERT), int(ChangeKind.DELETE)
@@ -85,7 +85,7 @@ class CurrentJoin(_JoinOperator):
         return taken
 
     def _apply(self, side: int, frame: pl.DataFrame) -> None:
-        values = self._results.encoded(side, self._context.values(side, frame))
+        values = self._results.output.sides[side].canonical(frame[VALUE])
         rows = list(zip(frame[GROUP_KEY].to_list(), values, strict=True))
         net = dict.fromkeys(rows, 0)
         for row, sign in zip(rows, signs(frame), strict=True):

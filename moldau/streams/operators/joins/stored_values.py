@@ -108,7 +108,7 @@ class Results:
         left, right = (context.plan.inputs[side].step.value for side in (LEFT, RIGHT))
         self.now_ms = 0  # the timestamp of the results that `extend` adds
         self._serdes = ValueSerde(left), ValueSerde(right)
-        self._output = JoinOutput(context, (left, right), combine)
+        self.output = JoinOutput(context, (left, right), combine)
         self._counts: dict[tuple[Any, ...], int] = defaultdict(int)  # by `Result`, or by its first three fields
 
     def encoded(self, side: int, values: Sequence[Any]) -> list[bytes]:
@@ -144,6 +144,6 @@ class Results:
             lefts, rights, keys, *rest = (list(map(itemgetter(at), batch)) for at in range(len(batch[0])))
             frame = change_frame(keys, np.where(counts[places] > 0, ChangeKind.INSERT, ChangeKind.RETRACT), self.now_ms)
             columns = map(pl.Series, _TIMED_COLUMNS, rest, _TIMED_COLUMNS.values())
-            self._output.emit(
+            self.output.emit(
                 set_columns(frame, (cells for cells in columns if cells.null_count() < len(cells))), lefts, rights
             )
