@@ -7,25 +7,22 @@ column names, or if it is invalid. These functions report no errors. They add th
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from decimal import Decimal
-from functools import lru_cache
-from operator import attrgetter, itemgetter
+from functools import lru_cache, partial
+from operator import attrgetter
 from types import NoneType
 from typing import Any
 
 import msgspec
 
-from moldau.serialization.changes.column_types import ColumnType, effective_type
 from moldau.serialization.changes.column_values import Conversion
 from moldau.serialization.changes.payloads import CACHED_SCHEMAS, UNREADABLE, PayloadReader, schema_prefix
 
 Columns = dict[str, list[Any]]
 # A shortcut converts a non-empty list of values of one class. It returns None or raises if it cannot convert them all.
 Shortcut = Callable[[list[Any]], Iterable[Any] | None]
-
-BATCH_MIN = 16  # Fewer records than this are faster to decode one by one.
 
 
 def mapped(function: Conversion, values: Iterable[Any], unusual: set[int], default: Any = None) -> list[Any]:
@@ -46,8 +43,6 @@ def converted(values: list[Any], convert: Conversion, shortcut: Shortcut, unusua
     present = [value for value in values if value is not None] if NoneType in classes else values
     with suppress(*UNREADABLE):
         if len(classes - {NoneType}) == 1 and (results := shortcut(present)) is not None:
-            if results is present:
-                return values
             cells = iter(results)
             return list(cells) if present is values else [None if value is None else next(cells) for value in values]
     return mapped(lambda value: None if value is None else convert(value), values, unusual)
@@ -65,34 +60,12 @@ def column_of(rows: Iterable[Any], index: int) -> list[Any]:
     return list(map(attrgetter(f"column{index}"), rows))
 
 
-def read_batch(read: PayloadReader, batch: Sequence[Any], sample: bytes, kind: Any, unusual: set[int]) -> list[Any]:
+def read_batch(read: PayloadReader, batch: Sequence[Any], sample: bytes, kind: Any) -> list[Any]:
     """Decode keys or values that have the schema of `sample` as the type `kind`. An unusual one becomes None."""
     if not sample.startswith(b"{"):
-        readers = {read(sample)[1]: kind}  # The lookup fails for every other schema.
-        payloads = mapped(read, batch, unusual)
-        return mapped(lambda payload: msgspec.convert(payload[0], readers[payload[1]]), payloads, unusual)
+        types, payloads = read(sample)[1], mapped(read, batch, set(), (None, None))
+        return mapped(partial(msgspec.convert, type=kind), (own is types and value for value, own in payloads), set())
     if size := len(prefix := schema_prefix(sample)):
         batch = [data[size:-1] if data and data.startswith(prefix) and data[-1:] == b"}" else b"" for data in batch]
-    if not all(
-        map(bytes.isascii, filter(None, batch))
-    ):  # msgspec does not check the UTF-8 of the fields that it skips.
-        batch = mapped(bytes.decode, batch, unusual)
-    return mapped(msgspec.json.Decoder(kind, float_hook=Decimal).decode, batch, unusual)
-
-
-def read_keys(read: PayloadReader, keys: Sequence[Any], declared: ColumnType) -> tuple[Columns, ColumnType]:
-    """Return the fields of record keys as columns, and their types. `declared` is the type of a key without a schema.
-
-    There are no columns unless all keys are objects with the same fields in the same order.
-    """
-    with suppress(*UNREADABLE):
-        sample, types = read(keys[0])
-        names: Collection[str] = tuple(sample.keys())
-        if len(names) == 1:
-            columns = [column_of(read_batch(read, keys, keys[0], row_struct(names), set()), 0)]
-        else:  # A Struct would not show the order of the fields.
-            objects = read_batch(read, keys, keys[0], dict, set())
-            is_uniform = all(map(names.__eq__, map(tuple, objects)))
-            columns = [list(map(itemgetter(name), objects)) for name in names if is_uniform]
-        return dict(zip(names, columns, strict=False)), effective_type(types, declared)
-    return {}, declared
+    # msgspec does not check the UTF-8 of the fields that it skips, so decode the text first.
+    return mapped(msgspec.json.Decoder(kind, float_hook=Decimal).decode, map(bytes.decode, batch), set())

@@ -16,7 +16,7 @@ from datetime import date, datetime, time, timedelta
 from decimal import Context, Decimal, Rounded
 from functools import partial
 from itertools import repeat
-from operator import contains
+from operator import add, contains
 from typing import Any
 from uuid import UUID
 
@@ -35,6 +35,7 @@ dump_json = msgspec.json.Encoder(decimal_format="number").encode
 
 _EXACT = Context(prec=100, traps=[Rounded])  # `convert_all` gives up on longer decimals.
 _DAY_NS = 86_400 * 10**9
+_NUMPY_UNITS: dict[tuple[Any, ...], str] = {(date, _DAY_NS): "D", (datetime, 10**6): "ms", (datetime, 1000): "us"}
 _BASE64 = re.compile(r"([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?")
 _DECIMALS = ("Decimal", "VariableScaleDecimal")
 _TEMPORAL = (mi.DateType, mi.TimeType, mi.DateTimeType, mi.TimeDeltaType)
@@ -142,14 +143,14 @@ def convert_all(convert: Conversion, values: list[Any]) -> Iterable[Any] | None:
     cls = type(values[0])
     if (function, cls) in ((_named_floats, str), (_named_floats, Decimal), (_without_unit, str), (_boolean, bool)):
         return values
-    if function is temporal and cls is int and arguments[0] in (date, datetime) and arguments[1] % 1000 == 0:
-        start, unit = EPOCH if arguments[0] is datetime else EPOCH.date(), timedelta(microseconds=arguments[1] // 1000)
-        return map(start.__add__, map(unit.__mul__, values))
+    if function is temporal and cls is int and arguments in _NUMPY_UNITS:
+        import numpy as np
+
+        spans = np.array(values, np.int64).view(f"timedelta64[{_NUMPY_UNITS[arguments]}]").tolist()
+        return map(add, repeat(EPOCH if arguments[0] is datetime else EPOCH.date()), spans)
     if function is _decimal_text and cls in (str, bytes) and arguments[0].name == "Decimal":
-        unit_value, unscaled = decimal_of(b"\1", arguments[0].scale), msgspec.convert(values, list[bytes])
-        return map(
-            str, map(_EXACT.multiply, [int.from_bytes(data, signed=True) for data in unscaled], repeat(unit_value))
-        )
+        unscaled = [int.from_bytes(data, signed=True) for data in msgspec.convert(values, list[bytes])]
+        return map(str, map(_EXACT.multiply, unscaled, repeat(decimal_of(b"\1", arguments[0].scale))))
     # A text without a type and without a decimal point might be Base64.
     is_number = cls is Decimal or (cls is str and all(map(contains, values, repeat("."))))
     return map(str, map(Decimal, values)) if function is _decimal_text and is_number else None

@@ -175,7 +175,7 @@ class RecordColumns:
         return value in self._values_at(np.flatnonzero(self._spans.sizes == len(value)))
 
     def values_at(self, places: Sequence[int]) -> list[bytes]:
-        """Return the values at the given indexes. None of these values may be null."""
+        """Return the values at the given indexes. The caller must exclude or expect null values."""
         return self._values_at(np.asarray(places, np.int64))  # type: ignore[return-value]
 
     def _values_at(self, at: Numbers) -> list[bytes | None]:

@@ -10,17 +10,16 @@ from __future__ import annotations
 import re
 import struct
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from datetime import UTC, date, datetime
 from decimal import Decimal
-from functools import partial
 from typing import Any
-from uuid import UUID
 
 import msgspec
 import numpy as np
 
 from moldau.core.base.decoding import described
-from moldau.serialization.changes.batches import mapped, read_keys
+from moldau.serialization.changes.batches import Columns, column_of, read_batch, row_struct
 from moldau.serialization.changes.column_types import UNKNOWN_TYPE, ColumnType, effective_type
 from moldau.serialization.changes.column_values import TIME_UNITS, dump_json, key_part, load_json
 from moldau.serialization.changes.payloads import UNREADABLE, Payload, PayloadReader, json_payload, msgpack_payload
@@ -56,23 +55,30 @@ def decoded_key(read: PayloadReader, data: bytes, declared: ColumnType = UNKNOWN
         raise ValueError(f"the key {data[:60]!r} cannot be read: {error}") from None
 
 
-def keys_of(columns: list[list[Any]]) -> list[bytes] | None:
-    """Apply `key_of` to each row of the columns. Return None unless each column has only integers, texts or UUIDs."""
-    classes = [set(map(type, column)) for column in columns]
-    if not columns or any(members not in ({int}, {str}, {UUID}) for members in classes):
-        return None
-    if len(columns) > 1:
+def key_columns(read: PayloadReader, keys: Sequence[Any], declared: ColumnType) -> Columns:
+    """Return the fields of record keys as columns. `declared` is the type to assume if a key has no schema.
+
+    There are no columns unless all keys have the same fields in the same order, with plain integers or texts.
+    """
+    with suppress(*UNREADABLE):
+        sample, types = read(keys[0])
+        names, types = tuple(sample.keys()), effective_type(types, declared)
+        if len(names) == 1:
+            columns = {names[0]: column_of(read_batch(read, keys, keys[0], row_struct(names)), 0)}
+        else:  # A Struct would not show the order of the fields.
+            objects = read_batch(read, keys, keys[0], dict)
+            is_ordered = set(map(tuple, objects)) == {names}
+            columns = {name: [key[name] for key in objects if is_ordered] for name in names}
+        if all(types.of(name).name in _PLAIN_TYPES and {*map(type, columns[name])} in ({int}, {str}) for name in names):
+            return columns
+    return {}
+
+
+def keys_of(columns: list[Any]) -> list[bytes]:
+    """Apply `key_of` to each row of columns from `key_columns`."""
+    if len(columns) != 1:
         return list(map(dump_json, zip(*columns, strict=True)))
-    return list(map(dump_json, columns[0]) if classes == [{int}] else map(str.encode, msgspec.to_builtins(columns[0])))
-
-
-def decoded_keys(read: PayloadReader, keys: list[Any], declared: ColumnType, unusual: set[int]) -> list[Any]:
-    """Apply `decoded_key` to a batch of keys. Add the indexes of null and unreadable keys to `unusual`."""
-    columns, types = read_keys(read, keys, declared)
-    is_plain = all(types.of(name).name in _PLAIN_TYPES for name in columns)
-    return (is_plain and keys_of([*columns.values()])) or mapped(
-        partial(decoded_key, read, declared=declared), keys, unusual
-    )
+    return list(map(dump_json if isinstance(columns[0][0], int) else str.encode, columns[0]))
 
 
 def typed_key(key: bytes | None, kinds: Sequence[type]) -> bytes | None:

@@ -6,25 +6,22 @@ from itertools import compress, groupby
 from operator import ne
 from typing import Any
 
-import numpy as np
 import polars as pl
 
-from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, TIME, ChangeKind
+from moldau.streams.columnar.batch import HEADERS
 from moldau.streams.columnar.encoded_rows import EncodedRows
-from moldau.streams.columnar.frames import frame_of, take_columns
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.engine.stream_time import TimeProgress
-from moldau.streams.operators.changes import RowMetadata
+from moldau.streams.operators.changes import RowChanges
 from moldau.streams.operators.cutoff_alignment import CutoffAlignment
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.table_queries import StoredTable
 from moldau.streams.operators.versions.topic_versions import SNAPSHOT
 from moldau.streams.state.captured_rows import CapturedRows, IncompleteRow
 from moldau.streams.state.formats.captured_format import ROW_PREFIX, RowChange, decode_message, decode_row
-from moldau.streams.state.formats.metadata_format import metadata_prefixes, plain_value, plain_values
+from moldau.streams.state.formats.metadata_format import metadata_prefixes, plain_value
 
-_INSERT, _UPDATE_BEFORE, _DELETE = map(int, (ChangeKind.INSERT, ChangeKind.UPDATE_BEFORE, ChangeKind.DELETE))
 _BATCH_ROWS = 1 << 13  # Changes are emitted in large batches, because each batch has a fixed cost in later steps.
 
 
@@ -39,7 +36,7 @@ class CapturedTable(StoredTable):
         self._serde = ValueSerde(node.row, is_external=True)
         self._rows = CapturedRows(context.store, self._note_version, lambda row: self._serde.decode([row]))
         self._alignment = CutoffAlignment(context, self._rows)
-        self._metadata = RowMetadata(context)
+        self._results = RowChanges(context)
         self._frames: list[pl.DataFrame] = []
         # For each changed row, these lists have its key, time, old row, new row, headers and `_is_initial`.
         self._versions: list[list[Any]] = [[] for _ in range(6)]
@@ -85,7 +82,7 @@ class CapturedTable(StoredTable):
     def _apply(self, frame: pl.DataFrame) -> None:
         """Apply a frame of change events to the rows, report the invalid events, and buffer the changes."""
         cells = frame[HEADERS].to_list() if HEADERS in frame.columns else [None] * frame.height
-        parts = self._metadata.parts
+        parts = self._results.metadata.parts
         prefixes = metadata_prefixes(frame, parts) if parts else [b""] * frame.height
         keys, messages = frame[GROUP_KEY].to_list(), list(map(decode_message, frame[VALUE].to_list()))
         stop = 0
@@ -136,28 +133,15 @@ class CapturedTable(StoredTable):
 
     def _note_version(self, key: bytes, time: int, old: bytes | None, new: bytes | None) -> None:
         """Buffer the change of a row from `old` to `new`."""
-        for buffered, value in zip(self._versions, (key, time, old, new, self._headers, self._is_initial), strict=True):
+        version = key, time, old, new, self._headers, self._is_initial and new is not None
+        for buffered, value in zip(self._versions, version, strict=True):
             buffered.append(value)
 
     def _emit(self) -> None:
-        """Emit the buffered changes. Each gives a record for its old row and one for its new row, if these exist."""
-        (keys, times, old, new, cells, is_initial), self._versions = self._versions, [[] for _ in self._versions]
-        if not keys:
-            return
-        rows = old + new
-        rows[::2], rows[1::2] = old, new
-        exists = np.fromiter(rows, np.bool_).reshape(-1, 2)
-        at, is_new = exists.nonzero()
-        kinds = np.where(is_new, _INSERT, np.where(exists[at, 1], _UPDATE_BEFORE, _DELETE)).astype(np.int8)
-        columns = [pl.Series(KEY, keys, pl.Binary), pl.Series(TIME, times, pl.Int64)]
-        columns += [pl.Series(HEADERS, cells, pl.Binary)] if any(cells) else []
-        columns = [*take_columns(columns, at), pl.Series(CHANGE, kinds)]
-        if any(is_initial) and (is_read := np.array(is_initial)[at] & (is_new == 1)).any():
-            columns.append(pl.Series(SNAPSHOT, is_read))
-        for version in zip(old, new, strict=True) if self._metadata.parts else ():
-            self._metadata.add(*version)
-        rows = plain_values(list(filter(None, rows)))
-        self._context.emit(self._metadata.added_to(frame_of(columns)), self._values.lazy(rows))
+        (*columns, is_initial), self._versions = self._versions, [[] for _ in self._versions]
+        if columns[0]:
+            marks = [pl.Series(SNAPSHOT, is_initial, pl.Boolean)] if any(is_initial) else []
+            self._results.emit_columns(columns, self._values, marks)
 
     def _row(self, stored: bytes) -> Any:
         return self._values.decode([plain_value(decode_row(stored).row)])[0]

@@ -94,7 +94,11 @@ class RowChanges:
 
     def _emit(self, changes: Sequence[Change], encoded: EncodedRows | None) -> None:
         """Emit the old and the new row of each change. The rows are objects if `encoded` is None."""
-        keys, times, olds, news, headers = (list(map(itemgetter(at), changes)) for at in range(5))
+        self.emit_columns([list(map(itemgetter(at), changes)) for at in range(5)], encoded)
+
+    def emit_columns(self, parts: list[list[Any]], encoded: EncodedRows | None, more: Sequence[pl.Series] = ()) -> None:
+        """Emit changes that are given as one list for each part of a `Change`. `more` has extra columns for them."""
+        keys, times, olds, news, headers = parts
         rows: Sequence[Any] = list(chain.from_iterable(zip(olds, news, strict=True)))
         if encoded is not None:
             rows = plain_values(rows)
@@ -108,7 +112,7 @@ class RowChanges:
         mask = np.frombuffer(is_present, np.bool_)
         indexes = np.flatnonzero(mask)  # An old row has an even index, and its new row has the next index.
         kinds = np.where(indexes & 1, _INSERT, np.where(mask[indexes | 1], _UPDATE_BEFORE, self._removal))
-        columns = [pl.Series(KEY, keys, pl.Binary), pl.Series(TIME, times, pl.Int64)]
+        columns = [pl.Series(KEY, keys, pl.Binary), pl.Series(TIME, times, pl.Int64), *more]
         if headers.count(None) < len(headers):
             columns.append(pl.Series(HEADERS, headers, pl.Binary))
         frame = frame_of([*take_columns(columns, indexes >> 1), pl.Series(CHANGE, kinds.astype(np.int8))])

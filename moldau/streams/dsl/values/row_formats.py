@@ -15,7 +15,6 @@ if TYPE_CHECKING:
     from msgspec import inspect as mi
 
     from moldau.serialization.changes.batches import Columns
-    from moldau.serialization.changes.column_types import ColumnType
     from moldau.serialization.changes.payloads import Payload, PayloadReader
     from moldau.serialization.schema_cache import CachedSchema
     from moldau.streams.columnar.records import RecordColumns
@@ -57,11 +56,11 @@ class RowFormat(Protocol):
     def row(self, payload: Payload, key: Sequence[Any] = (), unchanged: Collection[str] = ()) -> Any:
         """Convert a decoded payload to a row. The `unchanged` columns may be null: they are filled in later."""
 
-    def keys(self, columns: Columns, types: ColumnType, unusual: set[int]) -> list[list[Any]] | None:
-        """Apply `key` to keys that are given as columns. Return None if they must be read one by one."""
+    def keys(self, columns: Columns) -> list[Any]:
+        """Apply `key` to keys that are given as columns. Return no columns if the keys must be read one by one."""
 
-    def rows(self, columns: Columns, types: ColumnType | None, keys: list[list[Any]], unusual: set[int]) -> list[Any]:
-        """Apply `row` to values and keys that are given as columns. Add the indexes of invalid rows to `unusual`."""
+    def captured_rows(self, columns: Columns, keys: list[Any], unusual: set[int]) -> list[bytes]:
+        """Return the JSON rows for the columns of change events. Add the indexes of invalid rows to `unusual`."""
 
     def decoder(self, read: PayloadReader) -> ValueDecoder: ...
 

@@ -24,9 +24,8 @@ import numpy as np
 import polars as pl
 
 from moldau.core.base.log_limiter import LogLimiter
-from moldau.serialization.changes.batches import BATCH_MIN, mapped, row_struct
+from moldau.serialization.changes.batches import mapped, row_struct
 from moldau.serialization.changes.column_values import dump_json
-from moldau.serialization.changes.event_batches import EventColumns, read_events
 from moldau.serialization.changes.events import ChangeEvent, ChangeEventReader, RowHeaders
 from moldau.serialization.changes.headers import WRITER_HEADER
 from moldau.serialization.changes.payloads import CACHED_SCHEMAS, UNREADABLE
@@ -34,13 +33,14 @@ from moldau.serialization.changes.renames import ColumnReplaced
 from moldau.serialization.changes.snapshot_marks import SnapshotMark, SnapshotState, find_mark
 from moldau.serialization.repeated_records import CARRIER
 from moldau.streams.columnar.headers import headers_column, pack_headers, unpack_headers
-from moldau.streams.columnar.records import RecordColumns
+from moldau.streams.columnar.records import Numbers, RecordColumns
 from moldau.streams.columnar.serde import Broken, ValueSerde, format_hint
 from moldau.streams.columnar.struct_mirror import accepted_names, accepts_any_name, defaulted_names
 from moldau.streams.dsl.topology import REGISTRY_FORMATS, SourceNode, TableSource
 from moldau.streams.dsl.values.row_formats import row_format
 from moldau.streams.dsl.values.schema import ValueType
-from moldau.streams.engine.key_codecs import decoded_key, decoded_keys, typed_key
+from moldau.streams.engine.key_codecs import decoded_key, key_columns, keys_of, typed_key
+from moldau.streams.engine.sources.event_batches import EventColumns, read_events
 from moldau.streams.engine.sources.formatted_rows import RowsWithKeys
 from moldau.streams.engine.sources.source_records import ConvertedRecords, Reject, framed
 from moldau.streams.engine.topic_formats import TopicFormats
@@ -57,6 +57,8 @@ from moldau.streams.state.formats.captured_format import (
 
 logger = logging.getLogger("moldau.streams")
 
+BATCH_MIN = 24  # Fewer events than this are faster to decode one by one.
+_PIECE_EVENTS = 2048  # Decode only this many events at once, so that their objects stay in the CPU cache.
 _OF_EVENT = ("moldau.", "__debezium.")  # prefixes of headers that describe the event; results do not inherit them
 _MISSING_FIELD = re.compile("missing required field|Field required")  # as worded by msgspec and pydantic
 _ENDED = (SnapshotState.LAST, SnapshotState.READ, SnapshotState.TRUNCATED)
@@ -96,38 +98,39 @@ class _Batch:
     """Holds a batch of change events as lists, and collects the records that they are converted to."""
 
     def __init__(self, records: RecordColumns) -> None:
-        self.records, self.keys = records, records.keys.to_list()
-        self.cells = [None] * len(records) if records.headers is None else records.headers.to_list()
+        self.records, self.keys, cells = records, records.keys.to_list(), records.headers
+        # Equal headers are the normal case. They are large, so avoid a copy for each record.
+        if cells is None or (len(cells) >= BATCH_MIN and cells.eq_missing(cells[:1]).all()):
+            self.cells = [None if cells is None else cells[0]] * len(records)
+        else:
+            self.cells = cells.to_list()
         self.is_pending = np.ones(len(records), np.bool_)
         # For each result, these lists have the index of its event, its key, its value and its timestamp.
         self._results: tuple[list[Any], ...] = [], [], [], []
 
     def pending(self) -> Iterator[_Record]:
         """Return the events that were not converted by column."""
-        records, places = self.records, np.flatnonzero(self.is_pending).tolist()
-        columns = (_at(column, places) for column in (self.keys, records.values, self.cells))
-        return map(_Record, places, *columns, records.offsets[places].tolist(), records.timestamps[places].tolist())
+        records, at = self.records, self.is_pending.nonzero()[0].tolist()
+        columns = _at(self.keys, at), records.values_at(at), _at(self.cells, at)
+        return map(_Record, at, *columns, records.offsets[at].tolist(), records.timestamps[at].tolist())
 
     def add(self, events: EventColumns, keys: list[Any], values: Iterable[Any], times: list[int]) -> None:
         """Add the results of events that were converted by column. The unusual events stay pending."""
-        is_usual = np.ones(len(keys), np.bool_)
-        is_usual[list(events.unusual)] = False
-        self.is_pending[events.places] = ~is_usual
-        for results, column in zip(self._results, (events.places, keys, values, times), strict=True):
-            results.extend(compress(column, is_usual.tolist()) if events.unusual else column)
+        self.is_pending[events.places] = False
+        self.is_pending[events.places[list(events.unusual)]] = True
+        for results, column in zip(self._results, (events.places.tolist(), keys, values, times), strict=True):
+            results.extend(compress(column, ~self.is_pending[events.places]) if events.unusual else column)
 
     def converted(self, others: list[_Record]) -> ConvertedRecords:
         """Return all results in the order of their events. `others` has the results of the pending events."""
         for results, name in zip(self._results, ("at", "key", "value", "timestamp"), strict=True):
             results.extend(map(attrgetter(name), others))
-        order = np.argsort(self._results[0], kind="stable").tolist()
+        order = sorted(range(len(self._results[0])), key=self._results[0].__getitem__)
         indexes, keys, values, times = (_at(results, order) for results in self._results)
         inherited = {cell: _capture_headers(cell).inherited for cell, _ in groupby(self.cells)}
         headers = headers_column([inherited[self.cells[at]] for at in indexes]) if any(inherited.values()) else None
-        places = np.array(times, np.int64), self.records.offsets[indexes]
-        return ConvertedRecords(
-            RecordColumns(pl.Series(keys, dtype=pl.Binary), values, *places, headers=headers), indexes
-        )
+        columns = pl.Series(keys, dtype=pl.Binary), values, np.array(times, np.int64), self.records.offsets[indexes]
+        return ConvertedRecords(RecordColumns(*columns, headers=headers), indexes)
 
 
 class _EventDecoder:
@@ -137,7 +140,7 @@ class _EventDecoder:
         self, source: SourceNode | TableSource, row: ValueType, formats: TopicFormats, *, is_table: bool = False
     ) -> None:
         """Prepare to decode a source topic's database change events into rows of type `row`."""
-        self._source = source
+        self.source = source
         self._read_key = formats.key_reader(source)
         fields, has_all = accepted_names(row.type), accepts_any_name(row.type)
         self._unreported = defaulted_names(row.type)
@@ -170,47 +173,36 @@ class _EventDecoder:
             logger.warning(
                 "%s no longer has the column %s, but stored rows keep their values. If the column was dropped, send "
                 "the connector a snapshot signal for the table",
-                *(self._source.topic, field),
+                *(self.source.topic, field),
             )
         for field in sorted(self._unreported.difference(fields, self._dropped)):
             self._unreported.remove(field)
             logger.warning(
                 "%s has rows without the column %s, so that field gets its default. This is expected if the column "
                 "was added later. Otherwise, check the field's name. The columns are: %s",
-                *(self._source.topic, field, ", ".join(columns)),
+                *(self.source.topic, field, ", ".join(columns)),
             )
-
-    def batch(self, records: RecordColumns) -> _Batch:
-        return _Batch(framed(records, self._source))
 
     def ordinary(self, batch: _Batch) -> Iterator[tuple[EventColumns, list[Any], list[Any], list[int]]]:
         """Decode a batch's ordinary events by column. Yield groups of them, with their keys, rows and event times."""
-        records, count_renames = batch.records, self._events.count_renames
-        if len(records) < BATCH_MIN or (renamed := count_renames(records.timestamps.min())) != count_renames(
-            records.timestamps.max()
-        ):
-            return
-        for cell, places in _by_headers(batch.cells).items():
+        for cell, places in _by_headers(batch.cells) if len(batch.cells) >= BATCH_MIN else ():
             with suppress(ColumnReplaced, *UNREADABLE):  # The events stay pending, and `decode` reports the error.
-                headers = _row_headers(cell)
-                for events in read_events(self._events, places, _at(records.values, places), headers, renamed):
-                    if len(events.places) > 1:
-                        sent, changed = (
-                            records.timestamps[events.places],
-                            np.array([event.source.ts_ms for event in events.envelopes]),
-                        )
-                        times = np.where(changed, np.minimum(changed, sent), sent).tolist()
-                        yield events, *self._keys_and_rows(_at(batch.keys, events.places), events, headers), times
+                for events in read_events(self._events, batch.records, places, headers := _row_headers(cell)):
+                    if len(sent := batch.records.timestamps[events.places]) > 1:
+                        changed = np.array([event.source.ts_ms for event in events.envelopes], np.int64)
+                        keys, rows = self._keys_and_rows(_at(batch.keys, events.places.tolist()), events, headers)
+                        yield events, keys, rows, np.where(changed, np.minimum(changed, sent), sent).tolist()
 
     def _keys_and_rows(self, keys: list[Any], events: EventColumns, headers: RowHeaders) -> tuple[list[Any], list[Any]]:
         """Return the internal keys and the JSON rows of events. Mark the invalid events as unusual."""
         columns, unusual = events.columns, events.unusual
         if self._rows is not None:
-            return self._rows.batch(keys, columns, None, headers, unusual)
+            return self._rows.captured_batch(keys, events, headers)
         if keys.count(None) < len(keys):
-            keys = decoded_keys(self._read_key, keys, headers.key_type, unusual)
-        if self._source.key_types:
-            keys = mapped(partial(typed_key, kinds=self._source.key_types), keys, unusual)
+            plain = keys_of(list(key_columns(self._read_key, keys, headers.key_type).values()))
+            keys = plain or mapped(partial(decoded_key, self._read_key, declared=headers.key_type), keys, unusual)
+        if self.source.key_types:
+            keys = mapped(partial(typed_key, kinds=self.source.key_types), keys, unusual)
         if columns is None:
             return keys, [None] * len(keys)
         return keys, mapped(dump_json, map(row_struct(tuple(columns)), *columns.values()), unusual, b"")
@@ -226,18 +218,18 @@ class _EventDecoder:
             if self._rows is not None:
                 return self._rows.captured(record.key, event, headers)
             key = None if record.key is None else decoded_key(self._read_key, record.key, headers.key_type)
-            return typed_key(key, self._source.key_types), event
+            return typed_key(key, self.source.key_types), event
         except ColumnReplaced as error:  # always stop, because skipping this record would leave earlier rows wrong
-            declared = self._source.renames
+            declared = self.source.renames
             time = max([record.timestamp + 1, *(rename[2] for rename in declared)])
             renames = [*declared, *((rename.old, rename.new, time) for rename in error.renames)]
             raise TaskFailed(
-                f"{self._source.topic}: the column {error.field} had another name or did not exist in earlier events, "
+                f"{self.source.topic}: the column {error.field} had another name or did not exist in earlier events, "
                 f"so older rows lack its values. Pass renames={renames} to the table. If the column was added later, "
                 "also give the field a default. Then run the program with --rebuild"
             ) from None
         except UNREADABLE as error:
-            hint = "" if self._source.format in REGISTRY_FORMATS else format_hint(record.value or b"")
+            hint = "" if self.source.format in REGISTRY_FORMATS else format_hint(record.value or b"")
             raise Broken(record.at, f"{error}{hint}") from None
 
 
@@ -252,7 +244,7 @@ class StreamChanges:
 
     def convert(self, records: RecordColumns, reject: Reject) -> ConvertedRecords:
         """Convert database change events to records that hold the new rows. Pass invalid events to `reject`."""
-        batch, rows = self._decoder.batch(records), []
+        batch, rows = _Batch(framed(records, self._decoder.source)), []
         for results in self._decoder.ordinary(batch):
             batch.add(*results)
         for record in batch.pending():
@@ -287,7 +279,7 @@ class TableChanges:
 
     def convert(self, records: RecordColumns, reject: Reject) -> ConvertedRecords:
         """Return a message for each change, and messages that report the progress of snapshots."""
-        batch, messages = self._decoder.batch(records), []
+        batch, messages = _Batch(framed(records, self._decoder.source)), []
         for events, keys, rows, times in self._decoder.ordinary(batch):
             if not all(keys):
                 events.unusual.update(index for index, key in enumerate(keys) if key is None)
@@ -318,7 +310,11 @@ class TableChanges:
         writer, mark = self._snapshot_of(batch.cells[events.places[0]])
         shared = map(repeat, (writer, zlib.crc32(events.table.encode()), mark.id if mark else 0, self._partition))
         offsets, sent = (column[events.places].tolist() for column in (batch.records.offsets, batch.records.timestamps))
-        origins = map(EventOrigin, *shared, offsets, times, events.orders(sent))
+        orders = (
+            (event.ts_ms, event.source.lsn or event.ts_ns or event.source.pos) if event.ts_ms else (timestamp, 0)
+            for event, timestamp in zip(events.envelopes, sent, strict=True)
+        )
+        origins = map(EventOrigin, *shared, offsets, times, orders)
         is_initial = [event.op == "r" and not mark for event in events.envelopes]
         return map(captured_format.encode, map(RowChange, origins, rows, repeat(()), is_initial))
 
@@ -411,8 +407,8 @@ def _message(record: _Record, key: bytes | None, message: ChangeMessage) -> _Rec
     return _Record(record.at, key, captured_format.encode(message), *record[3:])
 
 
-def _by_headers(cells: list[bytes | None]) -> dict[bytes | None, list[int]]:
-    """Group the indexes of records by their packed headers, and return the groups that can be decoded by column.
+def _by_headers(cells: list[bytes | None]) -> Iterator[tuple[bytes | None, Numbers]]:
+    """Group the indexes of records by their packed headers, and yield the groups that can be decoded by column.
 
     Consecutive records with the same connector and snapshot header form a run. The first and the last record of a run
     are left out, because they may have to report the progress of a snapshot.
@@ -425,9 +421,9 @@ def _by_headers(cells: list[bytes | None]) -> dict[bytes | None, list[int]]:
             groups[cell] += range(max(stop, first + 1), stop := stop + size)
         if stop - first > 1:
             groups[cell].pop()
-    return {
-        cell: places for cell, places in groups.items() if len(places) > 1 and not _capture_headers(cell).is_carrier
-    }
+    for cell, places in groups.items():
+        if len(places) > 1 and not _capture_headers(cell).is_carrier:
+            yield from zip(repeat(cell), np.array_split(np.array(places), len(places) // _PIECE_EVENTS + 1))
 
 
 def _at(values: Sequence[Any], indexes: list[int]) -> list[Any]:

@@ -9,8 +9,8 @@ from typing import Any
 import msgspec
 import polars as pl
 
-from moldau.serialization.changes.batches import Columns, mapped, read_keys
-from moldau.serialization.changes.column_types import UNKNOWN_TYPE, ColumnType, effective_type
+from moldau.serialization.changes.batches import mapped
+from moldau.serialization.changes.column_types import UNKNOWN_TYPE, effective_type
 from moldau.serialization.changes.column_values import load_json
 from moldau.serialization.changes.events import ChangeEvent, RowHeaders
 from moldau.serialization.changes.payloads import UNREADABLE, Payload, PayloadReader
@@ -22,8 +22,9 @@ from moldau.streams.columnar.serde import ValueSerde, format_hint
 from moldau.streams.dsl.topology import REGISTRY_FORMATS, SourceNode, TableSource
 from moldau.streams.dsl.values.row_formats import RowFormat
 from moldau.streams.dsl.values.schema import ValueType
-from moldau.streams.engine.key_codecs import keys_of
+from moldau.streams.engine.key_codecs import key_columns, keys_of
 from moldau.streams.engine.sink_writer import RETRACTION
+from moldau.streams.engine.sources.event_batches import EventColumns
 from moldau.streams.engine.sources.source_records import ConvertedRecords, PlainRecords, Reject, framed
 from moldau.streams.engine.topic_formats import TopicFormats
 
@@ -53,7 +54,7 @@ class RowsWithKeys:
     ) -> None:
         self._source = source
         self._format = form
-        self._serde = ValueSerde(value)
+        self._encode = ValueSerde(value).encode
         self._read = formats.payload_reader(source.topic, source.format, form)
         self._read_key = _key_reader(source, formats)
         self._stored_names = {field.name: field.encode_name for field in value.fields}
@@ -66,7 +67,7 @@ class RowsWithKeys:
             try:
                 parts = self._key(key)
                 payload = (None, UNKNOWN_TYPE) if value is None or index in retractions else self._read(value)
-                row = None if payload[0] is None else self._serde.encode(self._format.row(payload, parts))
+                row = None if payload[0] is None else self._encode(self._format.row(payload, parts))
                 keys.append(group_key(parts, nulls=True))
             except UNREADABLE as error:
                 hint = "" if self._source.format in REGISTRY_FORMATS else format_hint(value or b"")
@@ -86,33 +87,20 @@ class RowsWithKeys:
         if event.row is not None:
             row = form.row((load_json(event.row), UNKNOWN_TYPE), parts, event.unchanged)
             unchanged = [self._stored_names[form.attributes[column]] for column in event.unchanged]
-            event = event._replace(row=self._serde.encode(row), unchanged=unchanged)
+            event = event._replace(row=self._encode(row), unchanged=unchanged)
         return group_key(parts, nulls=True) if parts else key, event
 
-    def batch(
-        self,
-        keys: list[Any],
-        columns: Columns | None,
-        types: ColumnType | None,
-        headers: RowHeaders | None,
-        unusual: set[int],
-    ) -> tuple[list[Any], list[Any]]:
-        """Return the internal keys and JSON rows of a batch. Add the indexes of invalid records to `unusual`.
-
-        `columns` is None for deletes. Change events have `headers`, and other records have `types`.
-        """
-        form, parts = self._format, list[list[Any]]()
+    def captured_batch(self, keys: list[Any], events: EventColumns, headers: RowHeaders) -> tuple[list[Any], list[Any]]:
+        """Apply `captured` to a batch, and return its keys and rows. Mark the invalid events as unusual."""
+        form, unusual, parts = self._format, events.unusual, []
         if width := len(form.key_columns):
-            parts = form.keys(
-                *read_keys(self._read_key, keys, headers.key_type if headers else UNKNOWN_TYPE), unusual
-            ) or list(
-                map(list, zip(*mapped(partial(self._key, headers=headers), keys, unusual, [None] * width), strict=True))
-            )
-            if not (keys := keys_of(parts) or []) or NULL_GROUP in b"".join(keys):  # Such a key may need an escape.
-                keys = mapped(partial(group_key, nulls=True), zip(*parts, strict=True), unusual)
-        if columns is None:
-            return keys, [None] * len(keys)
-        return keys, self._serde.encode_column(form.rows(columns, types, parts, unusual)).to_list()
+            parts = form.keys(key_columns(self._read_key, keys, headers.key_type))
+            if parts and NULL_GROUP not in b"".join(plain := keys_of(parts)):  # NULL_GROUP may need an escape.
+                keys = plain
+            else:
+                values = mapped(partial(self._key, headers=headers), keys, unusual, [None] * width)
+                keys, parts = mapped(partial(group_key, nulls=True), values, unusual), list(zip(*values, strict=True))
+        return keys, form.captured_rows(events.columns, parts, unusual) if events.columns else [None] * len(keys)
 
     def _key(self, data: bytes | None, headers: RowHeaders | None = None) -> Sequence[Any]:
         """Decode a record's key into the values of the primary key's columns."""

@@ -6,8 +6,8 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC
 from functools import cached_property, partial
-from itertools import compress, count, repeat
-from operator import is_, ne
+from itertools import compress, count
+from operator import ne
 from typing import TYPE_CHECKING, Any
 from zoneinfo import ZoneInfo
 
@@ -18,18 +18,19 @@ from msgspec import inspect as mi
 from msgspec.structs import astuple
 
 from moldau.serialization.changes.batches import Columns, converted
-from moldau.serialization.changes.column_types import UNKNOWN_TYPE, ColumnType
+from moldau.serialization.changes.column_types import UNKNOWN_TYPE
 from moldau.serialization.changes.column_values import dump_json, load_json
 from moldau.serialization.changes.payloads import Payload, PayloadReader, json_payload
 from moldau.serialization.json_strings import path_of
 from moldau.streams.columnar.keys import plain_key
 from moldau.streams.columnar.records import RecordColumns
+from moldau.streams.columnar.serde import named_floats, to_json
 from moldau.streams.dsl.topology import JSON
 from moldau.streams.dsl.values.row_formats import ValueDecoder
 from moldau.streams.sql.topics.field_check import FieldCheck
 from moldau.streams.sql.topics.json_batches import ColumnProjection, RowDecoder, is_plain
 from moldau.streams.sql.topics.options import TEXT
-from moldau.streams.sql.topics.value_readers import ValueReader, folded, is_json, read_all, read_fields, value_reader
+from moldau.streams.sql.topics.value_readers import folded, is_json, read_all, read_fields, value_reader
 from moldau.streams.sql.topics.value_writers import Target, ValueWriter, json_paths, row_type, value_writer
 from moldau.streams.sql.values.types import INTEGERS, LISTS, field_type, members
 from moldau.worker.class_fields import ROW_FORMAT
@@ -180,36 +181,31 @@ class SqlRows:
                 raise ValueError(f"{column} is null or missing, but is declared NOT NULL")
         return self.value.type(*fields.values())
 
-    def keys(self, columns: Columns, types: ColumnType, unusual: set[int]) -> list[list[Any]] | None:
-        """Apply `key` to keys that are given as columns. Return None if they must be read one by one."""
-        if columns.keys() != set(self.key_columns) or any(
-            self.columns[name].id in ("float", "double") for name in columns
-        ):
-            return None
-        return [self._column(name, read, columns[name], types, unusual) for name, read in self._key_readers.items()]
+    def keys(self, columns: Columns) -> list[Any]:
+        """Apply `key` to keys that are given as columns. Return no columns if the keys must be read one by one."""
+        if columns.keys() != set(self.key_columns):
+            return []
+        # Accept only columns that need no conversion, because a key is not always encoded like a value.
+        is_plain = all(read_all(self.columns[name], values) is values for name, values in columns.items())
+        return [columns[name] for name in self.key_columns if is_plain]
 
-    def rows(self, columns: Columns, types: ColumnType | None, keys: list[list[Any]], unusual: set[int]) -> list[Any]:
-        """Apply `row` to values and keys that are given as columns. `types` is None for the rows of change events."""
-        fields = dict.fromkeys(self.columns, [None] * max(map(len, columns.values())))
+    def captured_rows(self, columns: Columns, keys: list[Any], unusual: set[int]) -> list[bytes]:
+        """Apply `row` to the columns of change events and of their keys, and return the JSON of each row."""
+        fields: Columns = dict.fromkeys(self.columns, [None] * max(map(len, columns.values())))
         for name, values in columns.items():
-            fields[name] = self._column(name, self._readers[name], values, types, unusual)
+            fields[name] = converted(values, partial(self._cell, name), partial(read_all, self.columns[name]), unusual)
         for name, parts in zip(self.key_columns, keys, strict=True):
-            if name in columns and fields[name] != parts:
-                unusual.update(compress(count(), map(ne, fields[name], parts)))
-            fields[name] = parts
+            if name not in columns:
+                fields[name] = named_floats(parts)
+            elif to_json(fields[name]) != to_json(parts):
+                unusual.update(compress(count(), map(ne, map(to_json, fields[name]), map(to_json, parts))))
         for name in self.required:
-            unusual.update(compress(count(), map(is_, fields[name], repeat(None))))
-        return list(map(self.value.type, *fields.values()))
+            unusual.update(index for index, cell in enumerate(fields[name]) if cell is None)
+        return list(map(msgspec.json.Encoder().encode, map(self.value.type, *fields.values())))
 
-    def _column(
-        self, name: str, read: ValueReader, values: list[Any], types: ColumnType | None, unusual: set[int]
-    ) -> list[Any]:
-        """Convert a column with `read`. Without `types`, each value passes through JSON, as `ChangeEvent.row` does."""
-        stated = (types or UNKNOWN_TYPE).of(name)
-        shortcut = partial(read_all, self.columns[name], stated)
-        return converted(
-            values, lambda cell: read(cell if types else load_json(dump_json(cell)), stated), shortcut, unusual
-        )
+    def _cell(self, column: str, value: Any) -> Any:
+        """Convert one value of a change event. The value passes through JSON first, as in `ChangeEvent.row`."""
+        return named_floats(self._readers[column](load_json(dump_json(value)), UNKNOWN_TYPE))
 
     def decoder(self, read: PayloadReader) -> ValueDecoder:
         return RowDecoder(self, read)

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Mapping
 from datetime import UTC, date, datetime, time, timedelta, tzinfo
 from decimal import Context, Decimal, DecimalException, Inexact, InvalidOperation
 from functools import lru_cache, partial
-from itertools import repeat
+from itertools import filterfalse, repeat
 from typing import Any, cast
 from uuid import UUID
 
@@ -47,6 +47,7 @@ _UNCONVERTED = {"varchar": str, "boolean": bool, "double": float}
 _UNIT_MICROS = {"timestamp_s": 10**6, "timestamp_ms": 1000}
 _NANOSECONDS = re.compile(r"[.,]\d{6}0*[1-9]")
 _EPOCH_TEXT = re.compile(r"-?\d+")
+_HEX_TO_ZERO = bytes.maketrans(b"123456789abcdef", b"0" * 15)
 _FLOAT32 = struct.Struct("<f")
 _BOOLEANS = {True: True, False: False, "true": True, "false": False}  # 1 and 0 also match, as True and False
 _ASCII_LOWER = {code: code + 32 for code in range(ord("A"), ord("Z") + 1)}
@@ -97,27 +98,30 @@ def _scalar_reader(kind: DuckDBPyType, zone: tzinfo) -> ValueReader:
     return lambda value, types: value if type(value) is cls and types.name not in _ENCODED else read(value, types)
 
 
-def read_all(kind: DuckDBPyType, types: ColumnType, values: list[Any]) -> Iterable[Any] | None:
-    """Convert values of one class as `value_reader` does, but without a Python call for each.
+def read_all(kind: DuckDBPyType, values: list[Any]) -> Iterable[Any] | None:
+    """Convert values of one class without a Python call for each. The results have the same JSON as `value_reader`'s.
 
     Return None, or raise one of `UNREADABLE`, if the values must be read one by one.
     """
-    match None if types.name in _ENCODED or is_json(kind) else kind.id, type(values[0]).__name__:
+    match None if is_json(kind) else kind.id, type(values[0]).__name__:
         case ("varchar", "str") | ("boolean", "bool") | ("date", "date"):
             return values
         case name, "int" if name in INTEGERS:
             return values if min(values) in (bounds := integer_range(kind)) and max(values) in bounds else None
         case "double", "int" | "float" | "Decimal":
             return floats if math.isfinite(sum(floats := list(map(float, values)))) else None
-        case "uuid" | "date", "str":
-            return cast("list[Any]", msgspec.convert(values, list[UUID] if kind.id == "uuid" else list[date]))
-        case "decimal", "int" | "str" | "Decimal":
-            exact, unit = _decimal_limits(kind)
-            numbers = list(map(exact.quantize, map(Decimal, values), repeat(unit)))
-            return map(exact.plus, numbers) if all(map(Decimal.is_finite, numbers)) else None  # `plus` turns -0 into 0.
+        case "uuid", "str":
+            pattern = f"{UUID(int=0)},".encode() * len(values)
+            return values if ",".join([*values, ""]).encode().translate(_HEX_TO_ZERO) == pattern else None
+        case "decimal", "str":
+            precision, scale = precision_and_scale(kind)
+            exact = Context(prec=precision, traps=[Inexact, InvalidOperation])
+            numbers = list(map(exact.quantize, map(Decimal, values), repeat(Decimal(1).scaleb(-scale))))
+            has_negative_zero = any(map(Decimal.is_signed, filterfalse(None, numbers)))
+            return numbers if all(map(Decimal.is_finite, numbers)) and not has_negative_zero else None
         case name, "str" | "datetime" as cls if name in ("timestamp", TIMESTAMPTZ):
             moments = list(map(datetime.fromisoformat, values)) if cls == "str" else values
-            return moments if all(moment.tzinfo is UTC for moment in moments) else None
+            return moments if [moment.tzinfo for moment in moments].count(UTC) == len(moments) else None
     return None
 
 
@@ -200,7 +204,8 @@ def _conversion(kind: DuckDBPyType, zone: tzinfo) -> Callable[[Any], Any]:
     if kind.id in (*INTEGERS, "null"):
         return partial(_integer, integer_range(kind))
     if kind.id == "decimal":
-        return partial(_decimal, *_decimal_limits(kind))
+        precision, scale = precision_and_scale(kind)
+        return partial(_decimal, Context(prec=precision, traps=[Inexact, InvalidOperation]), Decimal(1).scaleb(-scale))
     if kind.id in (*LOCAL_TIMESTAMPS, TIMESTAMPTZ):
         if kind.id == "timestamp_ns":
             return _exact_timestamp
@@ -221,12 +226,6 @@ def _integer(bounds: range, value: Any) -> int:
     if number != int(number):
         raise ValueError("it has a fraction")
     return int(number)
-
-
-def _decimal_limits(kind: DuckDBPyType) -> tuple[Context, Decimal]:
-    """Return a context that enforces a DECIMAL type's precision, and the type's smallest positive value."""
-    precision, scale = precision_and_scale(kind)
-    return Context(prec=precision, traps=[Inexact, InvalidOperation]), Decimal(1).scaleb(-scale)
 
 
 def _decimal(exact: Context, unit: Decimal, value: Any) -> Decimal:

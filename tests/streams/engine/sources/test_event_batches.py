@@ -51,10 +51,14 @@ class Column(NamedTuple):
 COLUMNS = {
     "id": Column("INTEGER", int, "long", "", [0, -7, 2**31 - 1], [2**31]),
     "name": Column("TEXT", str, "string", "", ["", 'ž"\n', "7"], [r"\N", PLACEHOLDER]),
-    "token": Column("UUID", UUID, "string", "Uuid", [str(UUID(int=171)), UUID(int=10).hex.upper()], ["x"]),
+    "token": Column(
+        "UUID", UUID, "string", "Uuid", [str(UUID(int=171)), str(UUID(int=0))], ["x", str(UUID(int=10)).upper()]
+    ),
     "day": Column("DATE", date, "int", "Date", [0, -719162, 20000], [2146033979, -719163]),
     "price": Column("DECIMAL(6,2)", Decimal, "bytes", "Decimal", [b"\0", b"\xff", b"\1\2"], [b"", b"\1" * 60]),
-    "tax": Column("DECIMAL(6,2)", Decimal, "string", "", ["-0.00", "1.5", "1.0E+2"], ["NaN", "1234", "0.001", "."]),
+    "tax": Column(
+        "DECIMAL(6,2)", Decimal, "string", "", ["0.00", "-1.5", "1.0E+2"], ["-0.00", "NaN", "1234", "0.001", "."]
+    ),
     "fee": Column("DECIMAL(6,2)", Decimal, "double", "", [-0.0, 1.25], [0.125, 1e16]),
     "weight": Column("DOUBLE", float, "double", "", [-0.0, 0.1, 1e16], [float("nan"), float("inf")]),
     "paid": Column("BOOLEAN", bool, "boolean", "", [True, False], []),

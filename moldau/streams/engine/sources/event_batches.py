@@ -1,7 +1,7 @@
 """Decodes the ordinary change events of a batch by column: inserts, updates, deletes and tombstones.
 
-The module `batches` explains which records are unusual. Truncates, flattened events, and updates that omit a large
-value are unusual too.
+`serialization.changes.batches` explains which records are unusual. Truncates, flattened events, and updates that omit a
+large value are unusual too.
 """
 
 from __future__ import annotations
@@ -13,12 +13,14 @@ from itertools import compress
 from typing import Annotated, Any, Literal, NamedTuple
 
 import msgspec
+import numpy as np
 
-from moldau.serialization.changes.batches import BATCH_MIN, Columns, column_of, converted, read_batch, row_struct
+from moldau.serialization.changes.batches import Columns, column_of, converted, read_batch, row_struct
 from moldau.serialization.changes.column_types import effective_type
 from moldau.serialization.changes.column_values import convert_all
 from moldau.serialization.changes.events import ChangeEventReader, RowHeaders, omitted_indexes, table_name
 from moldau.serialization.changes.payloads import CACHED_SCHEMAS, UNREADABLE, PayloadReader
+from moldau.streams.columnar.records import Numbers, RecordColumns
 
 _Count = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
 
@@ -32,60 +34,47 @@ class _Source(msgspec.Struct, gc=False, kw_only=True):
 class _Envelope(msgspec.Struct, gc=False, kw_only=True):
     op: Literal["c", "r", "u", "d"]
     source: _Source
-    after: Any = None
     ts_ms: _Count = 0
     ts_ns: _Count | None = None
-
-
-_TOMBSTONE = _Envelope(op="d", source=_Source())
 
 
 class EventColumns(NamedTuple):
     """Change events that either all write a row, or all delete one.
 
     `places` has the index of each event in its batch. `columns` has the rows' values by field, and is None for deletes.
-    `unusual` holds indexes into these lists.
+    `unusual` holds indexes into `places`.
     """
 
-    places: list[int]
+    places: Numbers
     envelopes: list[_Envelope]
     table: str
-    columns: Columns | None
     unusual: set[int]
-
-    def orders(self, timestamps: Sequence[int]) -> list[tuple[int, int]]:
-        """Return each event's `ChangeEvent.order`. An event without a time is ordered by its record's timestamp."""
-        return [
-            (event.ts_ms, event.source.lsn or event.ts_ns or event.source.pos) if event.ts_ms else (timestamp, 0)
-            for event, timestamp in zip(self.envelopes, timestamps, strict=True)
-        ]
+    columns: Columns | None = None
 
 
 def read_events(
-    reader: ChangeEventReader, places: list[int], values: list[Any], headers: RowHeaders, renamed: int
+    reader: ChangeEventReader, records: RecordColumns, places: Numbers, headers: RowHeaders
 ) -> Iterator[EventColumns]:
-    """Yield the ordinary events among record values with the same headers. `places` has the values' indexes.
+    """Yield the ordinary events among the records at `places`, which all have these headers.
 
-    `renamed` is the number of declared renames before these events. The sample is left to `reader`, so that it can
-    report the row's layout. If the sample is invalid, raise the errors of `ChangeEventReader.event`.
+    The sample is not yielded, because `ChangeEventReader.event` must report its layout. If the sample is invalid, raise
+    the same errors as that method.
     """
-    if not all(values):
-        tombstones = [place for place, value in zip(places, values, strict=True) if value is None]
-        yield EventColumns(tombstones, [_TOMBSTONE] * len(tombstones), "", None, set())
-        places, values = list(compress(places, values)), list(filter(None, values))
-    if len(values) < BATCH_MIN or headers.texts or headers.values:
+    if (column := records.value_column(places)).null_count():
+        is_null = column.is_null().to_numpy()
+        yield EventColumns(places[is_null], [_Envelope(op="d", source=_Source())] * column.null_count(), "", set())
+        places = places[~is_null]
+    values, renamed = column.drop_nulls().to_list(), reader.count_renames(records.timestamps.min())
+    if not values or headers.texts or headers.values or renamed != reader.count_renames(records.timestamps.max()):
         return
-    first = _first_with_row(reader.read, values)
-    sample, types = reader.read(values[first])
-    names, source = tuple(sample.get("after") or ()), sample["source"]
+    sample, types = reader.read(values[first := _first_with_row(reader.read, values)])
+    names, source, table = tuple(sample.get("after") or ()), sample["source"], table_name(sample["source"])
     kind = _envelope_struct(names, **{part: source.get(part) for part in ("db", "schema", "table")})
-    events = read_batch(reader.read, values, values[first], kind, set())
+    events = read_batch(reader.read, values, values[first], kind)
     events[first] = None
-    is_delete = [event and event.op == "d" for event in events]
+    deletes = [index for index, event in enumerate(events) if event and event.op == "d"]
+    yield EventColumns(places[deletes], [events[index] for index in deletes], table, set())
     has_row = [event and event.op != "d" and event.after for event in events]
-    yield EventColumns(
-        list(compress(places, is_delete)), list(compress(events, is_delete)), table_name(source), None, set()
-    )
     rows, columns, unusual = list(filter(None, has_row)), {}, set[int]()
     row_types = effective_type(types, headers.value_type).of("after")
     for field, name, convert in reader.conversions(names, row_types, headers, renamed):
@@ -93,9 +82,7 @@ def read_events(
         unusual.update(omitted_indexes(cells))
         columns[field] = cells if convert is None else converted(cells, convert, partial(convert_all, convert), unusual)
     if columns:
-        yield EventColumns(
-            list(compress(places, has_row)), list(compress(events, has_row)), table_name(source), columns, unusual
-        )
+        yield EventColumns(places[np.fromiter(has_row, bool)], [*compress(events, has_row)], table, unusual, columns)
 
 
 def _first_with_row(read: PayloadReader, values: Sequence[bytes]) -> int:
