@@ -174,3 +174,8 @@ def test_a_stored_row_of_another_type_is_not_a_failed_record() -> None:
     rejections = DroppedRecords(mock.Mock(dropped=Counter()), ROWS_MIN + 1, mock.Mock())
     with pytest.raises(StateMismatch, match=r"'orders'.*a stored value has another type"):
         list(rejections.attempt(batch, lambda piece: piece.with_fields(["price"])))
+
+
+def test_a_row_with_only_nulls_stays_an_object() -> None:
+    reader = EncodedRows("rows", value_type(msgspec.defstruct("Row", [("at", datetime | None)])))
+    assert set(reader.canonical(pl.Series([b'{"at": null}'] * ROWS_MIN))) == {b'{"at":null}'}
