@@ -265,8 +265,7 @@ class OperatorTask:
         results = results.hstack([*times, row_numbers(ROW, count), row_numbers(ORIGIN, count)])
         if self._passes_future:
             results = self._with_future_marked(results)
-        # Stored results are identified by a row's whole value, and the search for missing fields reads whole dicts.
-        if isinstance(values, LazyValues) and (self._flow.runner.sent or value.schema.is_open):
+        if isinstance(values, LazyValues) and value.schema.is_open:  # `MissingFields` inspects only decoded dicts.
             values = values()
         batch = ColumnBatch(results, value, (lambda: value.from_columns(frame)) if values is None else values)
 
