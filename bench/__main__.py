@@ -23,6 +23,7 @@ from confluent_kafka import KafkaException
 from bench import conditions, jit, report
 from bench.balancer import balancer_rows
 from bench.capture import capture_rows
+from bench.change_sink import ChangesToSql
 from bench.cluster import cluster_rows, started_clusters, started_kafka_controlled
 from bench.connect import connect_rows
 from bench.eventstore import eventstore_rows
@@ -88,6 +89,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         *transform_rows(),
         *syslog_rows(),
         *capture_rows(),
+        ChangesToSql(),
         *verify_rows(),
         *tenant_rows(),
         TenantFlood(),
