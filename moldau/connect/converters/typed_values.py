@@ -19,6 +19,8 @@ from moldau.connect.records import Schema
 
 Reader = Callable[[Any], Any]
 
+# The errors that a reader raises for a value that does not match its schema.
+MISMATCH = (ValueError, TypeError, LookupError, ArithmeticError, RecursionError)
 _NULL = type(None)
 # Maps each type to the class of values that need no conversion. Decimals are always converted, to restore their scale.
 _CLASSES = {name: classes[0] for name, classes in CLASSES_OF_TYPE.items()}
@@ -27,7 +29,7 @@ _CLASSES = {name: classes[0] for name, classes in CLASSES_OF_TYPE.items()}
 def typed_reader(schema: Schema, *, logical_text: bool = False) -> Reader:
     """Return a function that converts a value, without changing its argument.
 
-    The function raises ValueError, TypeError, LookupError or ArithmeticError if the value does not match the schema.
+    The function raises a `MISMATCH` error if the value does not match the schema.
 
     Args:
         schema: The schema that the value was written with.

@@ -22,7 +22,7 @@ from moldau.connect.converters.bit_strings import BITS_HEADER, BitString
 from moldau.connect.converters.exact_values import with_replaced
 from moldau.connect.converters.plain import MessagePackConverter, StringConverter
 from moldau.connect.converters.registry.names import scrubbed
-from moldau.connect.converters.typed_values import typed_reader
+from moldau.connect.converters.typed_values import MISMATCH, typed_reader
 from moldau.connect.converters.types_header import CAPTURE_HEADER, unpack_types
 from moldau.connect.json_numbers import exact_number
 from moldau.connect.records import Schema, SinkRecord
@@ -35,7 +35,6 @@ from moldau.serialization.json_strings import JSON_STRINGS_HEADER, marked_fields
 _HEADERS = frozenset({TYPES_HEADER, BITS_HEADER, VALUES_HEADER, CAPTURE_HEADER, JSON_STRINGS_HEADER})
 _HEADERS_CACHED = 1000
 _BITS_MAX = 2**31 - 1  # PostgreSQL's maximum length of a bit string
-_MISMATCH = (ValueError, TypeError, LookupError, ArithmeticError, RecursionError)
 _JSON = msgspec.json.Decoder(float_hook=exact_number)
 
 _Path = list[str | int]
@@ -142,7 +141,7 @@ class RestoredTypes:
             for read, form in readers if data is not None else ():
                 try:
                     return read(_JSON.decode(data) if is_json else data), form
-                except _MISMATCH:
+                except MISMATCH:
                     continue
             return data, own
 
@@ -166,7 +165,7 @@ def _with_entries(
     except (ValueError, RecursionError) as error:
         raise ConversionFailed(f"the header {name} is damaged: {error}") from None
     for path, content in entries:
-        with suppress(*_MISMATCH):  # skip a path that no longer matches, because a program has changed the record
+        with suppress(*MISMATCH):  # skip a path that no longer matches, because a program has changed the record
             side, *steps = path
             data, schema = {"key": (record.key, record.key_schema), "value": (record.value, record.value_schema)}[
                 str(side)

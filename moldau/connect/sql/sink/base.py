@@ -21,6 +21,7 @@ from typing import TypeVar
 import sqlalchemy as sa
 
 from moldau.connect.batching import TargetUnavailable, TopicUnavailable
+from moldau.connect.change_runs import ChangeRecords
 from moldau.connect.connector import BadRecords
 from moldau.connect.fingerprinting import FingerprintingSink, LastRecord
 from moldau.connect.log_records import OmissionWarnings
@@ -30,7 +31,7 @@ from moldau.connect.settings import Setting
 from moldau.connect.sql.database import OFFSETS_TABLE, Database, TableChanged, TableName
 from moldau.connect.sql.sink.advice import is_lock_timeout
 from moldau.connect.sql.sink.batch_writer import BatchWriter
-from moldau.connect.sql.sink.envelopes import may_be_events, with_carrier_source
+from moldau.connect.sql.sink.envelopes import may_be_events
 from moldau.connect.sql.sink.offsets_table import SinkOffsetsTable
 from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.row_changes import KAFKA_COLUMNS
@@ -345,8 +346,6 @@ class BaseSqlSink(FingerprintingSink):
         after = _after(records)
         self._limit_lock_waits(is_retry=any(place.topic in self.suspect_topics for place in after))
         self._writer.tables.begin_batch()
-        if self._writer.tables.by_source:
-            records = list(map(with_carrier_source, records))
         if not isinstance(records, RowRecords) or may_be_events(records.rows.fields):
             self._writer.gone.prepare(records)
         retries = RetryPolicy(self._options.retry_backoff_ms, self._options.retry_backoff_ms, self._options.retries)
@@ -600,7 +599,7 @@ def _of_driver(error: BaseException) -> BaseException:
 
 def _after(records: Sequence[SinkRecord]) -> Offsets:
     """Return the next offset after these records, for each partition that they were read from."""
-    if isinstance(records, RowRecords):
+    if isinstance(records, RowRecords | ChangeRecords):
         return records.after
     last = dict(zip(map(_PLACE, records), map(_OFFSET, records), strict=True))
     after: dict[TopicPartition, int] = {}

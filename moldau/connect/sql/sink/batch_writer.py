@@ -11,7 +11,7 @@ event's `before` values.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import groupby
 from operator import attrgetter, itemgetter
@@ -19,9 +19,17 @@ from typing import Any
 
 from msgspec import structs
 
+from moldau.connect.change_runs import SOURCE_NAMES, ChangeRun, parts_of
 from moldau.connect.records import RowRecords, SinkRecord
 from moldau.connect.sql.database import Database, TableName
-from moldau.connect.sql.sink.envelopes import EventKind, as_in_topic, event_kind, may_be_events, row_schema
+from moldau.connect.sql.sink.envelopes import (
+    EventKind,
+    as_in_topic,
+    event_kind,
+    may_be_events,
+    row_schema,
+    with_carrier_source,
+)
 from moldau.connect.sql.sink.key_changes import NEW_KEY, OLD_KEY, KeyChanges
 from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.row_changes import change_of
@@ -60,8 +68,23 @@ class BatchWriter:
             self.gone.lock(())
             self.rows.write_rows(records)
             return
-        groups = list(self._by_table(records))
-        self.gone.lock(groups)
+        parts = [(list(self._by_table(part)), run) for part, run in parts_of(records)]
+        self.gone.lock(group for groups, _ in parts for group in groups)
+        for groups, run in parts:
+            self._write_groups(groups)
+            if run is not None and not self._write_run(self.tables.name(run.first), run):
+                self._write_groups(self._by_table(run.records()))
+
+    def _write_run(self, name: TableName, run: ChangeRun) -> bool:
+        """Write the events after a run's first event from their columns. Return False if they need normal records."""
+        for values in run.rows.values():
+            if any(form in values for kind in set(map(type, values)) for form in self._placeholder.forms.get(kind, ())):
+                return False
+        has_one_table = set(self.tables.source_fields).issubset(SOURCE_NAMES)
+        return has_one_table and self.gone.can_bypass(name, run.first) and self.rows.write_run(name, run)
+
+    def _write_groups(self, groups: Iterable[tuple[TableName, list[SinkRecord]]]) -> None:
+        """Write each group of records to its table, tracking the snapshots of captured tables."""
         for name, of_table in groups:
             if usable := self._without_lost_keys(name, of_table):
                 self.gone.write(name, usable, partial(self._write_table, name), is_log=self._is_log(name, usable))
@@ -126,6 +149,7 @@ class BatchWriter:
             for topic, of_topic in groupby(records, attrgetter("topic")):
                 yield self.tables.name_for(topic), list(of_topic)
             return
+        records = list(map(with_carrier_source, records))
         # Skip tombstones. They name no table, and the preceding delete event has already removed the row.
         named = [
             record for record in records if record.value is not None and event_kind(record) is not EventKind.METADATA

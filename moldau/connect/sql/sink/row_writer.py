@@ -12,12 +12,14 @@ from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 from datetime import UTC
 from functools import partial
-from itertools import chain, groupby
+from itertools import chain, compress, groupby
 from operator import attrgetter, itemgetter
 from typing import Any
 
 import sqlalchemy as sa
+from msgspec import structs
 
+from moldau.connect.change_runs import ChangeRun
 from moldau.connect.converters.types_header import BINARY_HEADER, CAPTURE_HEADER
 from moldau.connect.log_records import is_log_record, may_hold_line
 from moldau.connect.records import RowRecords, Schema, SinkRecord, TypedTuples
@@ -48,7 +50,7 @@ from moldau.connect.sql.sink.row_changes import (
     other_key_field,
     with_json_texts,
 )
-from moldau.connect.sql.sink.statement_groups import RowChange
+from moldau.connect.sql.sink.statement_groups import Form, RowChange
 from moldau.connect.sql.sink.tables import READ_AGAIN, TargetTables, Types
 from moldau.connect.sql.sink.text_keys import TextKeys
 from moldau.connect.sql.sink.untyped_values import UntypedValues
@@ -64,6 +66,7 @@ logger = logging.getLogger("moldau.connect")
 OLD_ROW = ("moldau.old.row", b"")  # the header that tells `write_keyless` to delete the record's row
 
 _Rows = Sequence[tuple[Any, ...]]
+_Values = Callable[[str], Sequence[Any]]  # returns the values of a field
 # Rows are sent in chunks of this size, so that the database stores one chunk while the sink checks the next.
 _CHUNK_ROWS = 500
 # These sources send no events for rows that a cascade changes. None stands for an unknown source.
@@ -113,6 +116,7 @@ class RowWriter:
         self.errors = Explanations(database, options, tables, self._replica)
         # Called with the keys of the rows that were just written.
         self.on_written: Callable[[SqlTable, list[str], _Rows], None] | None = None
+        self._last_written: SinkRecord | None = None  # the last captured row that was written by its table's own key
 
     def begin(self) -> None:
         """Reset the state and the counters before writing a batch, or a part of a batch."""
@@ -121,7 +125,7 @@ class RowWriter:
         logs = self.logs
         for counts in (self.omitted, self.crowded_out, self.rounded, logs.misfits, logs.kept_out, logs.unfit.moved):
             counts.clear()
-        self.errors.table = None
+        self.errors.table = self._last_written = None
         self._is_flattened = False
 
     def follow(self, name: TableName, records: Sequence[SinkRecord], *, are_envelopes: bool) -> Sequence[SinkRecord]:
@@ -221,6 +225,35 @@ class RowWriter:
         else:
             problem = f"the keys of records for {name} have different fields: list the fields to use"
             raise BadSettings({options.names.pk_fields: problem})
+
+    def write_run(self, name: TableName, run: ChangeRun) -> bool:
+        """Write the events after a run's first event from their columns, directly after `write` got that first event.
+
+        Return False, without writing a row, if the events must be written as normal records. For example, that is the
+        case if the sink has skipped or changed the first event, because it may have to do the same with the others.
+        """
+        options, first, table = self._options, self._last_written, self._tables.get(name)
+        if first is None or first.value is not run.first.value["after"] or first.key is not run.first.key:
+            return False
+        if table is None or table.generated or options.replaces_nulls:
+            return False
+        # Deletes must be enabled, and must need the same setting for foreign keys as the other events.
+        modes = self._replica.runs(table, [structs.replace(first, value=None), first])
+        if not all(run.has_row) and not (options.deletes and len(list(modes)) == 1):
+            return False
+        row, key = change_of(options, first)
+        fields, schemas = tuple(row or ()), field_schemas(options, first, key)
+        columns = {field: (run.keys if field in key else run.rows)[field] for field in fields}
+        for field, read in self._readers(table, fields, schemas, True).items():
+            columns[field] = [None if value is None else read(value) for value in columns[field]]
+        if self._widening.widened(table, fields, columns.__getitem__, [schemas], is_from_mysql=self._is_from_mysql):
+            return False
+        written = (compress(columns[field], run.has_row) if field in key else columns[field] for field in fields)
+        new_rows = zip(*written, strict=True)
+        rows = [next(new_rows) if has_row else () for has_row in run.has_row]
+        forms = [fields if has_row else None for has_row in run.has_row]
+        self._apply(table, forms, rows, tuple(key), columns.__getitem__)
+        return True
 
     def write_keyless(self, name: TableName, records: Sequence[SinkRecord]) -> None:
         """Write captured rows without a key. A record with the header `OLD_ROW` deletes its row instead."""
@@ -326,6 +359,7 @@ class RowWriter:
         table, keys, primary_keys = self._tables.get(name), tuple(changes[0].key), self.primary_keys
         if table is None or not primary_keys.differs(table, keys, records[-1]):
             self._write_changes(name, records, changes, captured)
+            self._last_written = records[-1]
             return
         # The records have a different key than the table. The write can still succeed if the rows do not violate the
         # table's key.
@@ -420,7 +454,8 @@ class RowWriter:
                 read = [_read_change(readers[form], change) for form, change in zip(ids, changes, strict=True)]
             if not self._replica.is_captured:
                 break
-            wider = self._widening.widened(table, fields, read, known, is_from_mysql=self._is_from_mysql)
+            read_values = partial(_values, [key if row is None else row for row, key in read])
+            wider = self._widening.widened(table, fields, read_values, known, is_from_mysql=self._is_from_mysql)
             if wider is None:
                 break
             table = wider
@@ -439,7 +474,9 @@ class RowWriter:
             elif by_lookup:
                 self._apply_by_lookup(table, keys, read[part])
             else:
-                self._apply(table, keys, read[part])
+                forms = [None if row is None else tuple(row) for row, _ in read[part]]
+                tuples = [() if row is None else tuple(row.values()) for row, _ in read[part]]
+                self._apply(table, forms, tuples, keys, partial(_values, [key for _, key in read[part]]))
         if with_generated and keys and options.insert_mode == "upsert":
             self._generated.compare(table, with_generated, *self._keys(table, keys, with_generated))
         if self.on_written is not None and (stored := [change for change in read if change.fields is not None]):
@@ -504,25 +541,34 @@ class RowWriter:
                 }
                 self._db.insert(table, list(values), [tuple(values.values())])
 
-    def _apply(self, table: SqlTable, keys: Sequence[str], changes: Sequence[RowChange]) -> None:
-        """Group the changes into statements, and write or delete their rows."""
+    def _apply(self, table: SqlTable, forms: Sequence[Form], rows: _Rows, keys: Sequence[str], key_of: _Values) -> None:
+        """Group changes into statements, and write or delete their rows.
+
+        `forms` and `rows` hold the field names and the values of each change. `key_of` takes one of the key fields in
+        `keys`, and returns that field's value for each change.
+        """
+        key_values = list(map(key_of, keys))
+
+        def keys_at(indexes: Sequence[int]) -> tuple[list[str], _Rows]:
+            selected = (map(values.__getitem__, indexes) for values in key_values)
+            return self._columns(table, keys, list(zip(*selected, strict=True)) or [()] * len(indexes))
+
         is_keyed = self._options.insert_mode != "insert" or self._options.deletes
         key_columns = [table.column(key) or key for key in keys] if is_keyed else []
-        groups = statement_groups.runs(changes)
+        groups = statement_groups.runs(forms)
         if len(groups) > 1 and table.traits.is_independent(key_columns):
-            identities = table.identities(*self._keys(table, keys, changes)) if is_keyed else None
-            groups = statement_groups.by_key(changes, identities)
+            identities = table.identities(*keys_at(range(len(forms)))) if is_keyed else None
+            groups = statement_groups.by_key(forms, identities)
         # The database may treat keys such as `a` and `A` as equal. Checking for that needs the SELECT privilege. In
         # MySQL, the sink is known to have this privilege only if deletes are enabled.
         checks_spellings = self._options.insert_mode == "upsert" and (self._options.deletes or table.traits.loose)
         for group in groups:
-            if group[0].fields is None:
-                self._delete(table, *self._keys(table, keys, group))
+            if (fields := forms[group[0]]) is None:
+                self._delete(table, *keys_at(group))
             else:
-                rows = [tuple(change.fields.values()) for change in group if change.fields is not None]
                 if checks_spellings and self._spellings.is_needed(table, key_columns):
-                    self._spellings.check(table, *self._keys(table, keys, group), is_captured=self._replica.is_captured)
-                self._write_alike(table, tuple(group[0].fields), rows, key_columns)
+                    self._spellings.check(table, *keys_at(group), is_captured=self._replica.is_captured)
+                self._write_alike(table, fields, list(map(rows.__getitem__, group)), key_columns)
 
     def _delete(self, table: SqlTable, key_columns: Sequence[str], keys: _Rows) -> None:
         """Delete rows by key. For a change event, the key must match exactly, even if the database ignores case.
@@ -688,6 +734,11 @@ def _written(changes: Sequence[RowChange]) -> tuple[list[Mapping[str, Any]], dic
     """Return the fields of each change (the key for a delete), and an ordered set of all field names."""
     written = [change.key if change.fields is None else change.fields for change in changes]
     return written, dict.fromkeys(field for shape in dict.fromkeys(map(tuple, written)) for field in shape)
+
+
+def _values(rows: Sequence[Mapping[str, Any]], field: str) -> list[Any]:
+    """Return a field's values from the rows that have the field."""
+    return [row[field] for row in rows if field in row]
 
 
 def _connector(record: SinkRecord) -> str | None:

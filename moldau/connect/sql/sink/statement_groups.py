@@ -14,31 +14,27 @@ class RowChange(NamedTuple):
     key: Mapping[str, Any]
 
 
-def _form(change: RowChange) -> tuple[str, ...] | None:
-    """Return the change's field names, or None for a delete.
-
-    Two changes can share a statement if this function returns the same for both. An absent field is different from a
-    field that is null.
-    """
-    return None if change.fields is None else tuple(change.fields)
+# The names of the fields that a change writes, or None for a delete. Changes with the same form can share a statement.
+# An absent field is different from a field that is null.
+Form = tuple[str, ...] | None
 
 
-def runs(changes: Sequence[RowChange]) -> list[list[RowChange]]:
-    """Group consecutive changes that can share a statement, keeping the order of all changes."""
-    return [list(run) for _, run in groupby(changes, _form)]
+def runs(forms: Sequence[Form]) -> list[list[int]]:
+    """Group the indexes of consecutive changes that can share a statement, keeping the order of all changes."""
+    return [list(run) for _, run in groupby(range(len(forms)), forms.__getitem__)]
 
 
-def by_key(changes: Sequence[RowChange], keys: Sequence[Hashable] | None) -> list[list[RowChange]]:
-    """Group changes into fewer statements than `runs` does, keeping only the order within each key.
+def by_key(forms: Sequence[Form], keys: Sequence[Hashable] | None) -> list[list[int]]:
+    """Group the indexes of changes into fewer statements than `runs` does, keeping only the order within each key.
 
     This is valid only for a table whose rows do not affect each other.
     """
-    last: dict[Hashable, tuple[int, tuple[str, ...] | None]] = {}
-    groups: dict[tuple[int, tuple[str, ...] | None], list[RowChange]] = {}
-    for change, form, key in zip(changes, map(_form, changes), keys or range(len(changes)), strict=True):
+    last: dict[Hashable, tuple[int, Form]] = {}
+    groups: dict[tuple[int, Form], list[int]] = {}
+    for index, (form, key) in enumerate(zip(forms, keys or range(len(forms)), strict=True)):
         step, before = last.get(key, (0, form))
         place = last[key] = (step + (form != before), form)
-        groups.setdefault(place, []).append(change)
+        groups.setdefault(place, []).append(index)
     return [groups[place] for place in sorted(groups, key=lambda place: place[0])]
 
 

@@ -85,7 +85,7 @@ class TargetTables:
         self.new_tables: set[TableName] = set()  # tables that were created but not yet reported
         self.by_source = "${source." in options.table_format
         self.alterations = alterations_for(database)
-        self._source_fields = list(filter(None, _PLACEHOLDER.findall(options.table_format)))
+        self.source_fields = list(filter(None, _PLACEHOLDER.findall(options.table_format)))
         self._db = database
         self._options = options
         self._known: dict[TableName, SqlTable] = {}
@@ -109,7 +109,7 @@ class TargetTables:
         This is much cheaper than building the table name.
         """
         source = record.value.get("source") if isinstance(record.value, dict) else None
-        return (record.topic, *map(source.get, self._source_fields)) if isinstance(source, dict) else ()
+        return (record.topic, *map(source.get, self.source_fields)) if isinstance(source, dict) else ()
 
     def name_for(self, topic: str, source: object = None) -> TableName:
         """Return the table for a topic and a change event's `source`, by filling in the configured format."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 import struct
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal
 from typing import Any
@@ -24,7 +24,6 @@ from moldau.connect.sql.mysql.literals import members_of
 from moldau.connect.sql.precision import second_digits
 from moldau.connect.sql.sink import debezium_types
 from moldau.connect.sql.sink.options import SinkOptions
-from moldau.connect.sql.sink.statement_groups import RowChange
 from moldau.connect.sql.sink.tables import TargetTables
 from moldau.connect.sql.values import ColumnKind, ValueChanged, column_type, convert, kind_of, text_of
 
@@ -89,26 +88,25 @@ class Widening:
         self,
         table: SqlTable,
         fields: Collection[str],
-        changes: Sequence[RowChange],
+        values_of: Callable[[str], Sequence[Any]],
         schemas: Sequence[Mapping[str, Schema]],
         *,
         is_from_mysql: bool,
     ) -> SqlTable | None:
-        """Alter the first column that cannot store its values from these row changes.
+        """Alter the first column that cannot store its values. `values_of` returns the values of a field.
 
         Return the table's new description, or None if nothing was altered.
         """
         if self._db.family == "generic" or table.traits.is_view:
             return None
         alterations = self._tables.alterations
-        rows = [key if row is None else row for row, key in changes]
         for field in fields:
             if (column := table.column(field)) is None or column in table.generated:
                 continue
             subject = f"the column {column} of the table {table.name}"
             known = [of_record[field] for of_record in schemas if field in of_record]
             is_stricter = column in table.traits.not_null and (not known or any(schema.optional for schema in known))
-            has_null = is_stricter and any(row.get(field, 0) is None for row in rows)
+            has_null = is_stricter and None in values_of(field)
             # Try the write anyway, because a trigger may replace the NULL. If the write fails, its error tells the user
             # which statement to run.
             is_left = table.traits.has_triggers and not self._options.evolves and self._db.family == "postgresql"
@@ -116,19 +114,19 @@ class Widening:
                 cause = f"{subject} cannot be null, but its source column can"
                 return self._tables.evolved(table, cause, alterations.allow_null(table, column))
             if known and known[-1].name in _ENUMERATIONS:
-                texts = (value for row in rows if isinstance(value := row.get(field), str))
+                texts = (value for value in values_of(field) if isinstance(value, str))
                 allowed = known[-1].parameters.get("allowed", "").split(",")
                 if statements := alterations.add_members(table, column, texts, allowed):
                     return self._tables.evolved(table, f"{subject} lacks an enum value of its source", statements)
             if known and is_from_mysql and self._db.family == "mysql":
-                present = (value for row in rows if (value := row.get(field)) is not None)
+                present = (value for value in values_of(field) if value is not None)
                 if (varying := self._varying(table, column, present, known[-1])) is not None:
                     cause = f"{subject} cannot store a source value exactly"
                     return self._tables.evolved(table, cause, alterations.retype(table, column, varying))
             for schema in reversed(known) if known else [None]:
                 if self._covers(table, column, schema):
                     continue
-                values = [value for row in rows if (value := row.get(field)) is not None]
+                values = [value for value in values_of(field) if value is not None]
                 if values and not self._fits(table, column, values, schema):
                     wider = self._wider(table, column, values, schema)
                     if wider is not None and _text(alterations.type_text(wider)) != self._declared(table, column):

@@ -29,16 +29,17 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import groupby
+from itertools import chain, groupby
 from operator import attrgetter
 
 import msgspec
 from msgspec import structs
 
+from moldau.connect.change_runs import parts_of
 from moldau.connect.origins import Origins
 from moldau.connect.records import SinkRecord, TopicPartition
 from moldau.connect.sql.database import Database, Rows, SqlTable, TableName
-from moldau.connect.sql.sink.envelopes import EventKind, event_kind, row_schema
+from moldau.connect.sql.sink.envelopes import EventKind, event_kind, row_schema, with_carrier_source
 from moldau.connect.sql.sink.migrations.primary_keys import Sweep
 from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.row_changes import key_of
@@ -136,8 +137,9 @@ class GoneRows:
         """
         sources: dict[Copy, set[tuple[str | None, str | None]]] = defaultdict(set)
         has_marks = False
-        for (topic, original), run in groupby(records, _TOPICS):
-            of_topic = list(run)
+        # The events in a run's columns need no check, because they have the source and headers of its first event.
+        for (topic, original), run in groupby(chain.from_iterable(part for part, _ in parts_of(records)), _TOPICS):
+            of_topic = [with_carrier_source(record) if self._tables.by_source else record for record in run]
             if not (is_captured(of_topic[0]) or is_captured(of_topic[-1]) or _has_repeats(of_topic)):
                 continue
             for source, record in dict(zip(map(source_of, of_topic), of_topic, strict=True)).items():
@@ -183,7 +185,7 @@ class GoneRows:
         has_other_rows = bool(known) and not self._writers.older_rows(copy, is_routed=False)
         # Detects collisions within this batch. Maps each key to its source table and row.
         written: dict[str, tuple[str, object]] = {}
-        for event in records:
+        for event in map(with_carrier_source, records):
             if event_kind(event) is not EventKind.CHANGE or self._tables.name(event) != copy.table:
                 continue
             source, row = str(source_of(event)[1]), event.value.get("after")
@@ -267,6 +269,15 @@ class GoneRows:
         """Return whether a record of this batch is older than a snapshot that has begun in another partition."""
         followed = self._followed.get(Copy(name, record.origin.topic))
         return bool(followed and followed.progress and followed.progress.precedes(record, find_mark(record.headers)))
+
+    def can_bypass(self, name: TableName, record: SinkRecord) -> bool:
+        """Return whether further records with this record's partition and headers need no snapshot tracking.
+
+        The record itself must already have been passed to `write`.
+        """
+        followed = self._followed.get(Copy(name, record.origin.topic))
+        progress = followed.progress if followed else None
+        return progress is None or _are_ordinary(progress, record.partition, find_mark(record.headers), [record])
 
     def write(self, name: TableName, records: Sequence[SinkRecord], write: Write, *, is_log: bool) -> None:
         """Pass a table's records to `write`, tracking snapshots and skipping outdated or repeated records.

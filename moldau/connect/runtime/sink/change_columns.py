@@ -1,0 +1,157 @@
+"""Decodes change events into the columns of a `ChangeRun`. The events are plain JSON with the header `moldau.types`.
+
+This module accepts only events that the converters and `RestoredTypes` would decode to the same values. It rejects no
+record: all other messages are decoded as normal records.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import lru_cache, partial
+from itertools import chain, compress, groupby
+from operator import attrgetter, not_
+from typing import Any, Literal
+
+import msgspec
+from confluent_kafka import Message
+
+from moldau.client.consumer.headers import Headers, headers_of
+from moldau.connect.change_runs import SOURCE_NAMES, BatchPart, ChangeRun, Columns
+from moldau.connect.converters.typed_values import MISMATCH, typed_reader
+from moldau.connect.converters.types_header import BINARY_HEADER, unpack_types
+from moldau.connect.json_numbers import exact_number
+from moldau.connect.records import Schema, SinkRecord
+from moldau.serialization.changes.headers import TYPES_HEADER
+from moldau.serialization.changes.snapshot_marks import RENAMES_HEADER, SNAPSHOT_HEADER
+
+_Decode = Callable[[Sequence[Message], Sequence[Headers]], list[SinkRecord]]
+
+_RUN_MESSAGES_MIN = 200  # Each run needs its own statements, which cost more than a shorter run saves.
+_LEADING_MESSAGES_MAX = 20  # how many messages are searched for an event with a row, which can begin a run
+# The prefixes of the headers that describe a table or a connector. Any other header may change a single row.
+_TABLE_HEADERS = ("__debezium.context.", TYPES_HEADER, BINARY_HEADER, SNAPSHOT_HEADER, RENAMES_HEADER)
+# The types whose JSON values need no conversion, so the decoder can check them.
+_PLAIN_TYPES: dict[str, Any] = {"boolean": bool, "string": str, "int8": int, "int16": int, "int32": int, "int64": int}
+
+
+def shared_headers(messages: Sequence[Message]) -> list[Headers]:
+    """Return the headers of each message. Consecutive messages with equal headers get the same list.
+
+    A message keeps its list alive. Replacing that list at once saves most of the garbage collector's work.
+    """
+    shared: Any = []
+    headers = []
+    for message in messages:
+        if (own := headers_of(message)) != shared:
+            shared = own
+        elif own:
+            message.set_headers(shared)
+        headers.append(shared)
+    return headers
+
+
+def batch_parts(messages: Sequence[Message], headers: Sequence[Headers], decode: _Decode) -> list[BatchPart]:
+    """Decode a batch into normal records and runs of change events, keeping the order of the messages.
+
+    `decode` turns messages into normal records, and may raise ConversionFailed.
+    """
+    parts: list[BatchPart] = []
+    end = decoded_end = 0
+    for _, of_partition in groupby(zip(map(Message.topic, messages), map(Message.partition, messages), strict=True)):
+        start, end = end, end + sum(map(bool, of_partition))
+        for span, run in _runs(messages, headers, slice(start, end), decode):
+            before, decoded_end = slice(decoded_end, span.start), span.stop
+            parts.append(([*decode(messages[before], headers[before]), run.first], run))
+    return [*parts, (decode(messages[decoded_end:], headers[decoded_end:]), None)]
+
+
+def _runs(
+    messages: Sequence[Message], headers: Sequence[Headers], span: slice, decode: _Decode
+) -> Iterator[tuple[slice, ChangeRun]]:
+    """Yield the runs in a span of one partition's messages, each with its own span.
+
+    If the span has an unusual message, each half of the span is tried separately.
+    """
+    for start in range(span.start, span.stop - _RUN_MESSAGES_MIN + 1)[:_LEADING_MESSAGES_MAX]:
+        (first,) = decode([messages[start]], [headers[start]])
+        if first.untyped_rows and first.value.get("after") and first.key_schema:
+            try:
+                run = _run(first, messages[start + 1 : span.stop], headers[start + 1 : span.stop], decode)
+            except MISMATCH:
+                middle = (start + span.stop) // 2
+                yield from _runs(messages, headers, slice(start, middle), decode)
+                yield from _runs(messages, headers, slice(middle, span.stop), decode)
+            else:
+                yield slice(start, span.stop), run
+            return
+
+
+def _run(first: SinkRecord, messages: Sequence[Message], headers: Sequence[Headers], decode: _Decode) -> ChangeRun:
+    """Decode the messages after the event `first` into columns. Raise a `MISMATCH` error if a message is unusual."""
+    keys: list[Any] = list(map(Message.key, messages))
+    values: list[Any] = list(map(Message.value, messages))
+    tombstones = list(compress(range(len(values)), map(not_, values)))
+    _require(all(name.startswith(_TABLE_HEADERS) for name, _ in first.headers))
+    _require(list(compress(headers, values)).count(first.headers) + len(tombstones) == len(values))
+    source = tuple((name, first.value["source"].get(name)) for name in SOURCE_NAMES)
+    key_schema, value_schema, decode_key, decode_event = _decoders(dict(first.headers)[TYPES_HEADER], source)
+    _require((key_schema, value_schema) == (first.key_schema, first.value_schema))
+    # Keep only three fields of each event. Freeing the other fields is much faster while they are in the CPU's cache.
+    kept = list(chain.from_iterable(map(attrgetter("op", "before", "after"), map(decode_event, filter(None, values)))))
+    has_row, old_rows, rows = [operation != "d" for operation in kept[::3]], kept[1::3], kept[2::3]
+    _require(list(map(bool, rows)) == has_row)
+    for earlier, index in enumerate(tombstones):
+        follows_delete = index and values[index - 1] and not has_row[index - 1 - earlier]
+        _require(follows_delete and values[index] is None and keys[index] == keys[index - 1])
+        _require(headers[index] == headers[tombstones[0]])
+    for index in tombstones[:1]:  # The headers of a tombstone may differ only in that they give no type for the value.
+        _require(decode([messages[index]], [headers[index]])[0].key_schema == key_schema)
+        _require(dict(headers[index]) | {TYPES_HEADER: None} == dict(first.headers) | {TYPES_HEADER: None})
+    key_columns = _columns(key_schema, map(decode_key, compress(keys, values)))
+    _require(key_columns and not any(None in column for column in key_columns.values()))
+    _columns(value_schema.fields["before"], filter(None, old_rows))  # only checks the types
+    row_columns = _columns(value_schema.fields["after"], filter(None, rows))
+    return ChangeRun(first, has_row, key_columns, row_columns, partial(decode, messages, headers))
+
+
+def _require(condition: object) -> None:
+    if not condition:
+        raise ValueError("the messages are not a run of ordinary change events")
+
+
+def _columns(schema: Schema, objects: Iterable[Any]) -> Columns:
+    """Turn instances of a class from `_struct_class` into columns whose values have the schema's types."""
+    columns, cells = {}, list(chain.from_iterable(map(msgspec.structs.astuple, objects)))
+    for index, (name, field) in enumerate(schema.fields.items()):
+        values = cells[index :: len(schema.fields)]
+        columns[name] = values if field.type in _PLAIN_TYPES else list(map(typed_reader(field), values))
+    return columns
+
+
+@lru_cache(1000)
+def _decoders(
+    types_header: bytes, source: tuple[tuple[str, Any], ...]
+) -> tuple[Schema, Schema, Callable[[bytes], Any], Callable[[bytes], Any]]:
+    """Return the key and value schemas in a types header, and a JSON decoder for each schema.
+
+    The value's decoder accepts only change events whose field `source` has the given names and values.
+    """
+    key, value = (schema or Schema("struct") for schema in unpack_types(types_header))
+    literal: Any = Literal
+    types = {name: _struct_class(value.fields[name], {}) | None for name in ("before", "after", "transaction")}
+    types["source"] = _struct_class(value.fields["source"], {name: literal[text] for name, text in source})
+    event = _struct_class(value, types | {"op": Literal["c", "r", "u", "d"]})
+    decoder = partial(msgspec.json.Decoder, float_hook=exact_number)
+    return key, value, decoder(_struct_class(key, {})).decode, decoder(event).decode
+
+
+def _struct_class(schema: Schema, types: Mapping[str, Any]) -> Any:
+    """Return a msgspec class for JSON objects that have exactly the schema's fields.
+
+    A field in `types` gets that type, and keeps its name. Any other field becomes the attribute `field_INDEX`, because
+    its name may not be a Python identifier.
+    """
+    names = {name if name in types else f"field_{index}": name for index, name in enumerate(schema.fields)}
+    plain = {name: _PLAIN_TYPES.get(field.type, Any) | None for name, field in schema.fields.items()}
+    fields = [(attribute, types.get(name, plain[name])) for attribute, name in names.items()]
+    return msgspec.defstruct("Decoded", fields, rename=names, forbid_unknown_fields=True, gc=False)
