@@ -176,11 +176,11 @@ class JsonConverter(Converter):
         return has_few_fractions(sample) or may_need_decimals(b" ".join(filter(None, contents)))
 
     def decode_all(self, contents: Sequence[bytes | None]) -> tuple[Sequence[Any], Iterable[Schema | None]]:
-        if self._with_schemas or None in contents:
+        if self._with_schemas:
             return super().decode_all(contents)
         decoder = _EXACT_DECODER if self._uses_exact_decoder(contents) else _DECODER
         try:
-            return list(map(decoder.decode, contents)), repeat(None)  # type: ignore[arg-type]
+            return [None if content is None else decoder.decode(content) for content in contents], repeat(None)
         except (ValueError, RecursionError) as error:
             raise ConversionFailed(f"it is not valid JSON: {error}") from None
 

@@ -34,20 +34,17 @@ _TABLE_HEADERS = ("__debezium.context.", TYPES_HEADER, BINARY_HEADER, SNAPSHOT_H
 _PLAIN_TYPES: dict[str, Any] = {"boolean": bool, "string": str, "int8": int, "int16": int, "int32": int, "int64": int}
 
 
-def shared_headers(messages: Sequence[Message]) -> list[Headers]:
-    """Return the headers of each message. Consecutive messages with equal headers get the same list.
+def share_headers(messages: Sequence[Message]) -> None:
+    """Give consecutive messages with equal headers the same list of headers, which nobody may change afterwards.
 
-    A message keeps its list alive. Replacing that list at once saves most of the garbage collector's work.
+    This frees the other lists at once, and saves most of the work of the allocator and the garbage collector.
     """
-    shared: Any = []
-    headers = []
+    shared: Any = None
     for message in messages:
-        if (own := headers_of(message)) != shared:
-            shared = own
-        elif own:
+        if (own := headers_of(message)) and own == shared:
             message.set_headers(shared)
-        headers.append(shared)
-    return headers
+        else:
+            shared = own
 
 
 def batch_parts(messages: Sequence[Message], headers: Sequence[Headers], decode: _Decode) -> list[BatchPart]:
@@ -98,7 +95,8 @@ def _run(first: SinkRecord, messages: Sequence[Message], headers: Sequence[Heade
     _require((key_schema, value_schema) == (first.key_schema, first.value_schema))
     # Keep only three fields of each event. Freeing the other fields is much faster while they are in the CPU's cache.
     kept = list(chain.from_iterable(map(attrgetter("op", "before", "after"), map(decode_event, filter(None, values)))))
-    has_row, old_rows, rows = [operation != "d" for operation in kept[::3]], kept[1::3], kept[2::3]
+    operations, old_rows, rows = kept[::3], kept[1::3], kept[2::3]
+    has_row = [operation != "d" for operation in operations]
     _require(list(map(bool, rows)) == has_row)
     for earlier, index in enumerate(tombstones):
         follows_delete = index and values[index - 1] and not has_row[index - 1 - earlier]
@@ -111,7 +109,7 @@ def _run(first: SinkRecord, messages: Sequence[Message], headers: Sequence[Heade
     _require(key_columns and not any(None in column for column in key_columns.values()))
     _columns(value_schema.fields["before"], filter(None, old_rows))  # only checks the types
     row_columns = _columns(value_schema.fields["after"], filter(None, rows))
-    return ChangeRun(first, has_row, key_columns, row_columns, partial(decode, messages, headers))
+    return ChangeRun(first, has_row, "u" in operations, key_columns, row_columns, partial(decode, messages, headers))
 
 
 def _require(condition: object) -> None:

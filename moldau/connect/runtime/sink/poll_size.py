@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from confluent_kafka import Message
 
 _USUAL_RECORDS, _MOST_RECORDS = 5000, 20_000
+_SMALL_READ_RECORDS = 100
 _ENOUGH_BYTES = 4 << 20  # a batch stops growing when its values reach this size, unless max.poll.records is set
 # The number of batches that stay small after a bad record. To find a bad record, the sink has to write its batch
 # several times, which is expensive for a large batch.
@@ -38,15 +39,18 @@ class PollSize:
         may_grow = self._fast_batches >= _FAST_BATCHES and not self._small_batches_left
         return self._configured or (_MOST_RECORDS if may_grow else _USUAL_RECORDS)
 
-    def steps(self, messages: list[Message]) -> Iterator[int]:
+    def steps(self, messages: list[Message], *, in_small_reads: bool = False) -> Iterator[int]:
         """Yield how many more messages to read, until the batch is large enough or a read returns too few.
 
-        The caller must append the messages that it reads to `messages` before the next iteration.
+        The caller must append the messages that it reads to `messages` before the next iteration. With
+        `in_small_reads`, each read is so small that its messages are still in the CPU's cache afterwards.
         """
         step, size_bytes = self._configured or _USUAL_RECORDS, 0
         for end in range(step, self.records + 1, step):
-            if len(messages) < end:
-                yield end - len(messages)
+            wanted = len(messages)
+            while len(messages) == wanted < end:
+                wanted = min(wanted + _SMALL_READ_RECORDS, end) if in_small_reads else end
+                yield wanted - len(messages)
             if len(messages) < end or end == self.records:
                 return
             size_bytes += sum(map(len, filter(None, map(Message.value, messages[-step:]))))

@@ -20,7 +20,7 @@ from moldau.connect.log_keys import has_origin_key, log_header
 from moldau.connect.log_records import PARSED_HEADER, has_log_fields
 from moldau.connect.records import Offsets, RowRecords, Schema, SinkRecord
 from moldau.connect.runtime.config import ConnectorConfig
-from moldau.connect.runtime.sink.change_columns import batch_parts, shared_headers
+from moldau.connect.runtime.sink.change_columns import batch_parts
 from moldau.connect.runtime.sink.dead_letter_queue import Failure, FailureStage
 from moldau.connect.runtime.sink.late_types import LateTypes, keep_cast_of_times, reads_values
 from moldau.connect.runtime.sink.repeated_rows import RepeatedRows
@@ -97,16 +97,20 @@ class SinkConversion:
             stop_unstarted(sink)
         self._takes_runs = self._types is not None and not (chain or takes_rows) and _reads_plain_json(config)
 
+    def expects_runs(self, first: Message) -> bool:
+        """Return whether a batch that begins with this message may have change events that can become columns."""
+        return self._takes_runs and TYPES_HEADER in dict(headers_of(first))
+
     def convert(self, messages: Sequence[Message], after: Offsets) -> SinkBatch:
         """Convert and transform a batch of messages. `after` holds the next offset of each partition.
 
         If this raises RegistryUnavailable, no transform has seen the batch yet, so the call can be repeated.
         """
-        if self._takes_runs and messages and TYPES_HEADER in dict(headers_of(messages[0])):
-            with suppress(ConversionFailed):  # The code below finds the bad messages.
-                parts = batch_parts(messages, shared_headers(messages), self._decoded)
-                return SinkBatch(ChangeRecords(parts, len(messages), after), messages)
         headers = all_headers(messages)
+        if messages and self.expects_runs(messages[0]):
+            with suppress(ConversionFailed):  # The code below finds the bad messages.
+                parts = batch_parts(messages, headers, self._decoded)
+                return SinkBatch(ChangeRecords(parts, len(messages), after), messages)
         if self._repeated is None or not (skipped := self._repeated.skipped(messages, headers)):
             return self._converted(messages, headers, after)
         others = [message for index, message in enumerate(messages) if index not in skipped]

@@ -37,6 +37,7 @@ from moldau.connect.runtime.config import MAX_POLL_RECORDS, ConnectorConfig, Sin
 from moldau.connect.runtime.mirrored_topics import require_not_mirrored
 from moldau.connect.runtime.outage import Outage, RegistryOutage
 from moldau.connect.runtime.routing import TopicRoutes
+from moldau.connect.runtime.sink.change_columns import share_headers
 from moldau.connect.runtime.sink.dead_letter_queue import DeadLetterQueue
 from moldau.connect.runtime.sink.deleted_records import DeletedRecords
 from moldau.connect.runtime.sink.last_messages import last_messages
@@ -509,8 +510,8 @@ class SinkTask:
             self._delivery.await_in_flight()  # no new records have arrived, so finish the pending write
             return []
         assignments, connection_failures = self._assignments, self._connection_failures
-        messages = [first]
-        for count in self._poll_size.steps(messages):
+        messages, expects_runs = [first], self._conversion.expects_runs(first)
+        for count in self._poll_size.steps(messages, in_small_reads=expects_runs):
             more = self._consumer.consume(count, 0)
             if self._failure is not None:
                 raise self._failure
@@ -518,6 +519,8 @@ class SinkTask:
                 # Drop the messages from before the rebalance; the new assignment decides where to resume.
                 messages = more
                 break
+            if expects_runs:
+                share_headers([messages[-1], *more])
             messages += more
         is_checked = isinstance(self._sink, FingerprintingSink)
         if is_checked and self._connection_failures != connection_failures:

@@ -77,7 +77,7 @@ class BatchWriter:
 
     def _write_run(self, name: TableName, run: ChangeRun) -> bool:
         """Write the events after a run's first event from their columns. Return False if they need normal records."""
-        for values in run.rows.values():
+        for values in run.rows.values() if run.has_updates else ():  # Only an update can omit an unchanged value.
             if any(form in values for kind in set(map(type, values)) for form in self._placeholder.forms.get(kind, ())):
                 return False
         has_one_table = set(self.tables.source_fields).issubset(SOURCE_NAMES)

@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 from datetime import UTC
-from functools import partial
+from functools import cache, partial
 from itertools import chain, compress, groupby
 from operator import attrgetter, itemgetter
 from typing import Any
@@ -250,7 +250,7 @@ class RowWriter:
             return False
         written = (compress(columns[field], run.has_row) if field in key else columns[field] for field in fields)
         new_rows = zip(*written, strict=True)
-        rows = [next(new_rows) if has_row else () for has_row in run.has_row]
+        rows = list(new_rows) if all(run.has_row) else [next(new_rows) if has_row else () for has_row in run.has_row]
         forms = [fields if has_row else None for has_row in run.has_row]
         self._apply(table, forms, rows, tuple(key), columns.__getitem__)
         return True
@@ -547,10 +547,10 @@ class RowWriter:
         `forms` and `rows` hold the field names and the values of each change. `key_of` takes one of the key fields in
         `keys`, and returns that field's value for each change.
         """
-        key_values = list(map(key_of, keys))
+        key_of = cache(key_of)
 
         def keys_at(indexes: Sequence[int]) -> tuple[list[str], _Rows]:
-            selected = (map(values.__getitem__, indexes) for values in key_values)
+            selected = (map(key_of(key).__getitem__, indexes) for key in keys)
             return self._columns(table, keys, list(zip(*selected, strict=True)) or [()] * len(indexes))
 
         is_keyed = self._options.insert_mode != "insert" or self._options.deletes

@@ -35,13 +35,14 @@ def test_the_size_follows_the_last_batches(configured, batches, records):
         (1, 9, 0, 1),
     ],
 )
-def test_a_batch_stops_growing_where_its_records_become_large(configured, small, large, records):
+@pytest.mark.parametrize("in_small_reads", [False, True])
+def test_a_batch_stops_growing_where_its_records_become_large(configured, small, large, records, in_small_reads):
     size = PollSize(configured)
     for _ in range(3):
         size.note_batch(*FAST)
     backlog = [Message(value=None)] * small + [Message(value=bytes(1000))] * large
     messages = backlog[:1]
-    for count in size.steps(messages):
+    for count in size.steps(messages, in_small_reads=in_small_reads):
         messages += backlog[len(messages) :][:count]
     assert len(messages) == records
 

@@ -9,7 +9,7 @@ import pytest
 
 from moldau.connect import SinkRecord
 from moldau.connect.sql.postgresql import dialect as postgresql_module
-from moldau.connect.sql.sink.statement_groups import RowChange, by_key, without_repeats
+from moldau.connect.sql.sink.statement_groups import by_key, without_repeats
 from tests.connect.sql.conftest import Target
 from tests.connect.sql.sink.test_connector import UPSERT, records, run
 from tests.support.scale import seed_range
@@ -95,6 +95,6 @@ def test_a_partial_upsert_keeps_not_null_columns(target: Target, count: int) -> 
 
 
 def test_only_the_changes_of_one_key_keep_their_order() -> None:
-    write, delete = RowChange({"a": 1}, {}), RowChange(None, {})
-    assert by_key([write, delete, write, write], [1, 1, 2, 1]) == [[write, write], [delete], [write]]
+    write, delete = ("a",), None
+    assert by_key([write, delete, write, write], [1, 1, 2, 1]) == [[0, 2], [1], [3]]
     assert list(without_repeats([1, 2, 1, 3])) == [slice(0, 2), slice(2, 4)]
