@@ -14,7 +14,6 @@ from pathway import reducers, this
 
 # Pathway has no decimals or UUIDs. Dates and times stay the numbers that the events contain.
 _TYPES = {"VARCHAR": str, "UUID": str, "BOOLEAN": bool, "DECIMAL(15,2)": float}
-_NULLABLE = ("shipped_at", "note")
 _DISCOUNTED = this.l_extendedprice * (1 - this.l_discount)
 
 
@@ -24,6 +23,14 @@ def day(text: str) -> int:
 
 def during(column: pw.ColumnReference, begin: str, end: str) -> pw.ColumnExpression:
     return (column >= day(begin)) & (column < day(end))
+
+
+def decimal_sum(value: pw.ColumnExpression) -> pw.ColumnExpression:
+    """Sum positive decimals as whole millionths.
+
+    Pathway's sum of floats gives wrong results under updates and deletes. Its `strict` mode sums each group anew.
+    """
+    return reducers.sum(pw.cast(int, value * 1e6 + 0.5)) / 1e6
 
 
 def join(left: pw.Table, right: pw.Table, *columns: str, **on: str) -> pw.Table:
@@ -41,7 +48,7 @@ def sales(customer: pw.Table, orders: pw.Table, lineitem: pw.Table, *columns: st
 
 def revenue_by(items: pw.Table, *columns: str) -> pw.Table:
     groups = [items[name] for name in columns]
-    return items.groupby(*groups).reduce(*groups, revenue=reducers.sum(this.price))
+    return items.groupby(*groups).reduce(*groups, revenue=decimal_sum(this.price))
 
 
 def top(groups: pw.Table, limit: int) -> pw.Table:
@@ -54,7 +61,8 @@ def top(groups: pw.Table, limit: int) -> pw.Table:
 
 def by_region(orders: pw.Table, customers: pw.Table) -> pw.Table:
     placed = join(orders.filter(this.status != "cancelled"), customers, "region", "amount", customer_id="pk")
-    return placed.groupby(this.region).reduce(this.region, n=reducers.count(), amount=reducers.sum(this.amount))
+    total = reducers.sum if orders.typehints()["amount"] is int else decimal_sum
+    return placed.groupby(this.region).reduce(this.region, n=reducers.count(), amount=total(this.amount))
 
 
 def q1(lineitem: pw.Table) -> pw.Table:
@@ -62,11 +70,11 @@ def q1(lineitem: pw.Table) -> pw.Table:
     sums = groups.reduce(
         this.l_returnflag,
         this.l_linestatus,
-        quantity=reducers.sum(this.l_quantity),
-        price=reducers.sum(this.l_extendedprice),
-        discount=reducers.sum(this.l_discount),
-        revenue=reducers.sum(_DISCOUNTED),
-        charge=reducers.sum(_DISCOUNTED * (1 + this.l_tax)),
+        quantity=decimal_sum(this.l_quantity),
+        price=decimal_sum(this.l_extendedprice),
+        discount=decimal_sum(this.l_discount),
+        revenue=decimal_sum(_DISCOUNTED),
+        charge=decimal_sum(_DISCOUNTED * (1 + this.l_tax)),
         n=reducers.count(),
     )
     return sums.with_columns(**{f"mean_{name}": this[name] / this.n for name in ("quantity", "price", "discount")})
@@ -94,7 +102,7 @@ def q5(
 def q6(lineitem: pw.Table) -> pw.Table:
     is_small = (this.l_discount >= 0.05) & (this.l_discount <= 0.07) & (this.l_quantity < 24)
     items = lineitem.filter(during(this.l_shipdate, "1994-01-01", "1995-01-01") & is_small)
-    return items.reduce(revenue=reducers.sum(this.l_extendedprice * this.l_discount))
+    return items.reduce(revenue=decimal_sum(this.l_extendedprice * this.l_discount))
 
 
 def q10(customer: pw.Table, orders: pw.Table, lineitem: pw.Table, nation: pw.Table) -> pw.Table:
@@ -107,10 +115,10 @@ def q10(customer: pw.Table, orders: pw.Table, lineitem: pw.Table, nation: pw.Tab
 
 def read(bootstrap: str, topic: str, columns: dict[str, str], key: list[str]) -> pw.Table:
     """Read a captured table."""
-    definitions = {}
-    for name, kind in columns.items():
-        dtype = _TYPES.get(kind, int) | None if name in _NULLABLE else _TYPES.get(kind, int)
-        definitions[name] = pw.column_definition(dtype=dtype, primary_key=name in key)
+    definitions = {
+        name: pw.column_definition(dtype=_TYPES.get(kind, int), primary_key=name in key)
+        for name, kind in columns.items()
+    }
     settings = {
         "bootstrap.servers": bootstrap,
         "group.id": topic,

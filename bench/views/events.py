@@ -11,7 +11,6 @@ import polars as pl
 from moldau.core.protocol.batch import Record, build_batch
 
 BEGIN_MS = 1_798_000_000_000
-BATCH_BYTES = 1_000_000  # before compression, as in librdkafka
 _CONTEXT = {
     "connectorLogicalName": b"shop",
     "taskId": b"0",
@@ -43,8 +42,12 @@ class Table(NamedTuple):
     key: list[str]
 
 
-def batches(table: Table, changes: pl.DataFrame, before: pl.DataFrame, after: pl.DataFrame, side: str) -> list[bytes]:
+def batches(
+    table: Table, changes: pl.DataFrame, before: pl.DataFrame, after: pl.DataFrame, side: str, batch_bytes: int
+) -> list[bytes]:
     """Return the record batches for a side. `before` and `after` have one row for each row of `changes`."""
+    if side == "peer":  # Pathway's reader of change events rejects null, even in an optional column.
+        before, after = (rows.fill_null(strategy="zero") for rows in (before, after))
     op, step = pl.col("op"), pl.col("step")
     events = changes.with_columns(
         key=_json_objects(after.select(table.key)),
@@ -71,7 +74,7 @@ def batches(table: Table, changes: pl.DataFrame, before: pl.DataFrame, after: pl
     record_bytes = events["value"].str.len_bytes().max() + sum(len(name) + len(value) for name, value in headers)
     return [
         build_batch([Record(at, *record, headers) for at, record in enumerate(records(part))], compression="lz4")
-        for part in events.iter_slices(BATCH_BYTES // record_bytes)
+        for part in events.iter_slices(max(1, batch_bytes // record_bytes))
     ]
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ctypes
 import json
 import math
 import re
@@ -21,7 +22,7 @@ from typing import Any
 
 from confluent_kafka import Consumer, TopicPartition
 
-from bench.applications import PATIENCE_S, cpu_seconds, running
+from bench.applications import PATIENCE_S, running
 from bench.peers.installation import pathway_command
 from bench.sides import ClientFailed, Usage
 from bench.views.workload import Phase, Workload
@@ -58,11 +59,16 @@ class Result:
 
     def equals(self, expected: Rows) -> bool:
         """Return whether the view has exactly the expected rows, which must be distinct, in any order."""
+        return len(self.rows()) == len(expected) and not self.missing(expected)
+
+    def missing(self, expected: Rows) -> Rows:
+        """Return the expected rows that the view lacks. The view may have further columns."""
         rows = self.rows()
-        return len(rows) == len(expected) and all(
-            any(all(_is_same(row[name], value) for name, value in wanted.items()) for row in rows)
+        return [
+            wanted
             for wanted in expected
-        )
+            if not any(all(_is_same(row[name], value) for name, value in wanted.items()) for row in rows)
+        ]
 
 
 def _is_same(value: Any, expected: Any) -> bool:
@@ -106,7 +112,7 @@ class RunningView:
                 raise self._failure(phase.expected)
             newly_counted = range(len(delays), self._counted_orders() - counted_before)
             delays += [elapsed - number / TRICKLE_PER_S for number in newly_counted]
-            if sent < min(phase.changes, elapsed * TRICKLE_PER_S):
+            while sent < min(phase.changes, elapsed * TRICKLE_PER_S):
                 self._produce(*phase.batches[sent])
                 sent += 1
         used = Usage(time.monotonic() - begun, cpu_seconds(self.process.pid) - cpu)
@@ -142,11 +148,19 @@ class RunningView:
             self.result.add(message.key(), message.value())
 
     def _failure(self, expected: Rows) -> ClientFailed:
-        rows = sorted(self.result.rows(), key=str)
+        rows, missing = self.result.rows(), self.result.missing(expected)
         return ClientFailed(
-            f"the view has {len(rows)} rows, such as {rows[:2]}, but should have {len(expected)}, such as "
-            f"{sorted(expected, key=str)[:2]}. Its log ends with:\n{self.log.read_text(errors='replace')[-4000:]}"
+            f"the view should have {len(expected)} rows, and lacks {len(missing)} of them, such as {missing[:1]}. "
+            f"It has these {len(rows)}: {rows}. Its log ends with:\n{self.log.read_text(errors='replace')[-4000:]}"
         )
+
+
+def cpu_seconds(pid: int) -> float:
+    """Return the CPU time of a process. The steps of 10 ms in `/proc` are too coarse for a short phase."""
+    clock = ctypes.c_int()
+    if ctypes.CDLL(None).clock_getcpuclockid(pid, ctypes.byref(clock)):
+        raise ClientFailed(f"the process {pid} has exited")
+    return time.clock_gettime(clock.value)
 
 
 def command(side: str, language: str) -> list[str]:
@@ -163,8 +177,8 @@ def warm_view(program: Sequence[str], workload: Workload, parent: Path) -> Itera
         MoldauBroker(Path(directory), {"group.initial.rebalance.delay.ms": "0"}) as broker,
         Wire(broker.host, broker.port) as wire,
     ):
-        for table in workload.tables:
-            new_topic(wire, name=table.name, retention_ms="-1")
+        for table in workload.tables:  # Syncs of the input would slow down the trickle.
+            new_topic(wire, name=table.name, retention_ms="-1", moldau_durability="page-cache")
         new_topic(wire, name="result", cleanup_policy="compact")
         log = broker.directory / "program.log"
         arguments = broker.bootstrap, workload.query, json.dumps(workload.tables)

@@ -16,6 +16,7 @@ from bench.views.events import Table, batches
 from bench.views.queries import QUERIES, TPCH
 
 WARM_UP_ORDERS = 3_000
+BATCH_BYTES = 1_000_000  # before compression, as in librdkafka
 
 Change = tuple[str, str, int, int]  # the table, Debezium's operation, the row's number and its new version
 
@@ -43,10 +44,11 @@ def generate(query: str, orders: int, side: str, trickle: int = 0) -> Workload:
     """
     ends = [WARM_UP_ORDERS, WARM_UP_ORDERS + orders, WARM_UP_ORDERS + orders * 115 // 100]
     logs = _tpch_changes(*ends) if query in TPCH else _shop_changes(*ends[:2])
-    if trickle:
-        logs.append([("orders", "c", 10 * (ends[-1] + n) + 1, 0) for n in range(trickle)])
     database = _Database(query, ends)
-    phases = [database.apply(log, side, 1 if number == 3 else 100_000) for number, log in enumerate(logs)]
+    phases = [database.apply(log, side, BATCH_BYTES) for log in logs]
+    if trickle:
+        inserts = [("orders", "c", 10 * (ends[-1] + n) + 1, 0) for n in range(trickle)]
+        phases.append(database.apply(inserts, side, batch_bytes=0))
     return Workload(query, database.tables, phases)
 
 
@@ -65,7 +67,7 @@ class _Database:
             columns = dict(zip(rows.columns, map(str, rows.types), strict=True))
             self.tables.append(Table(name, columns, rows.columns[: 2 if name == "lineitem" else 1]))
 
-    def apply(self, log: list[Change], side: str, batch_changes_max: int) -> Phase:
+    def apply(self, log: list[Change], side: str, batch_bytes: int) -> Phase:
         """Apply the changes of the tables that the query reads, and return them as a phase."""
         changes = pl.DataFrame(log, self._log.schema, orient="row")
         changes = changes.filter(pl.col("table").is_in([table.name for table in self.tables]))
@@ -73,10 +75,10 @@ class _Database:
         self._log = self._log.vstack(changes)
         encoded = []
         for table in self.tables:
-            for part in numbered.filter(table=table.name).iter_slices(batch_changes_max):
+            for part in numbered.filter(table=table.name).iter_slices(100_000):
                 before = self._rows(table.name, part.with_columns(pl.col("v") - 1)).pl()
                 after = self._rows(table.name, part).pl()
-                encoded += [(table.name, batch) for batch in batches(table, part, before, after, side)]
+                encoded += [(table.name, batch) for batch in batches(table, part, before, after, side, batch_bytes)]
             current = self._log.filter(table=table.name).unique("n", keep="last").filter(pl.col("op") != "d")
             self._duckdb.register(table.name, self._rows(table.name, current).pl())
         return Phase(changes.height, encoded, self._duckdb.sql(self._query).pl().to_dicts())
