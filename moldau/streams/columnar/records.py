@@ -27,11 +27,12 @@ Numbers = npt.NDArray[np.int64]
 PackedValues = tuple[npt.NDArray[np.uint8], Numbers]
 
 _LINES_MIN = 256
+_SPANS_MIN = 128  # Fewer values than this are faster to copy in Python.
 _LINE = 10
 
 
 class ValueSpans(NamedTuple):
-    """The positions and sizes of values in a buffer. A line feed follows each value. Null has the size -1."""
+    """The positions and sizes of values in a buffer. Null has the size -1. A line feed follows a record's value."""
 
     data: Octets
     begins: Numbers
@@ -48,6 +49,8 @@ class ValueSpans(NamedTuple):
 
     def to_column(self) -> pl.Series:
         """Return the values as a binary column, without creating a Python object for each."""
+        if len(self.sizes) < _SPANS_MIN:
+            return pl.Series(self.to_list(), dtype=pl.Binary)
         import pyarrow as pa
 
         present = self.sizes >= 0
@@ -57,9 +60,10 @@ class ValueSpans(NamedTuple):
         return arrow_column(pa.large_binary(), present, ends, data)
 
     def concatenated(self) -> PackedValues:
-        """Copy the values into one buffer. Return it with the values' boundary positions. This needs Numba."""
-        kernels = load_kernels()
-        assert kernels is not None
+        """Copy the values into one buffer. Return it with the values' boundary positions."""
+        if len(self.sizes) < _SPANS_MIN or (kernels := load_kernels()) is None:
+            joined = bytearray().join(filter(None, self.to_list()))
+            return np.frombuffer(joined, np.uint8), np.append(0, np.cumsum(np.maximum(self.sizes, 0)))
         data, ends = np.empty(int(np.maximum(self.sizes, 0).sum()), np.uint8), np.empty(len(self.sizes) + 1, np.int64)
         kernels.concatenate(self.data, self.begins, self.sizes, data, ends)
         return data, ends

@@ -31,10 +31,12 @@ from moldau.streams.columnar.batch import (
 from moldau.streams.columnar.frames import drop_columns, select_columns
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import Broken, ValueSerde
+from moldau.streams.dsl.captured_tables import CapturedRowsNode
+from moldau.streams.dsl.current_joins import CurrentJoinNode
 from moldau.streams.dsl.plan import OperatorPlan
 from moldau.streams.dsl.row_versions import computes_versions
 from moldau.streams.dsl.table_lookups import TableLookupNode
-from moldau.streams.dsl.tables import MatchNode, TableJoinNode
+from moldau.streams.dsl.tables import LatestRowsNode, MatchNode, TableJoinNode
 from moldau.streams.dsl.topology import calls_functions
 from moldau.streams.dsl.windowing import aggregation_of
 from moldau.streams.engine.changelog_writer import ChangelogWriter
@@ -59,6 +61,13 @@ from moldau.streams.state.snapshot_file import PendingSnapshot
 
 _FIRST_PIECE = 4096  # the row limit for the first call in `in_pieces`
 _EXAMPLES = 5  # One call keeps at most this many dropped records as examples.
+_PACKED = (
+    CapturedRowsNode,
+    CurrentJoinNode,
+    LatestRowsNode,
+    MatchNode,
+    TableJoinNode,
+)  # these use their stores in batches
 _TABLE_JOINS = (TableJoinNode, MatchNode, TableLookupNode)
 
 
@@ -94,7 +103,7 @@ class OperatorTask:
         self.owns_total = False
         self.clock = clock
         self.has_idleness = any(policy.source.idle_ms is not None for policy in policies)
-        self.store = KeyedStore(memory)
+        self.store = KeyedStore(memory, packed=isinstance(plan.what, _PACKED))
         self.plan = plan
         self.has_backlog = False  # true if the last commit ran out of time before the work was done
         self.fed_bytes = 0  # bytes received since the last commit

@@ -15,27 +15,23 @@ time. `time_key` encodes all times.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import count, islice, repeat
+from itertools import count, repeat
 from operator import concat
 
-import polars as pl
-
 from moldau.streams.state.memory_budget import MemoryBudget
-from moldau.streams.state.ordered_map import Changes, OrderedMap
+from moldau.streams.state.ordered_map import SNAPSHOT_ROWS, Changes, OrderedMap
+from moldau.streams.state.packed_map import PackedMap
 from moldau.streams.state.snapshot_file import LoadedSnapshot, PendingSnapshot
 
 PIECE_BYTES = 1 << 19  # half of the default limit for a record
 _VALUE, _AFTER_VALUES = b"k", b"l"
 _PIECE, _EXPIRY, _DUE, _MARKER = b"p", b"e", b"x", b"m"
-_SNAPSHOT_ROWS = 1 << 13  # Snapshot frames are kept this small so that other threads get the GIL between them.
-_SNAPSHOT_BYTES = 8 << 20
-_SNAPSHOT_COLUMNS = {"key": pl.Binary, "value": pl.Binary}
 
 
 class KeyedView:
     """A read-only view of a store as of its last commit. Any thread may use it."""
 
-    def __init__(self, entries: OrderedMap) -> None:
+    def __init__(self, entries: OrderedMap | PackedMap) -> None:
         self._map = entries
         self.lock = entries.lock  # Hold this lock to make several reads see the same commit.
         self.prepare_ranges = entries.prepare_ranges  # Call this before taking the lock for a `range` query.
@@ -60,10 +56,11 @@ class KeyedStore:
 
     Reads see uncommitted writes. After an aborted transaction, the store is discarded and restored again. Without a
     `budget`, it never spills. Set `logged` to False if it has no changelog and is restored from another topic.
+    Set `packed` for a logged store that is mostly used through `get_many` and `put_many`.
     """
 
-    def __init__(self, budget: MemoryBudget | None = None, *, logged: bool = True) -> None:
-        self._map = OrderedMap(budget, logged=logged)
+    def __init__(self, budget: MemoryBudget | None = None, *, logged: bool = True, packed: bool = False) -> None:
+        self._map = PackedMap(budget) if packed else OrderedMap(budget, logged=logged)
         # Enables a fast path. It is true as long as no value is split over several records and no key expires.
         self._is_plain = True
         self.view = KeyedView(self._map)
@@ -164,13 +161,12 @@ class KeyedStore:
             self._map.open_disk(saved.spilled)
             self.restore(())
         for frame in saved.frames:
-            for rows in frame.iter_slices(_SNAPSHOT_ROWS):
+            for rows in frame.iter_slices(SNAPSHOT_ROWS):
                 self.restore(zip(rows["key"].to_list(), rows["value"].to_list(), strict=True))
 
     def snapshot(self, offset: int, shape: str, times: bytes = b"") -> PendingSnapshot:
         """Return a snapshot as of the last commit. `times` is opaque data that is saved and loaded with it."""
-        values, disk = self._map.contents()
-        return PendingSnapshot(offset, shape, times, lambda: _frames(values), disk)
+        return PendingSnapshot(offset, shape, times, *self._map.contents())
 
     def close(self) -> None:
         self._map.close()
@@ -214,16 +210,6 @@ def _whole(get: Callable[[bytes], bytes | None], key: bytes, first: bytes) -> by
     while len(pieces[-1]) == PIECE_BYTES:
         pieces.append(get(_piece_key(key, len(pieces))) or b"")
     return b"".join(pieces)
-
-
-def _frames(values: dict[bytes, bytes | None]) -> Iterator[pl.DataFrame]:
-    """Yield store entries as key-value frames of bounded size, for a snapshot."""
-    keys, cells = iter(values), iter(values.values())
-    while page := list(islice(cells, _SNAPSHOT_ROWS)):
-        rows = max(1, _SNAPSHOT_BYTES // max(map(len, filter(None, page)), default=1))
-        for start in range(0, len(page), rows):
-            part = page[start : start + rows]
-            yield pl.DataFrame([list(islice(keys, len(part))), part], _SNAPSHOT_COLUMNS, orient="col")
 
 
 def _piece_key(key: bytes, number: int) -> bytes:

@@ -24,8 +24,12 @@ _FIRST_READ, _LARGEST_READ = 8, 4096  # how many keys a range scan reads in its 
 _ENTRY_BYTES = 170  # the overhead per entry: two bytes objects, a dict slot and an index slot
 _SKIPS_MAX = 1024
 _UNSCANNED_MIN = 4096
+SNAPSHOT_ROWS = 1 << 13  # Snapshot frames are kept this small so that other threads get the GIL between them.
+_SNAPSHOT_BYTES = 8 << 20
+_SNAPSHOT_COLUMNS = {"key": pl.Binary, "value": pl.Binary}
 
 Entry = tuple[bytes, bytes]
+Frames = Callable[[], Iterator[pl.DataFrame]]  # yields entries in the columns "key" and "value"
 Changes = tuple[list[bytes], list[bytes | None]]  # keys, and their values; None is a deletion
 _KeyChange = tuple[bytes, bool]  # a key, and True if it was added or False if it was removed
 
@@ -293,8 +297,8 @@ class OrderedMap:
             self.open_disk().write((key, values[key]) for key in sorted(values))
             self._clear()
 
-    def contents(self) -> tuple[dict[bytes, bytes | None], DiskStore | None]:
-        """Return a copy of the committed entries in memory, and the disk store if there is one."""
+    def contents(self) -> tuple[Frames, DiskStore | None]:
+        """Return a function that yields the committed entries in memory, and the disk store if there is one."""
         if self._disk is not None:
             self.spill()  # Spill first, because a copy of the entries would use memory beyond the budget.
         values = self._values.copy()
@@ -303,7 +307,7 @@ class OrderedMap:
                 values.pop(key, None)
             else:
                 values[key] = old
-        return values, self._disk
+        return lambda: _frames(values), self._disk
 
     def close(self) -> None:
         if self._budget is not None:
@@ -320,6 +324,16 @@ class OrderedMap:
         self._sorted = None
         self._skips.clear()
         self.memory_bytes = 0
+
+
+def _frames(values: dict[bytes, bytes | None]) -> Iterator[pl.DataFrame]:
+    """Yield store entries as key-value frames of bounded size, for a snapshot."""
+    keys, cells = iter(values), iter(values.values())
+    while page := list(islice(cells, SNAPSHOT_ROWS)):
+        rows = max(1, _SNAPSHOT_BYTES // max(map(len, filter(None, page)), default=1))
+        for start in range(0, len(page), rows):
+            part = page[start : start + rows]
+            yield pl.DataFrame([list(islice(keys, len(part))), part], _SNAPSHOT_COLUMNS, orient="col")
 
 
 def _size(keys: list[bytes], values: list[_Stored]) -> int:

@@ -20,6 +20,7 @@ from moldau.streams.state.keyed_store import KeyedStore
 
 # A page is split if it exceeds both limits. Larger pages save memory, but each change writes its page to the changelog.
 PAGE_BYTES, PAGE_ROWS = 512, 2
+_CHANGES_MAX = 2048  # The decoded pages of this many changes fit into the CPU's cache.
 _BITS, _DEPTH_MAX = 3, 10
 _encode, _decode = Encoder().encode, Decoder().decode
 _SPLIT = _encode(None)
@@ -58,7 +59,8 @@ class RowIndex:
     def apply(self, changes: Sequence[Change]) -> list[Applied]:
         """Add and remove rows. Return each change, reduced to what the limits of a count allow, in any order."""
         applied: list[Applied] = []
-        self._apply(changes, 0, applied)
+        for start in range(0, len(changes), _CHANGES_MAX):
+            self._apply(changes[start : start + _CHANGES_MAX], 0, applied)
         return applied
 
     def _apply(self, changes: Sequence[Change], depth: int, applied: list[Applied]) -> list[bytes]:

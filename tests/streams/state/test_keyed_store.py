@@ -2,10 +2,11 @@
 
 import random
 import threading
+import zlib
 
 import pytest
 
-from moldau.streams.state import keyed_store, ordered_map, sorted_keys
+from moldau.streams.state import keyed_store, ordered_map, packed_entries, packed_map, sorted_keys
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.snapshot_file import LoadedSnapshot
@@ -16,14 +17,21 @@ from tests.support.scale import amount, seed_range
 @pytest.mark.slow
 @pytest.mark.parametrize("limit", [1 << 30, 8000], ids=["memory", "spilled"])
 @pytest.mark.parametrize("seed", seed_range("store_seeds", test=2, prove=100))
-def test_a_store_equals_a_dict(seed, limit, monkeypatch, tmp_path):
+@pytest.mark.parametrize("packed", [False, True])
+def test_a_store_equals_a_dict(packed, seed, limit, monkeypatch, tmp_path):
     monkeypatch.setattr(sorted_keys, "_BUCKET", 20 if seed % 4 else 2)
     monkeypatch.setattr(keyed_store, "PIECE_BYTES", 8)
     monkeypatch.setattr(ordered_map, "_UNSCANNED_MIN", 0)
+    for module in packed_entries, packed_map:
+        monkeypatch.setattr(module, "COLUMN_MIN", 2)
+    monkeypatch.setattr(packed_entries, "hash", lambda key: zlib.crc32(key) % 199 * 7919, raising=False)
+    monkeypatch.setattr(packed_entries, "_MOVED_ENTRIES", 20)
+    monkeypatch.setattr(packed_map, "GARBAGE_MIN", 0)
+    monkeypatch.setattr(packed_map, "_PAGE_KEYS", 7)
     rng = random.Random(seed)
     is_plain = seed % 2
     budget = MemoryBudget(limit, str(tmp_path))
-    store, model, expiries, log, committed, saved = KeyedStore(budget), {}, {}, [], {}, None
+    store, model, expiries, log, committed, saved = KeyedStore(budget, packed=packed), {}, {}, [], {}, None
     committed_expiries = {}
 
     def some_key():
@@ -80,7 +88,7 @@ def test_a_store_equals_a_dict(seed, limit, monkeypatch, tmp_path):
                 saved = LoadedSnapshot(taken.offset, b"", list(taken.frames()), directory)
         else:  # the transaction is aborted
             store.close()
-            store, model, expiries = KeyedStore(budget), dict(committed), dict(committed_expiries)
+            store, model, expiries = KeyedStore(budget, packed=packed), dict(committed), dict(committed_expiries)
             start = saved if rng.random() < 0.7 else None
             if start is not None:
                 store.load_snapshot(start)

@@ -1,0 +1,164 @@
+"""A hash table of byte strings in a few arrays, which is read and written by column.
+
+A dict needs two Python objects for each entry, and waits for memory several times in each lookup. Here the lookups of
+a batch wait together, and an entry takes about 40 bytes besides its key and value.
+
+Entries are only appended. A new value of a key is a new entry, and `compact` removes the entries that were replaced.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import chain
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+import polars as pl
+
+from moldau.streams.columnar.records import Numbers, ValueSpans
+
+COLUMN_MIN = 16  # Fewer keys than this are faster one by one.
+_LOW = (1 << 31) - 1
+_MOVED_ENTRIES = 1 << 14
+# The key is at `begin`, and the value follows it. A deletion has the value size -1. `previous` is the replaced entry.
+_ENTRY = np.dtype([("begin", "i8"), ("key", "i4"), ("value", "i4"), ("previous", "i4")])
+
+
+class PackedEntries:
+    """Stores numbered entries, and finds the latest entry of a key. Entry 0 stands for an absent key."""
+
+    def __init__(self) -> None:
+        self.count, self.size = 1, 0
+        self.entries = np.array([(0, 0, -1, 0)], _ENTRY)
+        self._data = np.zeros(0, np.uint8)
+        # A slot is 0, or has 31 bits of a key's hash and then 31 bits for its entry. Collisions take the next slot.
+        self._slots = np.zeros(8, np.int64)
+        self._keys = 0
+
+    @property
+    def memory_bytes(self) -> int:
+        return self._data.nbytes + self.entries.nbytes + self._slots.nbytes if self._keys else 0
+
+    def find(self, key: bytes) -> tuple[int, int]:
+        """Return the slot of a key and its latest entry. For an absent key, return a free slot and 0."""
+        code, mask = hash(key) & _LOW, len(self._slots) - 1
+        at = code & mask
+        while slot := self._slots.item(at):
+            if slot >> 31 == code:
+                begin, size, _, _ = self.entries.item(slot & _LOW)
+                if self._data[begin : begin + size].tobytes() == key:
+                    break
+            at = at + 1 & mask
+        return at, slot & _LOW
+
+    def value(self, entry: int) -> bytes | None:
+        begin, skipped, size, _ = self.entries.item(entry)
+        return None if size < 0 else self._data[begin + skipped : begin + skipped + size].tobytes()
+
+    def find_many(self, keys: Sequence[bytes]) -> tuple[Numbers, Numbers, Numbers]:
+        """Return the hash, the slot and the latest entry of each key."""
+        codes, mask = np.fromiter(map(hash, keys), np.int64, len(keys)) & _LOW, len(self._slots) - 1
+        places, open_ = codes & mask, np.arange(len(keys))
+        while len(open_):
+            slots = self._slots[places[open_]]
+            open_ = open_[(slots != 0) & (slots >> 31 != codes[open_])]
+            places[open_] = places[open_] + 1 & mask
+        entries = self._slots[places] & _LOW
+        is_other = (self.keys(entries) != pl.Series(keys, dtype=pl.Binary)).to_numpy() & (entries != 0)
+        for at in np.flatnonzero(is_other).tolist():  # another key has the same hash
+            places[at], entries[at] = self.find(keys[at])
+        return codes, places, entries
+
+    def keys(self, entries: Numbers) -> pl.Series:
+        rows = self.entries.take(entries)
+        return ValueSpans(self._data, rows["begin"].copy(), rows["key"].astype(np.int64)).to_column()
+
+    def values(self, entries: Numbers) -> pl.Series:
+        rows = self.entries.take(entries)
+        return ValueSpans(self._data, rows["begin"] + rows["key"], rows["value"].astype(np.int64)).to_column()
+
+    def latest(self, start: int, stop: int) -> Numbers:
+        """Return the entries in a range that no other entry of that range has replaced."""
+        is_latest, previous = np.ones(stop - start, np.bool_), self.entries["previous"][start:stop]
+        is_latest[previous[previous >= start] - start] = False
+        return np.flatnonzero(is_latest) + start
+
+    def append(self, keys: Sequence[bytes], values: Sequence[bytes | None]) -> None:
+        """Add an entry for each of the distinct keys. None marks a key as deleted."""
+        if 2 * (self._keys + len(keys)) > len(self._slots):
+            self._rebuild(self._slots[self._slots != 0], len(keys))
+        first, begin = self.count, self.size
+        data = b"".join(filter(None, chain.from_iterable(zip(keys, values, strict=True))))
+        self.count, self.size = first + len(keys), begin + len(data)
+        _reserve(self._data, self.size)[begin : self.size] = np.frombuffer(data, np.uint8)
+        rows = _reserve(self.entries, self.count)[first : self.count]
+        sizes = [-1 if value is None else len(value) for value in values]
+        if len(keys) < COLUMN_MIN:
+            for at, key in enumerate(keys):
+                place, replaced = self.find(key)
+                rows[at], self._slots[place] = (
+                    (begin, len(key), sizes[at], replaced),
+                    (hash(key) & _LOW) << 31 | first + at,
+                )
+                begin += len(key) + max(sizes[at], 0)
+                self._keys += not replaced
+            return
+        codes, places, previous = self.find_many(keys)
+        rows["key"], rows["value"], rows["previous"] = np.fromiter(map(len, keys), np.int32), sizes, previous
+        rows["begin"] = begin + np.cumsum(_sizes(rows)) - _sizes(rows)
+        slots, is_new = codes << 31 | np.arange(first, self.count), previous == 0
+        self._slots[places[~is_new]] = slots[~is_new]
+        self._place(slots[is_new], places[is_new])
+
+    def _place(self, slots: Numbers, places: Numbers) -> None:
+        """Put new keys into the first free slots at or after `places`."""
+        self._keys += len(slots)
+        while len(slots):
+            is_free = self._slots[places] == 0
+            self._slots[places[is_free]] = slots[is_free]
+            is_left = self._slots[places] != slots  # If several keys want one slot, only one of them gets it.
+            slots, places = slots[is_left], places[is_left] + 1 & len(self._slots) - 1
+
+    def _rebuild(self, slots: Numbers, room: int) -> None:
+        """Replace the slots, and leave room for `room` more keys."""
+        self._slots, self._keys = np.zeros(2 << (len(slots) + room).bit_length(), np.int64), 0
+        self._place(slots, slots >> 31 & len(self._slots) - 1)
+
+    def garbage_bytes(self, start: int, stop: int) -> int:
+        """Return the memory of the deletions in a range of entries, and of the entries that the range has replaced."""
+        rows = self.entries[start:stop]
+        garbage = np.append(rows["previous"][rows["previous"] > 0], start + np.flatnonzero(rows["value"] < 0))
+        return int(_sizes(self.entries.take(garbage)).sum()) + len(garbage) * _ENTRY.itemsize
+
+    def compact(self, *, keeps_deletions: bool) -> None:
+        """Remove the replaced entries, and renumber the others. The data moves in place, which needs little memory."""
+        is_kept = np.zeros(self.count, np.bool_)
+        is_kept[self.latest(1, self.count)] = True
+        is_kept &= keeps_deletions | (self.entries["value"][: self.count] >= 0)
+        slots = self._slots[is_kept[self._slots & _LOW]]
+        self._rebuild(slots & ~_LOW | np.cumsum(is_kept)[slots & _LOW], 0)
+        self.count, self.size = 1, 0
+        for start in range(0, len(is_kept), _MOVED_ENTRIES):
+            rows = self.entries.take(start + np.flatnonzero(is_kept[start : start + _MOVED_ENTRIES]))
+            data, ends = ValueSpans(self._data, rows["begin"].copy(), _sizes(rows)).concatenated()
+            rows["begin"], rows["previous"] = self.size + ends[:-1], 0
+            self._data[self.size : self.size + len(data)], self.entries[self.count : self.count + len(rows)] = (
+                data,
+                rows,
+            )
+            self.count, self.size = self.count + len(rows), self.size + len(data)
+        self._data.resize(self.size, refcheck=False)
+        self.entries.resize(self.count, refcheck=False)
+
+
+def _sizes(entries: npt.NDArray[Any]) -> Numbers:
+    sizes: Numbers = np.maximum(entries["value"], 0, dtype=np.int64) + entries["key"]
+    return sizes
+
+
+def _reserve(array: npt.NDArray[Any], size: int) -> npt.NDArray[Any]:
+    """Grow an array in place to at least `size` items, and return it. Earlier views of it must not be used again."""
+    if size > len(array):
+        array.resize(size + size // 16, refcheck=False)
+    return array

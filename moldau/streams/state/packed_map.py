@@ -1,0 +1,189 @@
+"""An `OrderedMap` for large tables: it is faster for batches and needs less memory, but is slower for single keys.
+
+The entries in memory hide the entries on disk. Because entries are only appended, the committed state is a prefix of
+them, and the changes of a transaction are the rest.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import islice
+from threading import RLock
+from weakref import WeakSet
+
+import numpy as np
+import polars as pl
+
+from moldau.streams.columnar.records import Numbers
+from moldau.streams.state.disk_store import DiskStore
+from moldau.streams.state.memory_budget import MemoryBudget
+from moldau.streams.state.ordered_map import Changes, Entry, Frames
+from moldau.streams.state.packed_entries import COLUMN_MIN, PackedEntries
+
+GARBAGE_MIN = 1 << 16  # Replaced entries are removed when they take this many bytes, and a third of the memory.
+_PAGE_KEYS = 256
+_FRAME_BYTES = 1 << 20
+
+
+class PackedMap:
+    """An ordered map of bytes with the methods and the rules of a logged `OrderedMap`."""
+
+    def __init__(self, budget: MemoryBudget | None = None) -> None:
+        self.lock = RLock()  # held during a query and during each change, because a change may move the arrays
+        self._budget = budget
+        self._disk: DiskStore | None = None
+        self._clear()
+        if budget is not None:
+            budget.add(self)
+
+    def _clear(self) -> None:
+        self._table = PackedEntries()
+        self._snapshots = WeakSet[Frames]()  # Entries must keep their numbers while these are being written.
+        self._renumbered()
+
+    def _renumbered(self) -> None:
+        """Reset everything that refers to entries by number. All entries must be committed."""
+        self._committed = self._taken = self._table.count
+        self._garbage = 0
+        self._index: tuple[list[pl.Series], int] = [], 1  # sorted runs of keys, and the first entry that they lack
+
+    @property
+    def memory_bytes(self) -> int:
+        return self._table.memory_bytes
+
+    def get(self, key: bytes) -> bytes | None:
+        entry = self._table.find(key)[1]
+        return self._table.value(entry) if entry or self._disk is None else self._disk.get(key)
+
+    def get_many(self, keys: list[bytes]) -> list[bytes | None]:
+        if len(keys) < COLUMN_MIN:
+            return list(map(self.get, keys))
+        entries = self._table.find_many(keys)[2]
+        values = self._table.values(entries).to_list()
+        if self._disk is not None:
+            absent = np.flatnonzero(entries == 0).tolist()
+            for at, value in zip(absent, self._disk.get_many([keys[at] for at in absent]), strict=True):
+                values[at] = value
+        return values
+
+    def put(self, key: bytes, value: bytes | None = None) -> None:
+        if self.get(key) != value:
+            self.put_many([key], [value])
+
+    delete = put
+
+    def put_many(self, keys: Sequence[bytes], values: Sequence[bytes | None]) -> None:
+        """Store a value for each of the distinct `keys`. None deletes its key. Unchanged values are logged too."""
+        with self.lock:
+            self._table.append(keys, values)
+
+    def items(self, start: bytes, stop: bytes, reverse: bool = False) -> Iterator[Entry]:
+        return self._scan(start, stop, reverse, self.get)
+
+    def _scan(self, start: bytes, stop: bytes, reverse: bool, get: Callable[[bytes], bytes | None]) -> Iterator[Entry]:
+        """Yield the keys of a range in order, each with its value from `get`. Skip the keys without a value."""
+        runs = self.prepare_ranges()
+        while True:
+            keys = {key for key, _ in islice(self._disk.scan(start, stop, reverse) if self._disk else (), _PAGE_KEYS)}
+            for run in runs:
+                within = run[bisect_left(run, start) : bisect_left(run, stop)]
+                keys.update((within[-_PAGE_KEYS:] if reverse else within[:_PAGE_KEYS]).to_list())
+            page = sorted(keys, reverse=reverse)[:_PAGE_KEYS]
+            yield from ((key, value) for key in page if (value := get(key)) is not None)
+            if len(page) < _PAGE_KEYS:
+                return
+            start, stop = (start, page[-1]) if reverse else (page[-1] + b"\0", stop)
+
+    def prepare_ranges(self) -> list[pl.Series]:
+        """Sort the keys that were added since the last call, without blocking commits. Return all sorted runs."""
+        with self.lock:
+            index, count = self._index, self._table.count
+            keys = self._table.keys(index[1] + np.flatnonzero(self._table.entries["previous"][index[1] : count] == 0))
+        runs = index[0].copy()
+        while runs and len(runs[-1]) <= 2 * len(keys):
+            keys = pl.concat([runs.pop(), keys])
+        runs += [keys.sort()] if len(keys) else []
+        with self.lock:
+            if self._index is index:
+                self._index = runs, count
+        return runs
+
+    def take_changes(self) -> Changes:
+        """Return the keys that were written since the last call, and their values."""
+        self.committed()
+        if self._taken == self._table.count:
+            return [], []
+        entries, self._taken = self._table.latest(self._taken, self._table.count), self._table.count
+        return self._table.keys(entries).to_list(), self._table.values(entries).to_list()
+
+    def committed(self) -> None:
+        """Make the changes from the last `take_changes` visible to queries, and free the memory of old values."""
+        table = self._table
+        with self.lock:
+            if self._committed < self._taken:
+                self._garbage += table.garbage_bytes(self._committed, self._taken)
+                self._committed = self._taken
+            is_due = self._garbage > max(GARBAGE_MIN, table.memory_bytes // 3)
+            if is_due and self._committed == table.count and not self._snapshots:
+                table.compact(keeps_deletions=self._disk is not None)
+                self._renumbered()
+
+    def committed_get(self, key: bytes) -> bytes | None:
+        with self.lock:
+            entry = self._table.find(key)[1]
+            while entry >= self._committed:
+                entry = self._table.entries["previous"].item(entry)
+            return self._table.value(entry) if entry or self._disk is None else self._disk.get_many([key])[0]
+
+    def committed_items(self, start: bytes, stop: bytes, reverse: bool, most: int) -> list[Entry]:
+        with self.lock:
+            return list(islice(self._scan(start, stop, reverse, self.committed_get), most))
+
+    def restore(self, records: Iterable[tuple[bytes | None, bytes | None]]) -> None:
+        """Apply committed changes, and spill if the budget is exceeded."""
+        latest = {key: value for key, value in records if key is not None}
+        self.put_many(list(latest), list(latest.values()))
+        self._taken = self._table.count
+        self.committed()
+        if self._budget is not None:
+            self._budget.enforce()
+
+    def open_disk(self, copied: str = "") -> DiskStore:
+        if self._disk is None:
+            assert self._budget is not None
+            self._disk = self._budget.open_disk(self, copied)
+        return self._disk
+
+    def spill(self) -> None:
+        table = self._table
+        if 1 < self._committed == table.count:
+            entries = table.latest(1, table.count)
+            frames = self._frames(table, entries[table.keys(entries).arg_sort().to_numpy()])
+            self.open_disk().write(row for frame in frames for row in frame.iter_rows())
+            with self.lock:
+                self._clear()
+
+    def contents(self) -> tuple[Frames, DiskStore | None]:
+        """Return a function that yields the committed entries in memory, and the disk store if there is one."""
+        if self._disk is not None:
+            self.spill()
+        table, entries = self._table, self._table.latest(1, self._committed)
+        self._snapshots.add(frames := lambda: self._frames(table, entries))
+        return frames, self._disk
+
+    def _frames(self, table: PackedEntries, entries: Numbers) -> Iterator[pl.DataFrame]:
+        """Yield entries as key-value frames of bounded size. Any thread may call this."""
+        step = 1 + _FRAME_BYTES * table.count // (table.size + 1)
+        for start in range(0, len(entries), step):
+            with self.lock:
+                part = entries[start : start + step]
+                frame = pl.DataFrame({"key": table.keys(part), "value": table.values(part)})
+            yield frame
+
+    def close(self) -> None:
+        if self._budget is not None:
+            self._budget.remove(self)
+        with self.lock:
+            self._disk = None
+            self._clear()
