@@ -10,10 +10,10 @@ from collections.abc import Callable, Sequence
 from functools import cache, cached_property
 from typing import Any
 
-import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.batch import LazyValues, deferred_values, numbered_batch
+from moldau.streams.columnar.binary import binary, spans_of
 from moldau.streams.columnar.frames import take_columns
 from moldau.streams.columnar.json_cells import ROWS_MIN, canonical_cells, cell_class
 from moldau.streams.columnar.json_encoder import json_column
@@ -44,10 +44,10 @@ class EncodedRows:
         decoded = iter(values)
         return values if len(values) == len(rows) else [None if row is None else next(decoded) for row in rows]
 
-    def lazy(self, rows: Sequence[bytes | None]) -> LazyValues:
+    def lazy(self, rows: pl.Series) -> LazyValues:
         """Return the values of the rows without decoding them yet."""
         if len(rows) < ROWS_MIN or (projection := self._projection) is None:
-            return deferred_values(lambda: self.decode(rows), len(rows))
+            return deferred_values(lambda: self.decode(rows.to_list()), len(rows))
         kinds, parsed = self._value.schema, cache(lambda: _parsed(projection, rows))
 
         def cells(name: str) -> pl.Series | None:
@@ -57,15 +57,15 @@ class EncodedRows:
         def json(at: Any) -> pl.Series | None:
             # The parser accepts only rows that have every field, so the receiver cannot apply other defaults.
             is_safe = all(map(cell_class, kinds.values())) and parsed() is not None
-            return take_columns([pl.Series(rows, dtype=pl.Binary)], at)[0] if is_safe else None
+            return take_columns([rows], at)[0] if is_safe else None
 
-        return deferred_values(lambda: self.decode(rows), len(rows), cells, json)
+        return deferred_values(lambda: self.decode(rows.to_list()), len(rows), cells, json)
 
-    def canonical(self, rows: pl.Series) -> list[bytes]:
+    def canonical(self, rows: pl.Series) -> pl.Series:
         """Encode rows again, so that equal values have the same bytes. No row may be null."""
-        batch = numbered_batch(rows.to_frame(), self._value, self.lazy(rows.to_list()))
+        batch = numbered_batch(rows.to_frame(), self._value, self.lazy(rows))
         column = json_column(batch)
-        return (self._serde.encode_column(batch.rows) if column is None else column).to_list()
+        return self._serde.encode_column(batch.rows) if column is None else column
 
     @cached_property
     def _projection(self) -> JsonProjection | None:
@@ -79,15 +79,14 @@ class EncodedRows:
         return JsonProjection(flat, [name for name, kind in value.schema.items() if cell_class(kind)], kernels)
 
 
-def _parsed(projection: JsonProjection, rows: Sequence[bytes | None]) -> Callable[[str], pl.Series] | None:
+def _parsed(projection: JsonProjection, rows: pl.Series) -> Callable[[str], pl.Series] | None:
     """Parse rows, and return a function that builds a field's column. Return None if the parser rejects a row."""
-    present = [row for row in rows if row is not None]
-    sizes = np.fromiter(map(len, present), np.int64, len(present))
-    data = np.frombuffer(bytearray(b"\n").join([*present, b""]), np.uint8)
-    column = projection.parse(ValueSpans(data, np.cumsum(sizes + 1) - sizes - 1, sizes)) if present else None
-    if column is None or len(present) == len(rows):
+    data, begins, sizes = spans_of((rows.drop_nulls() if rows.null_count() else rows) + binary([b"\n"]))
+    # The kernel is compiled for writable data only.
+    column = projection.parse(ValueSpans(data.copy(), begins, sizes - 1)) if len(sizes) else None
+    if column is None or not rows.null_count():
         return column
-    is_present = pl.Series([row is not None for row in rows])
+    is_present = rows.is_not_null()
     indexes = (is_present.cum_sum() - 1).set(~is_present, None)
     return lambda name: column(name).gather(indexes)
 

@@ -17,6 +17,7 @@ import numpy.typing as npt
 import polars as pl
 
 from moldau.core.protocol.partitioner import partition_of
+from moldau.streams.columnar.binary import spans_of
 from moldau.streams.columnar.frames import frame_of, take_columns
 from moldau.streams.columnar.serde import key_of
 
@@ -135,19 +136,14 @@ def partitions_of(keys: pl.Series, partitions: int) -> npt.NDArray[np.int64]:
         return result
     if len(keys) < _KEYS_MIN:
         return np.array([partition_of(key, partitions) for key in keys.to_list()], np.int64)
-    # Rename the column, because Arrow does not allow NUL in a name.
-    array = keys.rechunk().alias("keys").to_arrow(compat_level=pl.CompatLevel.oldest())
-    _, offsets, content = array.buffers()
-    ends = np.frombuffer(offsets, np.int64)[array.offset : array.offset + len(keys) + 1]
-    data = np.frombuffer(content or b"", np.uint8)
-    sizes = np.diff(ends)
+    data, begins, sizes = spans_of(keys)
     for size in np.unique(sizes).tolist():
         places = np.flatnonzero(sizes == size)
         if len(places) < _KEYS_MIN:
             result[places] = [partition_of(key, partitions) for key in keys[places]]
         else:
             padded = np.zeros((len(places), size // 4 * 4 + 4), np.uint8)
-            padded[:, :size] = data[ends[places, None] + np.arange(size)]
+            padded[:, :size] = data[begins[places, None] + np.arange(size)]
             result[places] = (_murmur2(padded.view("<u4"), size) & np.uint32(0x7FFF_FFFF)) % partitions
     return result
 

@@ -27,7 +27,7 @@ Numbers = npt.NDArray[np.int64]
 PackedValues = tuple[npt.NDArray[np.uint8], Numbers]
 
 _LINES_MIN = 256
-_SPANS_MIN = 128  # Fewer values than this are faster to copy in Python.
+SPANS_MIN = 128  # Fewer values than this are faster to copy in Python.
 _LINE = 10
 
 
@@ -49,7 +49,7 @@ class ValueSpans(NamedTuple):
 
     def to_column(self) -> pl.Series:
         """Return the values as a binary column, without creating a Python object for each."""
-        if len(self.sizes) < _SPANS_MIN:
+        if len(self.sizes) < SPANS_MIN:
             return pl.Series(self.to_list(), dtype=pl.Binary)
         import pyarrow as pa
 
@@ -61,9 +61,9 @@ class ValueSpans(NamedTuple):
 
     def concatenated(self) -> PackedValues:
         """Copy the values into one buffer. Return it with the values' boundary positions."""
-        if len(self.sizes) < _SPANS_MIN or (kernels := load_kernels()) is None:
+        if len(self.sizes) < SPANS_MIN or (kernels := load_kernels()) is None:
             joined = bytearray().join(filter(None, self.to_list()))
-            return np.frombuffer(joined, np.uint8), np.append(0, np.cumsum(np.maximum(self.sizes, 0)))
+            return np.frombuffer(joined, np.uint8), np.concatenate([[0], np.maximum(self.sizes, 0).cumsum()])
         data, ends = np.empty(int(np.maximum(self.sizes, 0).sum()), np.uint8), np.empty(len(self.sizes) + 1, np.int64)
         kernels.concatenate(self.data, self.begins, self.sizes, data, ends)
         return data, ends

@@ -54,6 +54,8 @@ class TableJoinNode(OperatorNode):
     combine: Callable[[Any, Any], Any]
     on: Sequence[Expr]
 
+    state_format = " in the format of version 0.5"
+
     @property
     def optional(self) -> tuple[bool, bool]:
         """For the left and the right side, whether a result may lack that side's row."""
@@ -69,8 +71,6 @@ class TableJoinNode(OperatorNode):
 
 class ForeignKeyJoinNode(TableJoinNode):
     """Describes the last step of a foreign-key join, which combines each left row with its `Match`."""
-
-    state_format = " in the format of version 0.5"
 
 
 @dataclass(frozen=True, eq=False)

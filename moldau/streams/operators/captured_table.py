@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from itertools import compress, groupby
 from operator import ne
 from typing import Any
@@ -143,5 +144,5 @@ class CapturedTable(StoredTable):
             marks = [pl.Series(SNAPSHOT, is_initial, pl.Boolean)] if any(is_initial) else []
             self._results.emit_columns(columns, self._values, marks)
 
-    def _row(self, stored: bytes) -> Any:
-        return self._values.decode([plain_value(decode_row(stored).row)])[0]
+    def _decoded(self, stored: Sequence[bytes]) -> list[Any]:
+        return self._values.decode([plain_value(decode_row(entry).row) for entry in stored])

@@ -116,4 +116,6 @@ class RowChanges:
         if headers.count(None) < len(headers):
             columns.append(pl.Series(HEADERS, headers, pl.Binary))
         frame = frame_of([*take_columns(columns, indexes >> 1), pl.Series(CHANGE, kinds.astype(np.int8))])
-        self._context.emit(self.metadata.added_to(frame), rows if encoded is None else encoded.lazy(rows))
+        self._context.emit(
+            self.metadata.added_to(frame), rows if encoded is None else encoded.lazy(pl.Series(rows, dtype=pl.Binary))
+        )

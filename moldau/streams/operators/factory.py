@@ -40,7 +40,7 @@ from moldau.streams.operators.final_results import FinalResults
 from moldau.streams.operators.joined_rows import JoinedRows
 from moldau.streams.operators.joins.asof import AsofJoin
 from moldau.streams.operators.joins.join_operators import CurrentJoin, MatchFinder
-from moldau.streams.operators.joins.joined_table import ForeignKeyJoin, TableJoin
+from moldau.streams.operators.joins.joined_table import JoinedTable
 from moldau.streams.operators.joins.semi import SemiJoinOperator
 from moldau.streams.operators.keyed_rows import KeyedRows, OutputKeys
 from moldau.streams.operators.latest_rows import LatestRows
@@ -66,7 +66,7 @@ OPERATORS: dict[type[OperatorNode], Callable[[Any, OperatorContext], Operator]] 
     CurrentJoinNode: CurrentJoin,
     DeduplicationNode: DeduplicationOperator,
     FinalResultsNode: FinalResults,
-    ForeignKeyJoinNode: ForeignKeyJoin,
+    ForeignKeyJoinNode: JoinedTable,
     GroupVersionsNode: GroupVersions,
     JoinedRowsNode: JoinedRows,
     JoinVersionsNode: JoinVersions,
@@ -88,7 +88,7 @@ OPERATORS: dict[type[OperatorNode], Callable[[Any, OperatorContext], Operator]] 
     StreamJoinNode: StreamJoinOperator,
     ExactLookupNode: ExactLookup,
     TableLookupNode: TableLookupOperator,
-    TableJoinNode: TableJoin,
+    TableJoinNode: JoinedTable,
     TopicVersionsNode: TopicVersions,
 }
 

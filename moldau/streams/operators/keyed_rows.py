@@ -75,8 +75,8 @@ class _ClaimedKeys(StoredTable):
                 if update.last_inserted == row_key:
                     update.last_inserted = None
 
-    def _row(self, stored: bytes) -> Any:
-        return self._rows.decode([plain_value(visible_value(stored))])[0]
+    def _decoded(self, stored: Sequence[bytes]) -> list[Any]:
+        return self._rows.decode([plain_value(visible_value(entry)) for entry in stored])
 
 
 class KeyedRows(_ClaimedKeys):

@@ -6,7 +6,7 @@ the same.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Sequence
 from itertools import compress
 from operator import itemgetter, ne
 from typing import Any
@@ -51,8 +51,5 @@ class LatestRows(StoredTable):
         self._results.emit_stored(compress(zip(new, times, olds, values, headers, strict=True), is_changed), self._rows)
         return TimeProgress(idle=True)
 
-    def _row(self, stored: bytes) -> Any:
-        return self._rows.decode([plain_value(stored)])[0]
-
-    def rows(self, window: int, start: bytes = b"", stop: bytes | None = None) -> Iterator[tuple[bytes, Any]]:
-        return ((key, row) for key, row in super().rows(window, start, stop) if row is not None)
+    def _decoded(self, stored: Sequence[bytes]) -> list[Any]:
+        return self._rows.decode(list(map(plain_value, stored)))

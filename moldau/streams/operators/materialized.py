@@ -91,8 +91,8 @@ class MaterializedRows(StoredTable):
                     [(value, ChangeKind.INSERT if added > 0 else ChangeKind.DELETE, time)],
                 )
 
-    def _row(self, stored: bytes) -> Any:
-        return self._rows.decode(decode(stored)[-1:])[0]
+    def _decoded(self, stored: Sequence[bytes]) -> list[Any]:
+        return self._rows.decode([decode(entry)[-1] for entry in stored])
 
 
 def _applied(before: Sequence[bytes], changes: Sequence[_Change]) -> list[bytes]:

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from itertools import islice
 from typing import Any
 
 from moldau.streams.operators.operator import OperatorContext
 from moldau.streams.state.keyed_store import KeyedView, prefix_end
 
 _PAGE_ENTRIES = 10_000
+_DECODED_ROWS = 100
 
 
 class QueryableOperator(ABC):
@@ -42,17 +44,19 @@ class StoredTable(QueryableOperator):
         self._prefix = prefix
 
     @abstractmethod
-    def _row(self, stored: bytes) -> Any:
-        """Decode the row of an entry."""
+    def _decoded(self, stored: Sequence[bytes]) -> list[Any]:
+        """Return the row of each entry, or None for an entry without a row."""
 
     def get(self, key: bytes, _window: int) -> Any:
         stored = self._context.store.view.get(self._prefix + key)
-        return None if stored is None else self._row(stored)
+        return None if stored is None else self._decoded([stored])[0]
 
     def rows(self, _window: int, start: bytes = b"", stop: bytes | None = None) -> Iterator[tuple[bytes, Any]]:
         end = prefix_end(self._prefix) if stop is None else self._prefix + stop
-        for key, stored in CommittedStore(self._context.store.view).range(self._prefix + start, end):
-            yield key.removeprefix(self._prefix), self._row(stored)
+        entries = CommittedStore(self._context.store.view).range(self._prefix + start, end)
+        while page := dict(islice(entries, _DECODED_ROWS)):
+            rows = zip(page, self._decoded(list(page.values())), strict=True)
+            yield from ((key.removeprefix(self._prefix), row) for key, row in rows if row is not None)
 
 
 class CommittedStore:

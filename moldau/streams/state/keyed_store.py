@@ -18,9 +18,13 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import count, repeat
 from operator import concat
 
+import polars as pl
+
+from moldau.streams.columnar.binary import binary
+from moldau.streams.columnar.records import ValueSpans
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.ordered_map import SNAPSHOT_ROWS, Changes, OrderedMap
-from moldau.streams.state.packed_map import PackedMap
+from moldau.streams.state.packed_map import COLUMN_MIN, PackedMap
 from moldau.streams.state.snapshot_file import LoadedSnapshot, PendingSnapshot
 
 PIECE_BYTES = 1 << 19  # half of the default limit for a record
@@ -56,7 +60,7 @@ class KeyedStore:
 
     Reads see uncommitted writes. After an aborted transaction, the store is discarded and restored again. Without a
     `budget`, it never spills. Set `logged` to False if it has no changelog and is restored from another topic.
-    Set `packed` for a logged store that is mostly used through `get_many` and `put_many`.
+    Set `packed` for a logged store that is mostly used in batches.
     """
 
     def __init__(self, budget: MemoryBudget | None = None, *, logged: bool = True, packed: bool = False) -> None:
@@ -80,11 +84,34 @@ class KeyedStore:
     def put_many(self, keys: Iterable[bytes], values: Sequence[bytes | None], prefix: bytes = b"") -> None:
         """Store a value under `prefix` and each of the distinct keys, without an expiry. None deletes its key."""
         keys = list(map(concat, repeat(_VALUE + prefix), keys))
-        if self._is_plain and max(map(len, filter(None, values)), default=0) < PIECE_BYTES:
-            self._map.put_many(keys, values)
-            return
-        for key, value in zip(keys, values, strict=True):
-            self.put_or_delete(key[1:], value)
+        if not self._is_plain or max(map(len, filter(None, values)), default=0) >= PIECE_BYTES:
+            expiries = self._map.get_many([_EXPIRY + key[1:] for key in keys])
+            rows, keys, values = zip(keys, values, self._map.get_many(keys), expiries, strict=True), [], []
+            for key, value, old, expiry in rows:
+                if expiry or max(len(value or b""), len(old or b"")) >= PIECE_BYTES:
+                    self.put_or_delete(key[1:], value)
+                else:
+                    keys.append(key)
+                    values.append(value)
+        self._map.put_many(keys, values)
+
+    def get_column(self, keys: pl.Series, prefix: bytes = b"") -> pl.Series:
+        """Do the same as `get_many` for a binary column."""
+        if isinstance(self._map, PackedMap) and self._is_plain and len(keys) >= COLUMN_MIN:
+            return self._map.get_column(binary([_VALUE + prefix]) + keys)
+        return binary(self.get_many(keys.to_list(), prefix))
+
+    def put_column(self, keys: pl.Series, values: ValueSpans, prefix: bytes = b"") -> None:
+        """Do the same as `put_many` for a binary column."""
+        if (
+            isinstance(self._map, PackedMap)
+            and self._is_plain
+            and len(keys) >= COLUMN_MIN
+            and values.sizes.max() < PIECE_BYTES
+        ):
+            self._map.put_column(binary([_VALUE + prefix]) + keys, values)
+        else:
+            self.put_many(keys.to_list(), values.to_list(), prefix)
 
     def put(self, key: bytes, value: bytes, expires_ms: int | None = None) -> None:
         """Store a value of any size. `expires_ms` replaces the key's expiry, and None means that it never expires."""

@@ -8,17 +8,15 @@ Entries are only appended. A new value of a key is a new entry, and `compact` re
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from itertools import chain
 from typing import Any
 
 import numpy as np
 import numpy.typing as npt
 import polars as pl
 
+from moldau.streams.columnar.binary import spans_of, zipped
 from moldau.streams.columnar.records import Numbers, ValueSpans
 
-COLUMN_MIN = 16  # Fewer keys than this are faster one by one.
 _LOW = (1 << 31) - 1
 _MOVED_ENTRIES = 1 << 14
 # The key is at `begin`, and the value follows it. A deletion has the value size -1. `previous` is the replaced entry.
@@ -56,16 +54,16 @@ class PackedEntries:
         begin, skipped, size, _ = self.entries.item(entry)
         return None if size < 0 else self._data[begin + skipped : begin + skipped + size].tobytes()
 
-    def find_many(self, keys: Sequence[bytes]) -> tuple[Numbers, Numbers, Numbers]:
+    def find_many(self, keys: pl.Series) -> tuple[Numbers, Numbers, Numbers]:
         """Return the hash, the slot and the latest entry of each key."""
-        codes, mask = np.fromiter(map(hash, keys), np.int64, len(keys)) & _LOW, len(self._slots) - 1
+        codes, mask = np.fromiter(map(hash, keys.to_list()), np.int64, len(keys)) & _LOW, len(self._slots) - 1
         places, open_ = codes & mask, np.arange(len(keys))
         while len(open_):
             slots = self._slots[places[open_]]
             open_ = open_[(slots != 0) & (slots >> 31 != codes[open_])]
             places[open_] = places[open_] + 1 & mask
         entries = self._slots[places] & _LOW
-        is_other = (self.keys(entries) != pl.Series(keys, dtype=pl.Binary)).to_numpy() & (entries != 0)
+        is_other = (self.keys(entries) != keys).to_numpy() & (entries != 0)
         for at in np.flatnonzero(is_other).tolist():  # another key has the same hash
             places[at], entries[at] = self.find(keys[at])
         return codes, places, entries
@@ -84,32 +82,40 @@ class PackedEntries:
         is_latest[previous[previous >= start] - start] = False
         return np.flatnonzero(is_latest) + start
 
-    def append(self, keys: Sequence[bytes], values: Sequence[bytes | None]) -> None:
-        """Add an entry for each of the distinct keys. None marks a key as deleted."""
-        if 2 * (self._keys + len(keys)) > len(self._slots):
-            self._rebuild(self._slots[self._slots != 0], len(keys))
-        first, begin = self.count, self.size
-        data = b"".join(filter(None, chain.from_iterable(zip(keys, values, strict=True))))
-        self.count, self.size = first + len(keys), begin + len(data)
-        _reserve(self._data, self.size)[begin : self.size] = np.frombuffer(data, np.uint8)
-        rows = _reserve(self.entries, self.count)[first : self.count]
-        sizes = [-1 if value is None else len(value) for value in values]
-        if len(keys) < COLUMN_MIN:
-            for at, key in enumerate(keys):
-                place, replaced = self.find(key)
-                rows[at], self._slots[place] = (
-                    (begin, len(key), sizes[at], replaced),
-                    (hash(key) & _LOW) << 31 | first + at,
-                )
-                begin += len(key) + max(sizes[at], 0)
-                self._keys += not replaced
-            return
-        codes, places, previous = self.find_many(keys)
-        rows["key"], rows["value"], rows["previous"] = np.fromiter(map(len, keys), np.int32), sizes, previous
-        rows["begin"] = begin + np.cumsum(_sizes(rows)) - _sizes(rows)
+    def append(self, key: bytes, value: bytes | None) -> None:
+        """Add an entry. None marks its key as deleted."""
+        entry, begin = self._grow(1, np.frombuffer(key + (value or b""), np.uint8))
+        place, previous = self.find(key)
+        self.entries[entry] = begin, len(key), -1 if value is None else len(value), previous
+        self._slots[place] = (hash(key) & _LOW) << 31 | entry
+        self._keys += not previous
+
+    def append_many(self, keys: pl.Series, values: ValueSpans) -> None:
+        """Add an entry for each of the distinct keys."""
+        data, begins, _ = zipped(names := spans_of(keys), values)
+        first, begin = self._grow(len(keys), data)
+        (codes, places, previous), rows = self.find_many(keys), self.entries[first : self.count]
+        rows["begin"], rows["key"], rows["value"], rows["previous"] = (
+            begin + begins,
+            names.sizes,
+            values.sizes,
+            previous,
+        )
         slots, is_new = codes << 31 | np.arange(first, self.count), previous == 0
         self._slots[places[~is_new]] = slots[~is_new]
         self._place(slots[is_new], places[is_new])
+
+    def _grow(self, count: int, data: npt.NDArray[np.uint8]) -> tuple[int, int]:
+        """Append the data of `count` entries, and make room for them. Return the first entry and its position."""
+        if 2 * (self._keys + count) > len(self._slots):
+            self._rebuild(self._slots[self._slots != 0], count)
+        first, begin = self.count, self.size
+        self.count, self.size = first + count, begin + len(data)
+        for array, size in (self.entries, self.count), (self._data, self.size):
+            if size > len(array):  # Resizing in place needs no second copy, but makes all views of the array invalid.
+                array.resize(size + size // 16, refcheck=False)
+        self._data[begin : self.size] = data
+        return first, begin
 
     def _place(self, slots: Numbers, places: Numbers) -> None:
         """Put new keys into the first free slots at or after `places`."""
@@ -155,10 +161,3 @@ class PackedEntries:
 def _sizes(entries: npt.NDArray[Any]) -> Numbers:
     sizes: Numbers = np.maximum(entries["value"], 0, dtype=np.int64) + entries["key"]
     return sizes
-
-
-def _reserve(array: npt.NDArray[Any], size: int) -> npt.NDArray[Any]:
-    """Grow an array in place to at least `size` items, and return it. Earlier views of it must not be used again."""
-    if size > len(array):
-        array.resize(size + size // 16, refcheck=False)
-    return array

@@ -15,12 +15,14 @@ from weakref import WeakSet
 import numpy as np
 import polars as pl
 
-from moldau.streams.columnar.records import Numbers
+from moldau.streams.columnar.binary import binary, replaced, spans_of, taken
+from moldau.streams.columnar.records import Numbers, ValueSpans
 from moldau.streams.state.disk_store import DiskStore
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.ordered_map import Changes, Entry, Frames
-from moldau.streams.state.packed_entries import COLUMN_MIN, PackedEntries
+from moldau.streams.state.packed_entries import PackedEntries
 
+COLUMN_MIN = 32  # Fewer keys than this are faster one by one.
 GARBAGE_MIN = 1 << 16  # Replaced entries are removed when they take this many bytes, and a third of the memory.
 _PAGE_KEYS = 256
 _FRAME_BYTES = 1 << 20
@@ -57,26 +59,32 @@ class PackedMap:
         return self._table.value(entry) if entry or self._disk is None else self._disk.get(key)
 
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
-        if len(keys) < COLUMN_MIN:
-            return list(map(self.get, keys))
+        return list(map(self.get, keys)) if len(keys) < COLUMN_MIN else self.get_column(binary(keys)).to_list()
+
+    def get_column(self, keys: pl.Series) -> pl.Series:
         entries = self._table.find_many(keys)[2]
-        values = self._table.values(entries).to_list()
-        if self._disk is not None:
-            absent = np.flatnonzero(entries == 0).tolist()
-            for at, value in zip(absent, self._disk.get_many([keys[at] for at in absent]), strict=True):
-                values[at] = value
-        return values
+        values, absent = self._table.values(entries), np.flatnonzero(entries == 0)
+        if self._disk is None:
+            return values
+        return replaced(values, absent, binary(self._disk.get_many(taken(keys, absent).to_list())))
 
     def put(self, key: bytes, value: bytes | None = None) -> None:
         if self.get(key) != value:
-            self.put_many([key], [value])
+            with self.lock:
+                self._table.append(key, value)
 
     delete = put
 
     def put_many(self, keys: Sequence[bytes], values: Sequence[bytes | None]) -> None:
-        """Store a value for each of the distinct `keys`. None deletes its key. Unchanged values are logged too."""
+        if len(keys) < COLUMN_MIN:
+            list(map(self.put, keys, values))
+        else:
+            self.put_column(binary(keys), spans_of(binary(values)))
+
+    def put_column(self, keys: pl.Series, values: ValueSpans) -> None:
+        """Store a value for each of the distinct `keys`. Null deletes its key. Unchanged values are logged too."""
         with self.lock:
-            self._table.append(keys, values)
+            self._table.append_many(keys, values)
 
     def items(self, start: bytes, stop: bytes, reverse: bool = False) -> Iterator[Entry]:
         return self._scan(start, stop, reverse, self.get)

@@ -3,108 +3,149 @@
     name + 0 + key                     the key's first page
     name + depth + key + hash bits     a page with the key's rows whose CRC-32 ends with these 3 * depth bits (u32)
 
-A page is a msgpack map from each row to its count. A page that grows too large is split into eight pages of the next
-depth, and is then stored as nil. So a key with few rows needs one entry, and a change rewrites only one small page even
-if its key has millions of rows. No lookup needs a range scan.
+A page has rows with their counts, as `columnar.binary.pack` writes them. A page that grows too large is split into
+eight pages of the next depth, and is then stored as an empty value. So a key with few rows needs one entry, and a
+change rewrites only one small page even if its key has millions of rows. No lookup needs a range scan.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
-from operator import itemgetter
+from collections.abc import Iterator
+from typing import NamedTuple
 from zlib import crc32
 
-from msgspec.msgpack import Decoder, Encoder
+import numpy as np
+import polars as pl
 
+from moldau.streams.columnar.binary import (
+    Flags,
+    are_null,
+    first_indexes,
+    fixed_size,
+    numbered,
+    pack,
+    spans_of,
+    taken,
+    unpack,
+)
+from moldau.streams.columnar.frames import take_columns
+from moldau.streams.columnar.records import Numbers, ValueSpans
 from moldau.streams.state.keyed_store import KeyedStore
 
 # A page is split if it exceeds both limits. Larger pages save memory, but each change writes its page to the changelog.
-PAGE_BYTES, PAGE_ROWS = 512, 2
-_CHANGES_MAX = 2048  # The decoded pages of this many changes fit into the CPU's cache.
-_BITS, _DEPTH_MAX = 3, 10
-_encode, _decode = Encoder().encode, Decoder().decode
-_SPLIT = _encode(None)
+PAGE_BYTES, PAGE_ROWS = 1024, 2
+PAGES_MAX = 1 << 13  # how many pages are decoded at once
+UNLIMITED = 1 << 62
+_BITS, _PARTS, _DEPTH_MAX = 3, 8, 10
 
-Change = tuple[bytes, bytes, int]  # a key, a row, and the number of copies to add; a negative number removes copies
-Applied = tuple[bytes, bytes, int, int]  # a change as it was applied, and the row's earlier count
+
+class Changes(NamedTuple):
+    """Rows with their keys and signed counts. A count says how many copies of its row to add."""
+
+    keys: pl.Series
+    rows: pl.Series
+    counts: Numbers
+
+    def taken(self, at: Numbers) -> Changes:
+        keys, rows = take_columns([self.keys, self.rows], at)
+        return Changes(keys, rows, self.counts[at])
 
 
 class RowIndex:
     """Stores rows with their counts under a key. A count stays between 0 and `most`."""
 
-    def __init__(self, store: KeyedStore, name: bytes, most: int = 1 << 62) -> None:
+    def __init__(self, store: KeyedStore, name: bytes, most: int = UNLIMITED) -> None:
+        self.most = most
         self._store = store
         self._prefixes = [name + bytes([depth]) for depth in range(_DEPTH_MAX + 1)]
-        self._most = most
 
-    def has_rows(self, keys: Iterable[bytes]) -> list[bool]:
-        return list(map(bool, self._store.get_many(keys, self._prefixes[0])))
+    def has_rows(self, keys: pl.Series) -> Flags:
+        return ~are_null(self._store.get_column(keys, self._prefixes[0]))
 
-    def rows(self, keys: Sequence[bytes]) -> Iterator[Iterable[tuple[bytes, int]]]:
-        """Yield the rows of each key with their counts. The index must not change during the iteration."""
-        for key, page in zip(keys, self._store.get_many(keys, self._prefixes[0]), strict=True):
-            yield () if page is None else self._split_rows(key, 0, 0) if page == _SPLIT else _decode(page).items()
+    def rows(self, keys: pl.Series) -> Iterator[tuple[Numbers, pl.Series, Numbers]]:
+        """Yield the rows of the keys in batches: for each row the index of its key, the row and its count.
 
-    def _split_rows(self, key: bytes, depth: int, bits: int) -> Iterator[tuple[bytes, int]]:
-        """Yield the rows of the pages into which a page was split."""
-        for longer, page in self._parts(key, depth, bits):
-            yield from self._split_rows(key, depth + 1, longer) if page == _SPLIT else _decode(page).items()
+        The index must not change during the iteration.
+        """
+        return self._rows(keys, np.arange(len(keys)), np.zeros(len(keys), np.int64), 0)
 
-    def _parts(self, key: bytes, depth: int, bits: int) -> list[tuple[int, bytes]]:
-        """Return the hash bits and the content of each page into which a page was split."""
-        suffixes = range(bits, 1 << _BITS * (depth + 1), 1 << _BITS * depth)
-        pages = self._store.get_many([key + suffix.to_bytes(4) for suffix in suffixes], self._prefixes[depth + 1])
-        return [(suffix, page) for suffix, page in zip(suffixes, pages, strict=True) if page]
+    def _rows(
+        self, keys: pl.Series, at: Numbers, bits: Numbers, depth: int
+    ) -> Iterator[tuple[Numbers, pl.Series, Numbers]]:
+        """Yield the rows in and below one page for each index in `at`."""
+        for start in range(0, len(at), PAGES_MAX):
+            owners, suffixes = at[start : start + PAGES_MAX], bits[start : start + PAGES_MAX]
+            _, numbers, stored = self._pages(_names(taken(keys, owners), suffixes, depth), depth)
+            pages = unpack(stored := stored.taken(numbers), 1)
+            if len(pages.items):
+                yield owners[pages.owners], pages.items, pages.numbers[:, 0]
+            if (is_split := stored.sizes == 0).any():
+                yield from self._rows(
+                    keys, owners[is_split].repeat(_PARTS), _parts(suffixes[is_split], depth), depth + 1
+                )
 
-    def apply(self, changes: Sequence[Change]) -> list[Applied]:
-        """Add and remove rows. Return each change, reduced to what the limits of a count allow, in any order."""
-        applied: list[Applied] = []
-        for start in range(0, len(changes), _CHANGES_MAX):
-            self._apply(changes[start : start + _CHANGES_MAX], 0, applied)
-        return applied
+    def _pages(self, names: pl.Series, depth: int) -> tuple[Numbers, Numbers, ValueSpans]:
+        """Return `numbered(names)`, followed by the stored page of each distinct name."""
+        firsts, numbers = numbered(names)
+        return firsts, numbers, spans_of(self._store.get_column(taken(names, firsts), self._prefixes[depth]))
 
-    def _apply(self, changes: Sequence[Change], depth: int, applied: list[Applied]) -> list[bytes]:
-        """Apply changes to the pages of one depth and to the pages below them. Return the names of the empty pages."""
-        if not changes:
-            return []
-        mask, most = (1 << _BITS * depth) - 1, self._most
-        if depth:
-            names = [key + (crc32(row) & mask).to_bytes(4) for key, row, _ in changes]
-        else:
-            names = list(map(itemgetter(0), changes))
-        distinct = dict.fromkeys(names)
-        stored = self._store.get_many(distinct, self._prefixes[depth])
-        pages = dict(zip(distinct, [_decode(page) if page else {} for page in stored], strict=True))
-        changed, deeper = {}, []
-        for name, (key, row, count) in zip(names, changes, strict=True):
-            if (page := pages[name]) is None:
-                deeper.append((key, row, count))
-                continue
-            before = page.get(row, 0)
-            if (after := before + count) > 0:
-                page[row] = after = after if after < most else most
-            else:
-                after = 0
-                page.pop(row, None)
-            if after != before:
-                changed[name] = page
-            applied.append((key, row, after - before, before))
-        for key, bits in {
-            (name[:-4], int.from_bytes(name[-4:]) & mask) for name in self._apply(deeper, depth + 1, applied)
-        }:
-            if not self._parts(key, depth, bits):
-                changed[key + bits.to_bytes(4) if depth else key] = {}
-        self._write(changed, depth)
-        return [name for name, page in changed.items() if not page] if depth else []
+    def apply(self, changes: Changes) -> Numbers:
+        """Apply changes of distinct rows, and return each row's earlier count."""
+        before = np.zeros(len(changes.counts), np.int64)
+        for start in range(0, len(before), PAGES_MAX):
+            at = np.arange(start, min(start + PAGES_MAX, len(before)))
+            before[at] = self._apply(changes.taken(at), None, 0)[0]
+        return before
 
-    def _write(self, pages: dict[bytes, dict[bytes, int]], depth: int) -> None:
-        """Store pages by name. Delete the empty ones, and split those that are too large."""
-        stored: list[bytes | None] = []
-        moved: list[Change] = []
-        for name, page in pages.items():
-            if len(data := _encode(page)) > PAGE_BYTES and len(page) > PAGE_ROWS and depth < _DEPTH_MAX:
-                key, data = name[:-4] if depth else name, _SPLIT
-                moved += [(key, row, count) for row, count in page.items()]
-            stored.append(data if page else None)
-        self._store.put_many(pages, stored, self._prefixes[depth])
-        self._apply(moved, depth + 1, [])
+    def _apply(self, changes: Changes, hashes: Numbers | None, depth: int) -> tuple[Numbers, Flags]:
+        """Apply changes to the pages of one depth and to the pages below them. `hashes` is None at depth 0.
+
+        Return each row's earlier count, and whether its page of this depth is now empty.
+        """
+        bits = np.zeros(len(changes.counts), np.int64) if hashes is None else hashes & (1 << _BITS * depth) - 1
+        firsts, numbers, stored = self._pages(names := _names(changes.keys, bits, depth), depth)
+        old, is_split = unpack(stored, 1), stored.sizes == 0
+        owners, rows = np.concatenate([old.owners, numbers]), pl.concat([old.items, changes.rows])
+        counts = np.concatenate([old.numbers[:, 0], np.zeros(len(numbers), np.int64)])
+        places = first_indexes(owners, rows)[len(old.items) :]
+        before, is_changed = counts[places], np.zeros(len(firsts), np.bool_)
+        counts[places] = np.where(is_split[numbers], 0, (before + changes.counts).clip(0, self.most))
+        is_changed[numbers[counts[places] != before]] = True
+        if len(deeper := is_split[numbers].nonzero()[0]):
+            below = changes.taken(deeper)
+            before[deeper], is_emptied = self._apply(
+                below, _hashes(below.rows) if hashes is None else hashes[deeper], depth + 1
+            )
+            # Delete a split page when the last of its parts is gone.
+            if len(parents := firsts[np.unique(numbers[deeper[is_emptied]])]):
+                parts = _names(taken(changes.keys, parents.repeat(_PARTS)), _parts(bits[parents], depth), depth + 1)
+                is_gone = are_null(self._store.get_column(parts, self._prefixes[depth + 1]))
+                is_changed[numbers[parents]] = is_gone.reshape(-1, _PARTS).all(axis=1)
+        if not is_changed.any():
+            return before, is_changed[numbers]
+        kept = ((counts > 0) & is_changed[owners]).nonzero()[0]
+        kept = kept[owners[kept].astype(np.min_scalar_type(len(firsts))).argsort(kind="stable")]
+        lengths = np.bincount(owners[kept], minlength=len(firsts))
+        pages = pack(lengths, taken(rows, kept), counts[kept])
+        is_large = (pages.sizes > PAGE_BYTES) & (lengths > PAGE_ROWS) & (depth < _DEPTH_MAX)
+        if len(at := kept[is_large[owners[kept]]]):
+            pages.sizes[is_large] = 0
+            moved = Changes(taken(changes.keys, firsts[owners[at]]), taken(rows, at), counts[at])
+            self._apply(moved, _hashes(moved.rows), depth + 1)
+        at = is_changed.nonzero()[0]
+        self._store.put_column(taken(names, firsts[at]), pages.taken(at), self._prefixes[depth])
+        return before, (is_changed & (lengths == 0))[numbers]
+
+
+def _hashes(rows: pl.Series) -> Numbers:
+    return np.fromiter(map(crc32, rows.to_list()), np.int64, len(rows))
+
+
+def _names(keys: pl.Series, bits: Numbers, depth: int) -> pl.Series:
+    """Return the store keys of pages, without their prefix."""
+    return keys + fixed_size(bits.astype(">u4")).to_column() if depth else keys
+
+
+def _parts(bits: Numbers, depth: int) -> Numbers:
+    """Return the hash bits of all pages into which pages of `depth` are split."""
+    return (bits[:, None] | np.arange(_PARTS) << _BITS * depth).ravel()

@@ -17,6 +17,7 @@ import pytest
 
 from moldau.streams import App, StateMismatch, col
 from moldau.streams.columnar.batch import ORIGIN, ROW, ColumnBatch, LazyValues
+from moldau.streams.columnar.binary import binary
 from moldau.streams.columnar.encoded_rows import EncodedRows, joined_values
 from moldau.streams.columnar.json_cells import ROWS_MIN
 from moldau.streams.columnar.json_encoder import json_column
@@ -107,7 +108,10 @@ def encoded(batch: ColumnBatch) -> list[bytes]:
 def test_joined_and_selected_rows_need_no_objects(seed: int) -> None:
     rng, reader = random.Random(seed), EncodedRows("orders", ORDER)
     result, combine = combined_type(ORDER, ORDER, "other_", right_optional=True)
-    left, right = reader.lazy(orders(rng)), reader.lazy([rng.choice([row, None]) for row in orders(rng)])
+    left, right = (
+        reader.lazy(binary(orders(rng))),
+        reader.lazy(binary([rng.choice([row, None]) for row in orders(rng)])),
+    )
     values = joined_values(left, right, (ORDER, ORDER), result, combine)
     stream = App("test").stream("in", value=result.type)
     step = stream.select(*rng.sample(list(result.schema), 9), cost=col("price") * 3, twice=col("rate") * 2)._step
@@ -123,7 +127,7 @@ def test_joined_and_selected_rows_need_no_objects(seed: int) -> None:
 
 @pytest.mark.parametrize(("name", "cell"), [(name, cell) for name, cells in UNUSUAL.items() for cell in cells])
 def test_an_unusual_cell_has_the_outcome_of_its_object(name: str, cell: Any) -> None:
-    values = EncodedRows("orders", ORDER).lazy(orders(random.Random(0), **{name: cell}))
+    values = EncodedRows("orders", ORDER).lazy(binary(orders(random.Random(0), **{name: cell})))
     (field,) = (field.name for field in ORDER.fields if field.encode_name == name)
     assert outcome(batch_of(ORDER, values), field) == expected(ORDER, values, field)
     texts = json_column(batch_of(ORDER, values))
@@ -150,14 +154,14 @@ class Defaulted:
 @pytest.mark.parametrize(("kind", "row"), [(Doubled, b'{"n":1}'), (Aliased, b'{"n":1,"m":2}'), (Defaulted, b'{"m":1}')])
 def test_hooks_aliases_and_defaults_apply(kind: type, row: bytes) -> None:
     value = value_type(kind)
-    batch = batch_of(value, EncodedRows("rows", value, is_external=True).lazy([row] * (ROWS_MIN + 1)))
+    batch = batch_of(value, EncodedRows("rows", value, is_external=True).lazy(binary([row] * (ROWS_MIN + 1))))
     assert batch.original_json() is None
     assert set(batch.with_fields(["n"])["n"]) == {2}
 
 
 def test_complete_rows_are_passed_on_as_they_are_and_decoded_once() -> None:
     rows = orders(random.Random(0))
-    values = EncodedRows("orders", ORDER).lazy(rows)
+    values = EncodedRows("orders", ORDER).lazy(binary(rows))
     original = batch_of(ORDER, values).original_json()
     assert original is not None
     assert original.to_list() == rows[1:]
@@ -166,11 +170,11 @@ def test_complete_rows_are_passed_on_as_they_are_and_decoded_once() -> None:
 
 def test_canonical_rows_do_not_depend_on_the_batch_size() -> None:
     reader, rows = EncodedRows("orders", ORDER), pl.Series(orders(random.Random(0), undeclared=1))
-    assert reader.canonical(rows) == reader.canonical(rows[:9]) + reader.canonical(rows[9:])
+    assert list(reader.canonical(rows)) == [*reader.canonical(rows[:9]), *reader.canonical(rows[9:])]
 
 
 def test_a_stored_row_of_another_type_is_not_a_failed_record() -> None:
-    batch = batch_of(ORDER, EncodedRows("orders", ORDER).lazy(orders(random.Random(0), items="many")))
+    batch = batch_of(ORDER, EncodedRows("orders", ORDER).lazy(binary(orders(random.Random(0), items="many"))))
     rejections = DroppedRecords(mock.Mock(dropped=Counter()), ROWS_MIN + 1, mock.Mock())
     with pytest.raises(StateMismatch, match=r"'orders'.*a stored value has another type"):
         list(rejections.attempt(batch, lambda piece: piece.with_fields(["price"])))

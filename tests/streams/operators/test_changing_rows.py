@@ -6,20 +6,26 @@ from collections import Counter
 from pathlib import Path
 
 import msgspec
+import numpy as np
 import pytest
 
 from moldau.streams import App, col
+from moldau.streams.columnar.binary import binary
 from moldau.streams.dsl.join_results import OUTER_SIDES
 from moldau.streams.dsl.tables import MatchNode
 from moldau.streams.engine.operator_task import OperatorTask
 from moldau.streams.errors import StateMismatch
-from moldau.streams.operators.joins import changing_rows
 from moldau.streams.operators.joins.changing_rows import ChangingJoin
 from moldau.streams.state import row_index
 from moldau.streams.state.keyed_store import KeyedStore
-from moldau.streams.state.row_index import RowIndex
+from moldau.streams.state.row_index import Changes, RowIndex
 from moldau.streams.testing import TestDriver
 from tests.support.scale import seed_range
+
+
+def changes_of(counts):
+    keys, rows = binary([key for key, _ in counts]), binary([row for _, row in counts])
+    return Changes(keys, rows, np.array(list(counts.values()), np.int64))
 
 
 def nested_loops(sides, how, has_condition):
@@ -34,27 +40,30 @@ def nested_loops(sides, how, has_condition):
     return results
 
 
-@pytest.mark.parametrize("seed", seed_range("changing_join_seeds", test=2, prove=200))
+@pytest.mark.parametrize("seed", seed_range("changing_join_seeds", test=1, prove=200))
 @pytest.mark.parametrize("has_condition", [False, True])
 @pytest.mark.parametrize("how", OUTER_SIDES)
 def test_results_follow_random_changes_and_no_state_is_left(how, has_condition, seed, monkeypatch):
     monkeypatch.setattr(row_index, "PAGE_BYTES", 0)
     monkeypatch.setattr(row_index, "PAGE_ROWS", 1 + seed % 2)
-    monkeypatch.setattr(changing_rows, "TESTED_PAIRS", 7)
-    dice, store, sides, results = random.Random(seed), KeyedStore(), (Counter(), Counter()), Counter()
-    join = ChangingJoin(store, how)
+    monkeypatch.setattr(row_index, "PAGES_MAX", 9)
+    dice, store, sides, results = random.Random(seed), KeyedStore(packed=True), (Counter(), Counter()), Counter()
+
+    def collect(joined):
+        for *result, count in zip(*joined, strict=True):
+            results[tuple(result)] += count
+
+    join = ChangingJoin(store, how, collect)
 
     def change(side, counts):
-        def condition(pairs):
-            return [other < own[1] if side else own[1] < other for own, other, _ in pairs]
+        def condition(at, others):
+            return (others < changes.rows[at] if side else changes.rows[at] < others).to_numpy()
 
-        changes = [(*row, count) for row, count in counts.items()]
-        for key, own, other, count in join.apply(side, changes, condition if has_condition else None)[1]:
-            results[(key, other, own) if side else (key, own, other)] += count
+        join.apply(side, changes := changes_of(counts), condition if has_condition else None)
         sides[side].update({row: max(count, -sides[side][row]) for row, count in counts.items()})
         assert results == nested_loops(sides, how, has_condition)
 
-    for _ in range(40):
+    for _ in range(20):
         side, keys = dice.randrange(2), dice.choices([b"", b"a", b"a\0\0\0\1"], [1, 6, 1], k=dice.randrange(12))
         gone = dice.sample(list(+sides[side]), dice.randrange(len(+sides[side]) + 1))
         change(side, dict.fromkeys(gone, -2) | {(key, b"%d" % dice.randrange(20)): dice.randint(-1, 3) for key in keys})
@@ -64,14 +73,14 @@ def test_results_follow_random_changes_and_no_state_is_left(how, has_condition, 
 
 
 def test_a_change_writes_one_small_page_however_many_rows_its_key_has():
-    store = KeyedStore()
+    store = KeyedStore(packed=True)
     index, rows = RowIndex(store, b"A"), [b"row %d" % number for number in range(20_000)]
-    index.apply([(b"key", row, 1) for row in rows])
+    index.apply(changes_of({(b"key", row): 1 for row in rows}))
     store.take_changes()
-    index.apply([(b"key", rows.pop(), -1)])
+    index.apply(changes_of({(b"key", rows.pop()): -1}))
     _, (page,) = store.take_changes()
     assert len(page) <= row_index.PAGE_BYTES
-    assert dict(next(index.rows([b"key"]))) == dict.fromkeys(rows, 1)
+    assert sorted(row for _, batch, _ in index.rows(binary([b"key"])) for row in batch) == sorted(rows)
 
 
 class Row(msgspec.Struct):

@@ -373,8 +373,8 @@ def test_a_lookup_as_of_a_time_finds_no_row_before_the_first() -> None:
         (
             lambda left, right: left.join_current(right, "k", how="left", prefix="r_"),
             {
-                "420031": b'\x81\xc4 {"k":1,"n":2,"at":1700000000000}\x01',
-                "410031": b'\x81\xc4 {"k":1,"n":2,"at":1700000000000}\x01',
+                "420031": b'\0\0\0\1 \0\0\0\1\0\0\0\0\0\0\0{"k":1,"n":2,"at":1700000000000}',
+                "410031": b'\0\0\0\1 \0\0\0\1\0\0\0\0\0\0\0{"k":1,"n":2,"at":1700000000000}',
             },
         ),
         (

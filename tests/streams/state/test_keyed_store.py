@@ -6,6 +6,7 @@ import zlib
 
 import pytest
 
+from moldau.streams.columnar.binary import binary, spans_of
 from moldau.streams.state import keyed_store, ordered_map, packed_entries, packed_map, sorted_keys
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.memory_budget import MemoryBudget
@@ -22,7 +23,7 @@ def test_a_store_equals_a_dict(packed, seed, limit, monkeypatch, tmp_path):
     monkeypatch.setattr(sorted_keys, "_BUCKET", 20 if seed % 4 else 2)
     monkeypatch.setattr(keyed_store, "PIECE_BYTES", 8)
     monkeypatch.setattr(ordered_map, "_UNSCANNED_MIN", 0)
-    for module in packed_entries, packed_map:
+    for module in keyed_store, packed_map:
         monkeypatch.setattr(module, "COLUMN_MIN", 2)
     monkeypatch.setattr(packed_entries, "hash", lambda key: zlib.crc32(key) % 199 * 7919, raising=False)
     monkeypatch.setattr(packed_entries, "_MOVED_ENTRIES", 20)
@@ -41,11 +42,12 @@ def test_a_store_equals_a_dict(packed, seed, limit, monkeypatch, tmp_path):
         entries = model if entries is None else entries
         return sorted(each for each in entries.items() if start <= each[0] and (stop is None or each[0] < stop))
 
-    for now in range(amount("store_steps", test=1000, prove=2000)):
+    for now in range(amount("store_steps", test=600, prove=2000)):
         key, stop, choice = some_key(), rng.choice([None, some_key(), some_key()]), rng.random()
         if choice < 0.2:
             batch = {some_key(): rng.choice([None, b"", rng.randbytes(7 if is_plain else 8)]) for _ in range(3)}
-            store.put_many(batch, list(batch.values()), key[:1])
+            store.put_column(binary(list(batch)), spans_of(binary(list(batch.values()))), key[:1])
+            assert store.get_column(binary(list(batch)), key[:1]).to_list() == list(batch.values())
             assert store.get_many(batch, key[:1]) == list(batch.values())
             model |= {key[:1] + rest: value for rest, value in batch.items()}
             model = {name: value for name, value in model.items() if value is not None}

@@ -42,7 +42,7 @@ from moldau.streams.engine.error_handling import EXPIRED, LATE, reported_row
 from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, TimeProgress
 from moldau.streams.operators.joins.pairs import outcomes
 from moldau.streams.operators.joins.stored_values import Result, Results, digest, signs
-from moldau.streams.operators.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
+from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.state.keyed_store import key_prefix, key_time, prefix_end, time_key
 from moldau.streams.state.row_queue import RowQueue
 
@@ -138,12 +138,19 @@ class AsofJoin:
         orders = outcomes(lambda part: self._sort_keys(side, frame[part], values[part]), frame.height)
         keys, times, stream_times = (frame[name].to_list() for name in (GROUP_KEY, TIME, STREAM_TIME))
         headers = frame[HEADERS].to_list() if HEADERS in frame.columns else [None] * frame.height
-        rows = map(AsofRow, keys, self._results.encoded(side, values), times, stream_times, headers)
+        rows = map(
+            AsofRow,
+            keys,
+            self._results.output.sides[side].canonical(frame[VALUE]).to_list(),
+            times,
+            stream_times,
+            headers,
+        )
         dropped: dict[str, list[int]] = {}
         # Collects the sort position and join key of each changed right row, so that the affected results can be
         # corrected.
         changed: dict[bytes, bytes] = {}
-        for index, (row, order, sign) in enumerate(zip(rows, orders, signs(frame), strict=True)):
+        for index, (row, order, sign) in enumerate(zip(rows, orders, signs(frame).tolist(), strict=True)):
             if isinstance(order, BaseException):
                 if sign > 0:
                     self._context.fail(side, reported_row(frame, index), order)  # type: ignore[arg-type]

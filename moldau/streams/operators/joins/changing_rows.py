@@ -11,107 +11,117 @@ Without a condition, a row has a match whenever the other side has its key.
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import chain, compress, islice
-from operator import itemgetter
+from collections.abc import Callable
+from typing import NamedTuple
 
+import numpy as np
+import polars as pl
+
+from moldau.streams.columnar.binary import Flags, nulls, numbered, taken
+from moldau.streams.columnar.records import Numbers
 from moldau.streams.dsl.join_results import LEFT, LEFT_ONLY, OUTER_SIDES
 from moldau.streams.state.keyed_store import KeyedStore
-from moldau.streams.state.row_index import Applied, Change, RowIndex
+from moldau.streams.state.row_index import UNLIMITED, Changes, RowIndex
 
-TESTED_PAIRS = 1 << 14  # how many pairs a condition gets at once
-_ALL = 1 << 62
+# Decides which pairs match. It gets the indexes of changed rows, and a row of the other side for each of them.
+Condition = Callable[[Numbers, pl.Series], Flags]
 
-# A change of the result: the join key, the row of the changed side, the row of the other side, and a signed count.
-Joined = tuple[bytes, bytes | None, bytes | None, int]
-Pair = tuple[Applied, bytes, int]  # a changed row, and a row of the other side with its count
-Condition = Callable[[list[Pair]], Iterable[bool]]
+
+class Joined(NamedTuple):
+    """Changes of a join's result, with signed counts. The row of a missing side is null."""
+
+    keys: pl.Series
+    lefts: pl.Series
+    rights: pl.Series
+    counts: Numbers
 
 
 class ChangingJoin:
     """Computes how a join's result changes when the rows of one side change.
 
-    With `is_distinct`, a row is stored at most once.
+    `emit` gets the results in batches of bounded size. A row is stored at most `most` times.
     """
 
-    def __init__(self, store: KeyedStore, how: str, *, is_distinct: bool = False) -> None:
-        self.rows = [RowIndex(store, name, 1 if is_distinct else _ALL) for name in (b"A", b"B")]
+    def __init__(self, store: KeyedStore, how: str, emit: Callable[[Joined], None], most: int = UNLIMITED) -> None:
+        self.rows = [RowIndex(store, name, most) for name in (b"A", b"B")]
         self.partners = [RowIndex(store, name) for name in (b"C", b"D")]
+        self._emit = emit
         self._is_semi = how == "semi"
         self._has_pairs = how not in LEFT_ONLY
         self._single_sides = (LEFT,) if self._is_semi else OUTER_SIDES[how]
 
-    def is_result(self, side: int, *, has_partner: bool) -> bool:
-        """Return whether a row is a result on its own: with a match in a semi join, or without one in an outer join."""
-        return side in self._single_sides and has_partner == self._is_semi
+    def apply(self, side: int, changes: Changes, condition: Condition | None = None) -> Numbers:
+        """Store and join changes of one side. They must have keys and concern distinct rows.
 
-    def apply(
-        self, side: int, changes: Sequence[Change], condition: Condition | None = None
-    ) -> tuple[list[Applied], Iterator[Joined]]:
-        """Store the changes of one side, which must concern distinct rows. Return them as applied, and the results.
-
-        The results are computed on demand, because one change can have millions. Read them all before the next call.
+        Return the counts that were applied. These are closer to 0 if a row's count has reached 0 or its limit.
         """
-        watched = list(dict.fromkeys(map(itemgetter(0), changes))) if 1 - side in self._single_sides else []
-        had_rows = dict(zip(watched, self.rows[side].has_rows(watched), strict=True))
-        applied = list(filter(itemgetter(2), self.rows[side].apply(changes)))
-        if condition is not None:
-            return applied, self._with_condition(side, applied, condition)
-        return applied, chain(self._by_key(side, applied), self._rematched(side, had_rows))
-
-    def _by_key(self, side: int, changes: list[Applied]) -> Iterator[Joined]:
-        """Yield the results of the changed rows, for a join without a condition."""
-        alone = [self.is_result(side, has_partner=has_partner) for has_partner in (False, True)]
-        others = self.rows[1 - side].rows(list(map(itemgetter(0), changes)))
-        for (key, row, count, _), partners in zip(changes, others, strict=True):
-            if alone[bool(partners)]:
-                yield key, row, None, count
-            elif self._has_pairs:
-                for partner, copies in partners:
-                    yield key, row, partner, count * copies
-
-    def _rematched(self, side: int, had_rows: dict[bytes, bool]) -> Iterator[Joined]:
-        """Yield the results of the other side's rows whose key has got its first row on `side`, or lost its last."""
-        has_rows = zip(had_rows, self.rows[side].has_rows(had_rows), strict=True)
-        keys = [key for key, has_row in has_rows if has_row != had_rows[key]]
-        for key, rows in zip(keys, self.rows[1 - side].rows(keys), strict=True):
-            for row, copies in rows:
-                yield key, None, row, -copies if had_rows[key] == self._is_semi else copies
-
-    def _with_condition(self, side: int, changes: list[Applied], condition: Condition) -> Iterator[Joined]:
-        """Yield the results of a join with a condition, and update the numbers of partners."""
-        # In a semi or anti join, the stored number of partners decides about a left row that is already known.
-        tested = changes if self._has_pairs or side != LEFT else [change for change in changes if not change[3]]
-        others = zip(tested, self.rows[1 - side].rows(list(map(itemgetter(0), tested))), strict=True)
-        candidates = ((change, row, copies) for change, rows in others for row, copies in rows)
-        matches = Counter[Applied]()
-        while pairs := list(islice(candidates, TESTED_PAIRS)):
-            pairs = list(compress(pairs, condition(pairs)))
-            matches.update(map(itemgetter(0), pairs))
-            if self._has_pairs:
-                yield from ((key, row, partner, count * copies) for (key, row, count, _), partner, copies in pairs)
-            if 1 - side in self._single_sides:
-                yield from self._recounted(1 - side, pairs)
+        own, other = self.rows[side], self.rows[1 - side]
+        if watches_keys := condition is None and 1 - side in self._single_sides:
+            keys = taken(changes.keys, numbered(changes.keys)[0])
+            had_rows = own.has_rows(keys)
+        before = own.apply(changes)
+        after = (before + changes.counts).clip(0, own.most)
+        changes, presence = changes._replace(counts=after - before), np.sign(after) - np.sign(before)
+        matches = self._match(side, changes, presence, condition)
         if side in self._single_sides:
-            counts = {change[:2]: change[2] for change in changes}
-            steps = [(*change[:2], (0, matches[change], -_ALL)[_presence(change)]) for change in changes]
-            for key, row, step, before in self.partners[side].apply(steps):
-                if self.is_result(side, has_partner=before > 0 or step > 0):
-                    yield key, row, None, counts[key, row]
+            if condition is not None:
+                steps = np.where(presence < 0, -UNLIMITED, matches * presence)
+                matches = self.partners[side].apply(changes._replace(counts=steps)) + np.maximum(steps, 0)
+            self.emit_alone(side, changes, matches > 0)
+        if watches_keys:  # Find the other side's rows whose key has got its first row here, or has lost its last.
+            flipped = (own.has_rows(keys) != had_rows).nonzero()[0]
+            for at, rows, copies in other.rows(taken(keys, flipped)):
+                self._emit_flipped(1 - side, Changes(taken(keys, flipped[at]), rows, copies), had_rows[flipped[at]])
+        return changes.counts
 
-    def _recounted(self, side: int, pairs: list[Pair]) -> Iterator[Joined]:
-        """Update the numbers of partners of the unchanged `side`, and yield the results that this changes."""
-        steps, copies = Counter[tuple[bytes, bytes]](), {}
-        for change, row, count in pairs:
-            steps[change[0], row] += _presence(change)
-            copies[change[0], row] = count
-        for key, row, step, before in self.partners[side].apply([(*name, step) for name, step in steps.items()]):
-            if (before > 0) != (before + step > 0):
-                yield key, None, row, -copies[key, row] if (before > 0) == self._is_semi else copies[key, row]
+    def _match(self, side: int, changes: Changes, presence: Numbers, condition: Condition | None) -> Numbers:
+        """Emit the pairs of changed rows, and return each row's number of matches as far as it is needed.
+
+        `presence` is 1 for a row's first copy, -1 for the removal of its last copy, and otherwise 0.
+        """
+        other, matches = self.rows[1 - side], np.zeros(len(presence), np.int64)
+        if not self._has_pairs and condition is None:
+            return matches + other.has_rows(changes.keys) if side == LEFT else matches
+        tested = (changes.counts if self._has_pairs else presence > 0 if side == LEFT else presence).nonzero()[0]
+        for owners, rows, copies in other.rows(taken(changes.keys, tested)):
+            at = tested[owners]
+            if condition is not None:
+                kept = condition(at, rows).nonzero()[0]
+                at, rows, copies = at[kept], taken(rows, kept), copies[kept]
+            np.add.at(matches, at, 1)
+            changed = changes.taken(at)
+            if self._has_pairs:
+                self._emit_rows(side, changed._replace(counts=changed.counts * copies), rows)
+            if condition is not None and 1 - side in self._single_sides:
+                self._recount(1 - side, Changes(changed.keys, rows, copies), presence[at])
+        return matches
+
+    def _recount(self, side: int, rows: Changes, steps: Numbers) -> None:
+        """Add `steps` to the numbers of partners of stored rows, and emit the results that this changes."""
+        firsts, steps = summed(steps, rows.keys, rows.rows)
+        before = self.partners[side].apply(rows.taken(firsts)._replace(counts=steps))
+        flipped = ((before > 0) != (before + steps > 0)).nonzero()[0]
+        self._emit_flipped(side, rows.taken(firsts[flipped]), before[flipped] > 0)
+
+    def emit_alone(self, side: int, changes: Changes, has_partner: Flags) -> None:
+        """Emit the rows that are results on their own: with a match in a semi join, or without one in other joins."""
+        at = ((has_partner == self._is_semi) & (changes.counts != 0)).nonzero()[0]
+        if side in self._single_sides and len(at):
+            self._emit_rows(side, changes.taken(at), nulls(len(at)))
+
+    def _emit_flipped(self, side: int, rows: Changes, had_partner: Flags) -> None:
+        """Emit or retract stored rows that have got their first partner or lost their last."""
+        counts = np.where(had_partner == self._is_semi, -rows.counts, rows.counts)
+        self._emit_rows(side, rows._replace(counts=counts), nulls(len(counts)))
+
+    def _emit_rows(self, side: int, own: Changes, others: pl.Series) -> None:
+        if len(others):
+            self._emit(Joined(own.keys, *((own.rows, others) if side == LEFT else (others, own.rows)), own.counts))
 
 
-def _presence(change: Applied) -> int:
-    """Return 1 if a change adds the first copy of its row, -1 if it removes the last copy, and otherwise 0."""
-    _, _, count, before = change
-    return bool(before + count) - bool(before)
+def summed(counts: Numbers, *columns: pl.Series) -> tuple[Numbers, Numbers]:
+    """Add up the counts of equal rows. Return the first index and the sum of each row whose sum is not 0."""
+    firsts, numbers = numbered(*columns)
+    sums = np.zeros(len(firsts), np.int64)
+    np.add.at(sums, numbers, counts)
+    return firsts[sums != 0], sums[sums != 0]

@@ -7,25 +7,26 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from functools import partial
-from itertools import islice
-from operator import itemgetter
 
+import numpy as np
 import polars as pl
 
-from moldau.streams.columnar.batch import KEY, ChangeKind
+from moldau.streams.columnar.batch import KEY, ChangeKind, deferred_values
+from moldau.streams.columnar.binary import Flags, are_null, last_indexes, pack, taken
+from moldau.streams.columnar.frames import take_columns
+from moldau.streams.columnar.records import Numbers
 from moldau.streams.dsl.current_joins import CurrentJoinNode
 from moldau.streams.dsl.join_results import LEFT, RIGHT
 from moldau.streams.dsl.tables import Match, MatchNode
 from moldau.streams.engine.error_handling import EXPIRED, reported_row
 from moldau.streams.engine.stream_time import TimeProgress
-from moldau.streams.operators.joins.changing_rows import ChangingJoin, Pair
-from moldau.streams.operators.joins.old_state import migrate_rows
+from moldau.streams.operators.joins.changing_rows import ChangingJoin, Joined, summed
+from moldau.streams.operators.joins.old_state import Migration
 from moldau.streams.operators.joins.pairs import PairTest
-from moldau.streams.operators.joins.stored_values import BATCH_ROWS, Results, change_frame, latest_values, signs
+from moldau.streams.operators.joins.stored_values import Results, change_frame, signs
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender, optional_values
+from moldau.streams.state.row_index import Changes
 from moldau.streams.state.row_queue import RowQueue
-
-_INSERT, _DELETE = int(ChangeKind.INSERT), int(ChangeKind.DELETE)
 
 
 class _JoinOperator(ABC):
@@ -35,8 +36,7 @@ class _JoinOperator(ABC):
         self._context = context
         self._join = join
         self._queues = [RowQueue(context.store, name) for name in (b"0", b"1")]
-        self._has_condition = has_condition
-        self._is_migrated = False
+        self._migration = Migration(context.store, join, has_condition)
         self._now_ms = 0
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
@@ -45,9 +45,8 @@ class _JoinOperator(ABC):
     def advance(self, _progress: InputProgress, now_ms: int) -> TimeProgress:
         """Apply the queued row changes of both sides to the join, and save any changes that remain queued."""
         self._now_ms, context = now_ms, self._context
-        if not self._is_migrated:
-            self._is_migrated = context.in_pieces(partial(migrate_rows, context.store, self._join, self._has_condition))
-        if self._is_migrated and any(self._queues):
+        is_migrated = not self._migration.cursors or context.in_pieces(self._migration.move)
+        if is_migrated and any(self._queues):
             context.in_pieces(self._take)
         for queue in self._queues:
             queue.save()
@@ -55,68 +54,63 @@ class _JoinOperator(ABC):
 
     def _take(self, most: int) -> int:
         """Apply up to `most` queued input rows, and return their number."""
-        taken = 0
+        count = 0
         for side in RIGHT, LEFT:  # Apply the right side first, so that a left join emits fewer unmatched rows.
             queue = self._queues[side]
-            if len(queue) and taken < most:
-                frame = queue.peek(most - taken)
+            if len(queue) and count < most:
+                frame = queue.peek(most - count)
                 self._apply(side, frame)
                 queue.consume(frame.height)
-                taken += frame.height
-        return taken
+                count += frame.height
+        return count
 
     @abstractmethod
     def _apply(self, side: int, frame: pl.DataFrame) -> None:
         """Join the changes of one side with the stored rows of the other side, and store the changes."""
+
+    @abstractmethod
+    def _emit(self, results: Joined) -> None:
+        """Receive a batch of the join's results."""
 
 
 class CurrentJoin(_JoinOperator):
     """Keeps the join of two changing sets of rows up to date. A row is identified by its value."""
 
     def __init__(self, node: CurrentJoinNode, context: OperatorContext) -> None:
-        super().__init__(context, ChangingJoin(context.store, node.how), has_condition=node.where is not None)
+        super().__init__(
+            context, ChangingJoin(context.store, node.how, self._emit), has_condition=node.where is not None
+        )
         self._test = None if node.where is None else PairTest(node.where)
         self._results = Results(context, node.combine)
 
     def _take(self, most: int) -> int:
-        self._results.now_ms = self._now_ms
-        taken = super()._take(most)
+        count = super()._take(most)
         self._results.flush()
-        return taken
+        return count
 
     def _apply(self, side: int, frame: pl.DataFrame) -> None:
-        values = self._results.output.sides[side].canonical(frame[VALUE])
-        rows = list(zip(frame[GROUP_KEY].to_list(), values, strict=True))
-        net = dict.fromkeys(rows, 0)
-        for row, sign in zip(rows, signs(frame), strict=True):
-            net[row] += sign
-        if frame[GROUP_KEY].null_count() and self._join.is_result(side, has_partner=False):
-            self._results.extend(side, ((key, row, None, count) for (key, row), count in net.items() if key is None))
-        changes = [(key, row, count) for (key, row), count in net.items() if count and key is not None]
-        applied, results = self._join.apply(side, changes, self._test and partial(self._matches, side, frame, rows))
-        self._results.extend(side, results)
-        if sum(map(itemgetter(2), applied)) != sum(map(itemgetter(2), changes)):  # some retracted rows were not stored
-            done, places = {change[:2]: change[2] for change in applied}, {row: at for at, row in enumerate(rows)}
-            unknown = [places[key, row] for key, row, count in changes for _ in range(count, done.get((key, row), 0))]
+        keys, rows = frame[GROUP_KEY], self._results.output.sides[side].canonical(frame[VALUE])
+        places, counts = summed(signs(frame), keys, rows)
+        changes = Changes(taken(keys, places), taken(rows, places), counts)
+        if (is_null := are_null(changes.keys)).any():
+            self._join.emit_alone(side, changes.taken(is_null.nonzero()[0]), np.zeros(is_null.sum(), np.bool_))
+            changes, places = changes.taken((~is_null).nonzero()[0]), places[~is_null]
+
+        def matches(test: PairTest, at: Numbers, others: pl.Series) -> Flags:
+            """Evaluate the join's condition for each pair, and report the new rows for which it fails."""
+            pair = (taken(changes.rows, at), others) if side == LEFT else (others, taken(changes.rows, at))
+            outcomes = test.of_values(*(optional_values(self._context, *rows) for rows in enumerate(pair)))
+            for index, outcome in zip(at.tolist(), outcomes, strict=True):
+                if isinstance(outcome, BaseException) and changes.counts[index] > 0:
+                    self._context.fail(side, reported_row(frame, int(places[index])), outcome)  # type: ignore[arg-type]
+            return np.array([outcome is True for outcome in outcomes])
+
+        applied = self._join.apply(side, changes, partial(matches, self._test) if self._test else None)
+        if len(unknown := places.repeat(applied - changes.counts)):  # the retractions of rows that were not stored
             self._context.drop(EXPIRED, frame[unknown])
 
-    def _matches(
-        self, side: int, frame: pl.DataFrame, rows: list[tuple[bytes, bytes]], pairs: list[Pair]
-    ) -> list[bool]:
-        """Evaluate the join's condition for each pair, and report the new rows for which it fails.
-
-        `rows` has the key and the value of each row in `frame`.
-        """
-        assert self._test is not None
-        changed = optional_values(self._context, side, [change[1] for change, _, _ in pairs])
-        others = optional_values(self._context, 1 - side, [other for _, other, _ in pairs])
-        outcomes = self._test.of_values(changed, others) if side == LEFT else self._test.of_values(others, changed)
-        places: dict[tuple[bytes, bytes], int] = {}
-        for ((key, value, count, _), _, _), outcome in zip(pairs, outcomes, strict=True):
-            if isinstance(outcome, BaseException) and count > 0:
-                places = places or {row: at for at, row in enumerate(rows)}
-                self._context.fail(side, reported_row(frame, places[key, value]), outcome)  # type: ignore[arg-type]
-        return [outcome is True for outcome in outcomes]
+    def _emit(self, results: Joined) -> None:
+        self._results.extend(results, self._now_ms)
 
 
 class MatchFinder(_JoinOperator):
@@ -124,28 +118,33 @@ class MatchFinder(_JoinOperator):
 
     The emitted record is called a match. It is emitted when a left row starts to refer to a right row, and whenever
     that right row changes. It is deleted when the reference ends. A new match replaces the earlier match for the same
-    left key and foreign key, so the earlier one is not retracted.
+    left key and foreign key, so the earlier one is not retracted. A match travels as the packed list [foreign key,
+    right row], or as JSON if it is large.
     """
 
     def __init__(self, _node: MatchNode, context: OperatorContext) -> None:
-        super().__init__(context, ChangingJoin(context.store, "left", is_distinct=True))
+        super().__init__(context, ChangingJoin(context.store, "left", self._emit, most=1))
+        self._side = LEFT  # the side whose changes are being applied
 
     def _apply(self, side: int, frame: pl.DataFrame) -> None:
-        if side == LEFT:
-            references = zip(frame[GROUP_KEY].to_list(), frame[KEY].to_list(), strict=True)
-            last = dict(zip(references, signs(frame), strict=True))
-            changes = [(key, left, sign) for (key, left), sign in last.items() if key is not None]
-            results = self._join.apply(LEFT, changes)[1]
-        else:
-            # A table's row is identified by its key. So retract the stored value, whatever the retraction says.
-            rows = latest_values(frame)
-            stored = zip(rows, self._join.rows[RIGHT].rows(list(rows)), strict=True)
-            changes = [(key, old, -1) for key, olds in stored for old, _ in olds if old != rows[key]]
-            changes += [(key, row, 1) for key, row in rows.items() if row is not None]
-            results = (
-                (key, left, row, 1) for key, row, left, count in self._join.apply(RIGHT, changes)[1] if count > 0
-            )
-        while batch := list(islice(results, BATCH_ROWS)):
-            keys, lefts, rights, counts = zip(*batch, strict=True)
-            kinds = [_INSERT if count > 0 else _DELETE for count in counts]
-            self._context.emit(change_frame(lefts, kinds, self._now_ms), list(map(Match, keys, rights)))
+        self._side, changes = side, Changes(frame[GROUP_KEY], frame[KEY if side == LEFT else VALUE], signs(frame))
+        at = last_indexes(changes.keys, changes.rows) if side == LEFT else last_indexes(changes.keys)
+        changes = changes.taken(at[~are_null(changes.keys)[at]])
+        if side == RIGHT:
+            # A table's row is identified by its key. So retract the stored value, whatever a retraction says.
+            parts = [changes.taken(((changes.counts > 0) & ~are_null(changes.rows)).nonzero()[0])]
+            stored = self._join.rows[RIGHT].rows(changes.keys)
+            parts += [Changes(taken(changes.keys, at), rows, -counts) for at, rows, counts in stored]
+            keys, rows = pl.concat(part.keys for part in parts), pl.concat(part.rows for part in parts)
+            at, counts = summed(np.concatenate([part.counts for part in parts]), keys, rows)
+            changes = Changes(taken(keys, at), taken(rows, at), counts)
+        self._join.apply(side, changes)
+
+    def _emit(self, results: Joined) -> None:
+        at = ((results.counts > 0) | (self._side == LEFT)).nonzero()[0]
+        keys, lefts, rights = take_columns(results[:3], at)
+        items = taken(pl.concat([keys, rights]), np.arange(2 * len(at)).reshape(2, -1).T.ravel())
+        packed = pack(np.full(len(at), 2), items).to_column()
+        matches = deferred_values(lambda: list(map(Match, keys, rights)), len(at), json=partial(taken, packed))
+        kinds = np.where(results.counts[at] > 0, ChangeKind.INSERT, ChangeKind.DELETE)
+        self._context.emit(change_frame(lefts, kinds, self._now_ms), matches)

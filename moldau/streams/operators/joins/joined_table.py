@@ -1,161 +1,188 @@
-"""The operators that store the result of a join of two tables, under the key of its rows.
+"""The operator that stores the result of a join of two tables, under the key of its rows.
 
 If a key changes several times in one commit, only the last change is applied. Nothing is emitted for a row that stays
-the same. An entry is one of these msgpack arrays:
+the same. An entry is one of these lists, as `columnar.binary.pack` writes them:
 
-    [left, right]                                     a join by key
-    [left, right, foreign key]                        a join by foreign key
-    [left, foreign key, matches, [left, right]]       the same, while the match for the foreign key may be on its way
+    [left, foreign key, right]                                  the usual form: one match, or no foreign key
+    [left, foreign key, shown left, shown right, matches...]    while a match is missing, or an outdated one remains
 
-`matches` maps foreign keys to right rows. The pair at the end is the result that was emitted last.
+A match is a foreign key followed by its right row. The shown rows are the result that was emitted last. In a join by
+key, the foreign key is empty, and the right table's row counts as its match.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from itertools import chain
-from typing import Any
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any, NamedTuple
 
 import msgspec
+import numpy as np
 import polars as pl
 
-from moldau.streams.columnar.batch import ChangeKind, ColumnBatch, numbered_batch
+from moldau.streams.columnar.batch import ChangeKind, numbered_batch
+from moldau.streams.columnar.binary import (
+    Flags,
+    are_null,
+    binary,
+    last_indexes,
+    numbered,
+    pack,
+    taken,
+    unpack_any,
+)
 from moldau.streams.columnar.column_reader import ColumnReader
-from moldau.streams.columnar.frames import frame_of
+from moldau.streams.columnar.frames import frame_of, take_rows
 from moldau.streams.columnar.keys import group_keys
-from moldau.streams.dsl.join_results import LEFT, RIGHT
-from moldau.streams.dsl.tables import ForeignKeyJoinNode, Match, TableJoinNode
+from moldau.streams.columnar.records import Numbers
+from moldau.streams.dsl.join_results import LEFT
+from moldau.streams.dsl.tables import Match, TableJoinNode
 from moldau.streams.dsl.values.expressions import fields_of
+from moldau.streams.engine.error_handling import RECORD_ERRORS
 from moldau.streams.engine.stream_time import TimeProgress
+from moldau.streams.operators.joins.old_state import joined_entry
 from moldau.streams.operators.joins.pairs import outcomes
-from moldau.streams.operators.joins.stored_values import BATCH_ROWS, JoinOutput, change_frame, latest_values, signs
+from moldau.streams.operators.joins.stored_values import BATCH_ROWS, JoinOutput, change_frame, signs
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.table_queries import StoredTable
 
-_encode, _decode = msgspec.msgpack.Encoder().encode, msgspec.msgpack.Decoder().decode
-_INSERT, _UPDATE_BEFORE, _DELETE = map(int, (ChangeKind.INSERT, ChangeKind.UPDATE_BEFORE, ChangeKind.DELETE))
-_WAITING = 4  # the length of an entry that waits for a match
-
-Row = bytes | None
-Update = tuple[bytes, Row, Row, Row, Row]  # a key, its old left and right rows, and its new left and right rows
+_USUAL = 3  # the length of an entry in the usual form
+_FOREIGN_KEY, _SIDE, _IS_NEW = "foreign key", "side", "is new"
 
 
-class TableJoin(StoredTable):
-    """Stores the left and the right row of each key, and emits the changes of the joined rows."""
+class _Entries(NamedTuple):
+    """Decoded entries. The arrays hold indexes into `items`, where -1 stands for null.
 
-    def __init__(self, node: TableJoinNode, context: OperatorContext) -> None:
-        super().__init__(context)
-        self._store = context.store
-        self._optional = node.optional
-        self._output = JoinOutput(context, node.sides, node.combine)
-        self._new: tuple[dict[bytes, Row], ...] = ({}, {})
+    `matches` has a column for each match: its entry, its foreign key and its right row. `rows` has a column for each
+    entry: its left row, its foreign key, and its shown left and right rows.
+    """
 
-    def add(self, sender: Sender, frame: pl.DataFrame) -> None:
-        self._new[sender.input].update(latest_values(frame))
-
-    def advance(self, _progress: InputProgress, now_ms: int) -> TimeProgress:
-        """Apply the buffered changes of both sides, and emit the joined rows that changed."""
-        updates = self._apply()
-        for start in range(0, len(updates), BATCH_ROWS):
-            if changes := self._changes(updates[start : start + BATCH_ROWS]):
-                self._output.emit(change_frame(changes[::4], changes[1::4], now_ms), changes[2::4], changes[3::4])
-        return TimeProgress(idle=True)
-
-    def _apply(self) -> list[Update]:
-        """Store the buffered changes, and return the old and new rows of their keys."""
-        (lefts, rights), self._new = self._new, ({}, {})
-        keys, updates, entries = list(lefts | rights), [], []
-        for key, stored in zip(keys, self._store.get_many(keys), strict=True):
-            left, right = _decode(stored) if stored else (None, None)
-            new = lefts.get(key, left), rights.get(key, right)
-            entries.append(None if new == (None, None) else _encode(new))
-            updates.append((key, left, right, *new))
-        self._store.put_many(keys, entries)
-        return updates
-
-    def _changes(self, updates: Iterable[Update]) -> list[Any]:
-        """Return the records to emit as one flat list. Each has a key, a `ChangeKind`, a left row and a right row."""
-        no_left, no_right = self._optional
-        is_result = ((True, no_right), (no_left, False))  # by whether the left and the right row are missing
-        changes: list[Any] = []
-        for key, old_left, old_right, left, right in updates:
-            if left != old_left or right != old_right:
-                has_new = is_result[left is None][right is None]
-                if is_result[old_left is None][old_right is None]:
-                    changes += key, _UPDATE_BEFORE if has_new else _DELETE, old_left, old_right
-                if has_new:
-                    changes += key, _INSERT, left, right
-        return changes
-
-    def rows(self, window: int, start: bytes = b"", stop: bytes | None = None) -> Iterator[tuple[bytes, Any]]:
-        return ((key, row) for key, row in super().rows(window, start, stop) if row is not None)
-
-    def _row(self, stored: bytes) -> Any:
-        entry = _decode(stored)
-        left, right = entry[-1] if len(entry) == _WAITING else entry[:2]
-        (row,) = self._output.combined([left], [right]) if self._changes([(b"", None, None, left, right)]) else [None]
-        return None if isinstance(row, TypeError) else row
+    items: pl.Series
+    rows: Numbers
+    matches: Numbers
 
 
-class ForeignKeyJoin(TableJoin):
-    """The second half of a join by foreign key: it stores each left row with the right row that it refers to.
+def _entries(stored: pl.Series) -> _Entries:
+    lists = unpack_any(stored, joined_entry)
+    starts, owners, is_usual = lists.lengths.cumsum() - lists.lengths, lists.owners, lists.lengths == _USUAL
+    item = np.concatenate([np.where(are_null(lists.items), -1, np.arange(len(owners))), [-1]])
+    rows = np.where(lists.lengths, starts + np.where(is_usual, [[0], [1], [0], [2]], [[0], [1], [2], [3]]), -1)
+    place = np.arange(len(owners)) - starts[owners]
+    (at,) = (np.where(is_usual[owners], place == 1, (place > _USUAL) & (place % 2 == 0)) & (item[:-1] >= 0)).nonzero()
+    return _Entries(lists.items, item[rows], np.array([owners[at], at, item[at + 1]]))
 
-    `MatchFinder` sends the right rows, which are called matches and may arrive in any order. After its foreign key
+
+class JoinedTable(StoredTable):
+    """Stores each left row with its right row, and emits the changes of the joined rows.
+
+    In a join by foreign key, `MatchFinder` sends the right rows, which may arrive in any order. After its foreign key
     changes, a left row keeps its previous result until the new match arrives.
     """
 
-    def __init__(self, node: ForeignKeyJoinNode, context: OperatorContext) -> None:
-        super().__init__(node, context)
-        self._left = node.sides[LEFT]
-        self._on = ColumnReader({f"\0by_{at}": expr for at, expr in enumerate(node.on)}, self._left.schema)
+    def __init__(self, node: TableJoinNode, context: OperatorContext) -> None:
+        super().__init__(context)
+        self._node = node
+        self._output = JoinOutput(context, node.combine, node.sides)
+        self._on = ColumnReader({f"\0by_{at}": expr for at, expr in enumerate(node.on)}, node.sides[LEFT].schema)
         self._fields = list(dict.fromkeys(name for expr in node.on for name in fields_of(expr)))
-        self._foreign_keys: dict[bytes, Row] = {}
-        self._matches: dict[bytes, list[tuple[Match, int]]] = {}
+        self._new: list[pl.DataFrame] = []
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
-        """Buffer changed left rows with their foreign keys, or the right rows that they refer to."""
-        if sender.input == RIGHT:
-            matches = zip(self._context.values(RIGHT, frame), signs(frame), strict=True)
-            for key, match in zip(frame[GROUP_KEY].to_list(), matches, strict=True):
-                self._matches.setdefault(key, []).append(match)
-            return
-        super().add(sender, frame)
-        batch = numbered_batch(frame, self._left, self._output.sides[LEFT].lazy(frame[VALUE].to_list()))
-        keys = outcomes(lambda part: self._keys_of(batch.having(batch.frame[part])), frame.height)
-        # A foreign key that cannot be computed is null. The step before `MatchFinder` has already reported the error.
-        valid = [key if isinstance(key, bytes) else None for key in keys]
-        self._foreign_keys.update(zip(frame[GROUP_KEY].to_list(), valid, strict=True))
+        """Buffer changed left rows or matches, with their foreign keys."""
+        rows, size = frame[VALUE], frame.height
+        if not self._node.on:
+            keys = binary([b""]).new_from_index(0, size)
+        elif sender.input == LEFT:
+            keys = self._foreign_keys(frame)
+        else:
+            items = unpack_any(rows, lambda text: msgspec.structs.astuple(msgspec.json.decode(text, type=Match))).items
+            keys, rows = (taken(items, np.arange(at, 2 * size, 2)) for at in (0, 1))
+        flags = pl.Series(_SIDE, np.full(size, sender.input)), pl.Series(_IS_NEW, signs(frame) > 0)
+        self._new.append(frame_of([frame[GROUP_KEY], rows.alias(VALUE), keys.alias(_FOREIGN_KEY), *flags]))
 
-    def _keys_of(self, batch: ColumnBatch) -> list[Row]:
-        return group_keys(frame_of(self._on(batch.with_fields(self._fields)))).to_list()
+    def _foreign_keys(self, frame: pl.DataFrame) -> pl.Series:
+        """Return the foreign keys of left rows. It is null if it cannot be computed; an earlier step reports that."""
+        batch = numbered_batch(frame, self._node.sides[LEFT], self._output.sides[LEFT].lazy(frame[VALUE]))
 
-    def _apply(self) -> list[Update]:
-        lefts, foreign_keys, arrived = self._new[LEFT], self._foreign_keys, self._matches
-        self._new, self._foreign_keys, self._matches = ({}, {}), {}, {}
-        keys, updates, entries = dict.fromkeys(chain(lefts, arrived)), [], list[Row]()
-        for key, stored in zip(keys, self._store.get_many(keys), strict=True):
-            entry: Any = _decode(stored) if stored else (None, None, None)
-            if len(entry) == _WAITING:
-                left, foreign_key, matches, (old_left, old_right) = entry
-            else:
-                old_left, old_right, foreign_key = entry
-                left, matches = old_left, {} if foreign_key is None else {foreign_key: old_right}
-            if key in lefts:
-                left = lefts[key]
-                foreign_key = None if left is None else foreign_keys[key]
-            for match, sign in arrived.get(key, ()):
-                if sign > 0:
-                    matches[match.foreign_key] = match.row
-                else:
-                    matches.pop(match.foreign_key, None)
-            if foreign_key is not None and foreign_key not in matches:
-                entries.append(_encode((left, foreign_key, matches, (old_left, old_right))))
-                continue
-            right = matches.get(foreign_key)
-            updates.append((key, old_left, old_right, left, right))
-            if len(matches) > (foreign_key is not None):
-                entries.append(_encode((left, foreign_key, matches, (left, right))))
-            else:
-                entries.append(None if left is None else _encode((left, right, foreign_key)))
-        self._store.put_many(keys, entries)
-        return updates
+        def keys(part: slice) -> pl.Series:
+            return group_keys(frame_of(self._on(batch.having(batch.frame[part]).with_fields(self._fields))))
+
+        with suppress(*RECORD_ERRORS):
+            return keys(slice(0, frame.height))
+        self._output.sides[LEFT].decode(frame[VALUE].to_list())  # A row of another type must stop the program.
+        results = outcomes(lambda part: keys(part).to_list(), frame.height)
+        return binary([key if isinstance(key, bytes) else None for key in results])
+
+    def advance(self, _progress: InputProgress, now_ms: int) -> TimeProgress:
+        """Apply the buffered changes of both sides, and emit the joined rows that changed."""
+        new, self._new = self._new, []
+        if new:
+            frame = pl.concat(new, rechunk=True)
+            firsts, numbers = numbered(frame[GROUP_KEY])
+            for start in range(0, len(firsts), BATCH_ROWS):
+                (at,) = ((numbers >= start) & (numbers < start + BATCH_ROWS)).nonzero()
+                keys = taken(frame[GROUP_KEY], firsts[start : start + BATCH_ROWS])
+                old = _entries(self._context.store.get_column(keys))
+                entries, is_usual = self._changed(old, take_rows(frame, at), numbers[at] - start)
+                self._save(keys, entries, is_usual)
+                self._emit(keys, entries.items, old.rows[2:], entries.rows[2:], now_ms)
+        return TimeProgress(idle=True)
+
+    def _changed(self, old: _Entries, changes: pl.DataFrame, owners: Numbers) -> tuple[_Entries, Flags]:
+        """Apply each change to the entry that `owners` names. Return the entries, and which have the usual form."""
+        items, rows = pl.concat([old.items, changes[VALUE], changes[_FOREIGN_KEY]], rechunk=True), old.rows.copy()
+        is_new, is_left = changes[_IS_NEW].to_numpy(), changes[_SIDE].to_numpy() == LEFT
+        values = np.arange(len(old.items), len(old.items) + len(owners))
+        keys = np.where(are_null(changes[_FOREIGN_KEY]), -1, values + len(owners))
+        values[~is_new | are_null(changes[VALUE])] = -1
+        at = is_left.nonzero()[0][last_indexes(owners[is_left])]
+        rows[:2, owners[at]] = values[at], np.where(values[at] < 0, -1, keys[at])
+        if not self._node.on:
+            rows[1] = keys[0]
+        matches = np.concatenate([old.matches, np.array([owners, keys, values])[:, ~is_left]], axis=1)
+        at = last_indexes(matches[0], taken(items, matches[1]))
+        matches = matches[:, at[np.concatenate([np.ones(old.matches.shape[1], np.bool_), is_new[~is_left]])[at]]]
+        is_current = _are_equal(items, matches[1], rows[1, matches[0]])
+        is_known, rights = (rows[1] < 0) | (not self._node.on), np.full(rows.shape[1], -1)
+        is_known[matches[0, is_current]], rights[matches[0, is_current]] = True, matches[2, is_current]
+        rows[2:] = np.where(is_known, [rows[0], rights], rows[2:])
+        is_usual = is_known & (np.bincount(matches[0, ~is_current], minlength=len(rights)) == 0)
+        return _Entries(items, rows, matches), is_usual
+
+    def _save(self, keys: pl.Series, entries: _Entries, is_usual: Flags) -> None:
+        """Store the entries, and delete those that have no row."""
+        items, rows, matches = entries
+        exists, matches = ~is_usual | (rows[2:] >= 0).any(axis=0), matches[:, ~is_usual[matches[0]]]
+        is_stored = np.array([exists, exists, ~is_usual, exists]).T
+        owners = np.concatenate([is_stored.nonzero()[0], matches[0].repeat(2)])
+        at = np.concatenate([rows.T[is_stored], matches[1:].T.ravel()])[owners.argsort(kind="stable")]
+        self._context.store.put_column(keys, pack(np.bincount(owners, minlength=len(keys)), taken(items, at)))
+
+    def _emit(self, keys: pl.Series, items: pl.Series, old: Numbers, new: Numbers, now_ms: int) -> None:
+        """Emit the old and the new result of each key whose shown rows have changed."""
+        is_same = _are_equal(items, old.ravel(), new.ravel()).reshape(2, -1).all(axis=0)
+        has_new = self._are_results(new)
+        at, is_new = (np.array([self._are_results(old), has_new]) & ~is_same).T.nonzero()
+        if len(at):
+            removals = np.where(has_new[at], ChangeKind.UPDATE_BEFORE, ChangeKind.DELETE)
+            frame = change_frame(taken(keys, at), np.where(is_new, ChangeKind.INSERT, removals), now_ms)
+            self._output.emit(frame, *(taken(items, side) for side in np.where(is_new, new[:, at], old[:, at])))
+
+    def _are_results(self, shown: Numbers) -> Flags:
+        """Return for each pair of a left and a right row whether this kind of join includes it."""
+        (has_left, has_right), (no_left, no_right) = shown >= 0, self._node.optional
+        return np.where(has_left, has_right | no_right, has_right & no_left)
+
+    def _decoded(self, stored: Sequence[bytes]) -> list[Any]:
+        items, rows, _ = _entries(binary(stored))
+        values = self._output.combined(taken(items, rows[2]), taken(items, rows[3]))
+        pairs = zip(values, self._are_results(rows[2:]), strict=True)
+        return [value if is_result and not isinstance(value, TypeError) else None for value, is_result in pairs]
+
+
+def _are_equal(items: pl.Series, ours: Numbers, theirs: Numbers) -> Flags:
+    """Compare the items at two arrays of indexes, where -1 stands for null."""
+    is_equal: Flags = ours == theirs
+    (at,) = (~is_equal & (ours >= 0) & (theirs >= 0)).nonzero()
+    is_equal[at] = (taken(items, ours[at]) == taken(items, theirs[at])).to_numpy()
+    return is_equal

@@ -7,28 +7,40 @@
 
 from __future__ import annotations
 
-from itertools import islice
+from itertools import chain, islice
 
+import numpy as np
 from msgspec.msgpack import decode
 
+from moldau.streams.columnar.binary import binary
 from moldau.streams.dsl.join_results import LEFT, RIGHT
 from moldau.streams.operators.joins.changing_rows import ChangingJoin
 from moldau.streams.state.keyed_store import KeyedStore, prefix_end
+from moldau.streams.state.row_index import Changes
 
 _SIDES = {b"0": LEFT, b"1": RIGHT, b"l": LEFT, b"r": RIGHT}
 
 
-def migrate_rows(store: KeyedStore, join: ChangingJoin, has_condition: bool, most: int) -> int:
-    """Move up to `most` old entries into `join`, and return their number. The join must wait until none is left."""
-    for prefix, side in _SIDES.items():
-        if entries := dict(islice(store.range(prefix, prefix_end(prefix)), most)):
-            rows = list(map(_old_row, entries, entries.values()))
-            join.rows[side].apply([row[:3] for row in rows])
-            if has_condition:
-                join.partners[side].apply([(key, row, partners) for key, row, _, partners in rows])
-            store.put_many(entries, [None] * len(entries))
-            return len(entries)
-    return 0
+class Migration:
+    """Moves the old entries of a store into `join`, which must wait until `cursors` is empty."""
+
+    def __init__(self, store: KeyedStore, join: ChangingJoin, has_condition: bool) -> None:
+        self._store, self._join, self._has_condition = store, join, has_condition
+        self.cursors = list(_SIDES)  # for each kind of old entry, the key at which the search continues
+
+    def move(self, most: int) -> int:
+        """Move up to `most` entries, and return their number."""
+        while self.cursors:
+            prefix = (start := self.cursors.pop())[:1]
+            if entries := dict(islice(self._store.range(start, prefix_end(prefix)), most)):
+                keys, rows, counts, partners = zip(*map(_old_row, entries, entries.values()), strict=True)
+                self._join.rows[_SIDES[prefix]].apply(changes := Changes(binary(keys), binary(rows), np.array(counts)))
+                if self._has_condition:
+                    self._join.partners[_SIDES[prefix]].apply(changes._replace(counts=np.array(partners)))
+                self._store.put_many(entries, [None] * len(entries))
+                self.cursors.append(max(entries))
+                return len(entries)
+        return 0
 
 
 def _old_row(name: bytes, stored: bytes) -> tuple[bytes, bytes, int, int]:
@@ -38,3 +50,14 @@ def _old_row(name: bytes, stored: bytes) -> tuple[bytes, bytes, int, int]:
     key, _, rest = name[1:].partition(b"\0\0")
     row, count, partners = decode(stored) if stored else (rest, 1, 0)
     return key.replace(b"\0\xff", b"\0"), row, count, partners
+
+
+def joined_entry(stored: bytes) -> list[bytes | None]:
+    """Convert an old entry of a `JoinedTable` to the items of a new one.
+
+    It was msgpack: [left, right] in a join by key, and otherwise [left, foreign key, matches, [left, right]].
+    """
+    if len(entry := decode(stored)) == 2:
+        return [entry[0], b"", entry[1]]
+    left, foreign_key, matches, result = entry
+    return [left, foreign_key, *result, *chain.from_iterable(matches.items())]

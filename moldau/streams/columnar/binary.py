@@ -1,0 +1,168 @@
+"""Builds, splits and matches binary columns without a Python object for each value.
+
+`pack` writes a list of byte strings, each of which may have some integers, as one value:
+
+    the number of items (i32, big-endian) | for each item: its size, or -1 for null, and its integers | the items
+
+The sizes are i32 and the integers are i64, both little-endian. The first byte is 0, unlike in JSON or a msgpack array.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from itertools import count
+from typing import Any, NamedTuple
+
+import numpy as np
+import numpy.typing as npt
+import polars as pl
+
+from moldau.streams.columnar.frames import frame_of, take_columns
+from moldau.streams.columnar.records import SPANS_MIN, Numbers, ValueSpans
+
+Flags = npt.NDArray[np.bool_]
+_NULL = pl.Series([None], dtype=pl.Binary)
+
+
+class Lists(NamedTuple):
+    """Lists of byte strings. `items` has the items of all lists in order, and `numbers` has a row for each item."""
+
+    lengths: Numbers
+    items: pl.Series
+    numbers: Numbers
+
+    @property
+    def owners(self) -> Numbers:
+        """For each item, the index of its list."""
+        return np.arange(len(self.lengths)).repeat(self.lengths)
+
+
+def binary(values: Sequence[bytes | None]) -> pl.Series:
+    return pl.Series(values, dtype=pl.Binary)
+
+
+def nulls(size: int) -> pl.Series:
+    return _NULL.new_from_index(0, size)
+
+
+def taken(column: pl.Series, at: Numbers) -> pl.Series:
+    """Return the values of a binary column at the given indexes. The index -1 gives null."""
+    if len(at) and at.min() < 0:
+        column, at = pl.concat([_NULL, column]), at + 1
+    return take_columns([column], at)[0]
+
+
+def replaced(column: pl.Series, at: Numbers, values: pl.Series) -> pl.Series:
+    """Return a column with other values at the given indexes. If an index is repeated, its last value is used."""
+    if not len(at):
+        return column
+    sources = np.arange(len(column))
+    np.maximum.at(sources, at, np.arange(len(column), len(column) + len(at)))
+    return taken(pl.concat([column, values]), sources)
+
+
+def are_null(column: pl.Series) -> Flags:
+    return column.is_null().to_numpy() if column.null_count() else np.zeros(len(column), np.bool_)
+
+
+def first_indexes(*columns: pl.Series | Numbers) -> Numbers:
+    """Return, for each row of the columns, the index of the first equal row. Null equals null."""
+    if len(columns[0]) < 4 * SPANS_MIN:
+        rows = zip(
+            *(cells.to_list() if isinstance(cells, pl.Series) else cells.tolist() for cells in columns), strict=True
+        )
+        return np.fromiter(map(dict[Any, int]().setdefault, rows, count()), np.int64)
+    frame = frame_of([pl.Series(str(at), cells) for at, cells in enumerate(columns)])
+    return frame.with_row_index().select(pl.first("index").over(frame.columns)).to_series().to_numpy().astype(np.int64)
+
+
+def numbered(*columns: pl.Series | Numbers) -> tuple[Numbers, Numbers]:
+    """Number the distinct rows of the columns. Return the index of each number's first row, and each row's number."""
+    firsts = first_indexes(*columns)
+    is_first = firsts == np.arange(len(firsts))
+    return is_first.nonzero()[0], is_first.cumsum()[firsts] - 1
+
+
+def last_indexes(*columns: pl.Series | Numbers) -> Numbers:
+    """Return the index of the last occurrence of each distinct row, in the order of the first occurrences."""
+    lasts, numbers = numbered(*columns)
+    np.maximum.at(lasts, numbers, np.arange(len(numbers)))
+    return lasts
+
+
+def spans_of(column: pl.Series) -> ValueSpans:
+    """Copy the values of a binary column into one buffer, without gaps."""
+    if len(column) < SPANS_MIN:
+        values = column.to_list()
+        sizes = np.array([-1 if value is None else len(value) for value in values], np.int64)
+        return _adjacent(np.frombuffer(bytearray().join(filter(None, values)), np.uint8), sizes)
+    # Rename the column, because Arrow does not allow NUL in a name.
+    array = column.rechunk().alias("").to_arrow(compat_level=pl.CompatLevel.oldest())
+    _, offsets, data = array.buffers()
+    ends = np.frombuffer(offsets, np.int64)[array.offset : array.offset + len(column) + 1]
+    return ValueSpans(
+        np.frombuffer(data or b"", np.uint8), ends[:-1].copy(), np.where(are_null(column), -1, np.diff(ends))
+    )
+
+
+def _adjacent(data: npt.NDArray[Any], sizes: Numbers) -> ValueSpans:
+    """Return the spans of values that follow each other in the bytes of an array."""
+    used = np.maximum(sizes, 0)
+    return ValueSpans(data.reshape(-1).view(np.uint8), used.cumsum() - used, sizes)
+
+
+def fixed_size(numbers: npt.NDArray[Any]) -> ValueSpans:
+    """Return the bytes of each item of an array."""
+    return _adjacent(numbers, np.full(len(numbers), numbers.itemsize))
+
+
+def zipped(*parts: ValueSpans) -> ValueSpans:
+    """Concatenate the values that have the same index. Null counts as empty."""
+    begins, sizes = np.empty((2, len(parts[0].sizes), len(parts)), np.int64)
+    shift = 0
+    for at, part in enumerate(parts):
+        begins[:, at], sizes[:, at], shift = part.begins + shift, part.sizes, shift + len(part.data)
+    data, ends = ValueSpans(np.concatenate([part.data for part in parts]), begins.ravel(), sizes.ravel()).concatenated()
+    ends = ends[:: len(parts)].copy()
+    return ValueSpans(data, ends[:-1], ends[1:] - ends[:-1])
+
+
+def pack(lengths: Numbers, items: pl.Series, *numbers: Numbers) -> ValueSpans:
+    """Encode lists that have the given lengths. Each of `numbers` has an integer per item. An empty list gives null."""
+    data, begins, sizes = spans_of(items)
+    heads = np.empty(len(sizes), _head(len(numbers)))
+    heads["size"] = sizes
+    for at, column in enumerate(numbers):
+        heads["numbers"][:, at] = column
+    bounds, stops = np.concatenate([begins, [len(data)]]), lengths.cumsum()
+    contents = ValueSpans(data, bounds[stops - lengths], bounds[stops] - bounds[stops - lengths])
+    packed = zipped(fixed_size(lengths.astype(">i4")), _adjacent(heads, lengths * heads.itemsize), contents)
+    packed.sizes[lengths == 0] = -1
+    return packed
+
+
+def unpack(packed: ValueSpans, width: int = 0) -> Lists:
+    """Decode the output of `pack`, with `width` integers per item. Null and an empty value give an empty list."""
+    (data, begins, sizes), head = packed, _head(width)
+    lengths = np.zeros(len(sizes), np.int64)
+    lengths[sizes > 0] = data[begins[sizes > 0, None] + np.arange(4)].view(">i4")[:, 0]
+    heads = ValueSpans(data, begins + 4, lengths * head.itemsize).concatenated()[0].view(head)
+    sizes = heads["size"].astype(np.int64)
+    bounds = np.concatenate([[0], np.maximum(sizes, 0).cumsum()])
+    shifts = begins + 4 + lengths * head.itemsize - bounds[lengths.cumsum() - lengths]
+    return Lists(lengths, ValueSpans(data, bounds[:-1] + shifts.repeat(lengths), sizes).to_column(), heads["numbers"])
+
+
+def unpack_any(values: pl.Series, convert: Callable[[bytes], Sequence[bytes | None]]) -> Lists:
+    """Decode the output of `pack`. `convert` turns a value in another format into its list."""
+    spans = spans_of(values)
+    present = (spans.sizes > 0).nonzero()[0]
+    if len(others := present[spans.data[spans.begins[present]] != 0]):
+        lists = list(map(convert, taken(values, others).to_list()))
+        packed = pack(np.array(list(map(len, lists))), binary([item for items in lists for item in items]))
+        spans = spans_of(replaced(values, others, packed.to_column()))
+    return unpack(spans)
+
+
+def _head(width: int) -> np.dtype[Any]:
+    return np.dtype([("size", "<i4"), ("numbers", "<i8", (width,))])
