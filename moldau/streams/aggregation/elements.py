@@ -45,6 +45,7 @@ ARRIVAL = (TIME, PARTITION, OFFSET)
 _ARGUMENT = "\0argument"
 _EXTREMES = ("min", "max")
 _NETTED_ROWS = 64  # In a smaller batch, combining equal values costs more than encoding all of them.
+_SCALARS = ("decimal", "date", "datetime", "uuid")
 _WORST_FLOAT = b"\xff" * 8
 _INVERTED = bytes(range(255, -1, -1))
 _TOP_BIT = np.uint64(1 << 63)
@@ -167,6 +168,12 @@ def canonical_json(value: Any) -> bytes:
     return to_json(msgspec.to_builtins(value, order="deterministic", enc_hook=write_internal))
 
 
+def has_canonical_json(value: ValueType) -> bool:
+    """Return whether `ValueSerde` writes the values of a type exactly as the slower `canonical_json` does."""
+    are_scalars = all(kind.is_exact or kind.family in _SCALARS for kind in value.schema.values())
+    return value.is_struct and not value.union and are_scalars
+
+
 def json_decoder(annotation: Any) -> Callable[[bytes], Any]:
     """Return a decoder for the output of `to_json`, which writes NaN and the infinities as strings."""
     return msgspec.json.Decoder(described(annotation), strict=False, dec_hook=read_internal).decode
@@ -197,7 +204,11 @@ class Elements:
         # count and no tiebreak.
         self._is_own_rank = bool(by) and list(map(repr, by)) == [repr(aggregate.of)]
         self._is_own_rank &= not aggregate.needs_rows(value)
-        if aggregate.needs_rows(value) and (aggregate.distinct or tiebreak != ARRIVAL):
+        if (
+            aggregate.needs_rows(value)
+            and (aggregate.distinct or tiebreak != ARRIVAL)
+            and not has_canonical_json(value)
+        ):
             self._encode = canonical_json
         self._tiebreak = [] if self._is_own_rank or aggregate.distinct else list(tiebreak)
 

@@ -24,7 +24,7 @@ from functools import reduce
 from heapq import merge
 from itertools import chain, groupby
 from operator import itemgetter
-from typing import Any, NamedTuple, cast
+from typing import Any, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -184,8 +184,7 @@ class SumTally(Tally):
         assert rows.groups is not None
         groups, column = rows.groups, read_column(rows.frame, self._of)
         signs = _signs(rows, column)
-        column = column if column.dtype in (pl.Int64, pl.Float64) else column.to_physical()
-        column = column.fill_null(0) if column.null_count() else column
+        column = column.fill_null(0) if column.null_count() and not column.dtype.is_decimal() else column
         exponents = np.zeros(len(groups.firsts), np.int64)
         special = [exponents] * 3
         if column.dtype.is_float():
@@ -194,10 +193,7 @@ class SumTally(Tally):
                 special = [groups.sums(signs * test(numbers)) for test in (np.isnan, np.isposinf, np.isneginf)]
             mantissas, exponents = _float_sums(np.where(is_finite, numbers, 0.0) * signs, groups)
         else:
-            fits = max(cast(int, column.max()), -cast(int, column.min())) * len(column) < 1 << 63
-            mantissas = groups.sums(
-                signs * (column.cast(pl.Int64).to_numpy() if fits else np.array(column.to_list(), object))
-            )
+            mantissas = _integer_sums(column, signs, groups)
         parts = (groups.sums(signs), mantissas, exponents, *special)
         return dict(enumerate(zip(*(part.tolist() for part in parts), strict=True)))
 
@@ -239,6 +235,23 @@ def _signs(rows: GroupedRows, column: pl.Series) -> Numbers:
     """Return 1 for each insert and -1 for each retraction, but 0 where `column` is null."""
     signs = rows.frame[SIGN].to_numpy()
     return np.where(column.is_null().to_numpy(), 0, signs) if column.null_count() else signs
+
+
+def _integer_sums(column: pl.Series, signs: Numbers, groups: Groups) -> npt.NDArray[Any]:
+    """Return the signed sum of each group's integers or unscaled decimals, as a Python integer.
+
+    The numbers are added in words of 32 bits, so that no sum overflows. Only a number's highest word has a sign.
+    """
+    if column.dtype.is_decimal():
+        array = column.alias("value").to_arrow()
+        words = np.frombuffer(array.buffers()[1], np.uint32, 4 * len(array), 16 * array.offset)
+    else:
+        words = column.cast(pl.Int64).to_numpy().view(np.uint32)
+    *lower, highest = words.reshape(len(column), -1).T
+    totals = groups.sums(signs * highest.view(np.int32)).astype(object)
+    for word in reversed(lower):
+        totals = (totals << 32) + groups.sums(signs * word)
+    return totals
 
 
 def _float_sums(numbers: npt.NDArray[np.float64], groups: Groups) -> tuple[npt.NDArray[Any], Numbers]:

@@ -12,6 +12,7 @@ from dataclasses import replace
 from enum import Enum
 from functools import partial
 
+import numpy as np
 import polars as pl
 
 from moldau.streams.aggregation.partial.window_assignment import late_records
@@ -29,6 +30,7 @@ from moldau.streams.columnar.batch import (
     ColumnBatch,
     row_numbers,
 )
+from moldau.streams.columnar.frames import take_rows
 from moldau.streams.columnar.keys import group_keys
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.async_steps import AsyncNode
@@ -149,7 +151,8 @@ class StepRunner:
         plans = [sent.plan for sent in self.sent.values() if following in sent.plan.path]
         rejections.replaced = self._stored_origins if plans else set()
         if rejections.replaced and _skips_stored_rows(following, plans, batch):
-            if not len(batch := batch.having(batch.frame.filter(~pl.col(ORIGIN).is_in(rejections.replaced)))):
+            is_stored = np.isin(batch.frame[ORIGIN].to_numpy(), list(rejections.replaced))
+            if not len(batch := batch.having(take_rows(batch.frame, np.flatnonzero(~is_stored)))):
                 return
         elif CHANGE in batch.frame.columns and not plans and not needs_old_values(following):
             batch = without_old_values(_settled(batch, step))

@@ -131,7 +131,7 @@ class OverOperator:
         dues = due_times(node, frame[TIME]).to_list() if node.is_timed else repeat(0)
         for (row_key, row), group_key, due, sign in zip(rows, group_keys, dues, signs, strict=False):
             changes = self._new[due, group_key]
-            if copies := sign + changes.pop(row_key).copies if row_key in changes else sign:
+            if copies := sign + (changes.pop(row_key).copies if row_key in changes else 0):
                 changes[row_key] = RowChange(row_key, copies, row)
 
     def _store_new(self) -> None:

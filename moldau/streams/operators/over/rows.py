@@ -17,7 +17,7 @@ from typing import Any
 import msgspec
 import polars as pl
 
-from moldau.streams.aggregation.elements import ARRIVAL, canonical_json, sort_keys
+from moldau.streams.aggregation.elements import ARRIVAL, canonical_json, has_canonical_json, sort_keys
 from moldau.streams.columnar.batch import TIME, numbered_batch
 from moldau.streams.columnar.column_reader import read_column
 from moldau.streams.columnar.polars_expressions import to_polars
@@ -64,6 +64,8 @@ class RowBuilder:
         self._node = node
         self._serde = ValueSerde(node.of)
         self._tiebreak = ARRIVAL if not node.takes_retractions else (TIME,) if node.is_timed else ()
+        # A retraction may be encoded differently from its row, for example with a set in another order.
+        self._may_vary = node.takes_retractions and node.of.is_nested and not has_canonical_json(node.of)
         self._has_range = any(node.bounds(function).unit == "range" for function in node.functions.values())
 
     def rows(self, frame: pl.DataFrame, values: Sequence[Any]) -> list[tuple[bytes, Row]]:
@@ -77,7 +79,7 @@ class RowBuilder:
         ]
         orders = _joined(parts, frame.height)
         encoded = self._serde.encode_column(values).to_list()
-        identities = map(canonical_json, values) if node.takes_retractions and node.of.is_nested else encoded
+        identities = map(canonical_json, values) if self._may_vary else encoded
         hashes = [blake2b(identity, digest_size=16).digest() for identity in identities]
         keys = _joined(
             [orders, *(sort_keys(frame[name].fill_null(-1)) for name in self._tiebreak), hashes], frame.height
