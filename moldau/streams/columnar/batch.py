@@ -109,11 +109,6 @@ class ColumnBatch:
         """Whether the values exist as Python objects. If so, a user function may have modified them."""
         return not callable(self._rows)
 
-    @property
-    def is_encoded(self) -> bool:
-        """Whether the values still have to be decoded. The frame may then lack columns for their fields."""
-        return isinstance(self._rows, LazyValues)
-
     def selected(self) -> list[Any]:
         """Return the value of each record in the frame, in order."""
         if isinstance(self._rows, LazyValues) and len(self) < self._rows.size:

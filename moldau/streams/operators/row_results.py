@@ -44,7 +44,7 @@ class RowResults:
         if not self._is_unique:
             # Use the columns if there are no value objects. A stream join, for example, emits only columns.
             fields = frame.drop(set(internal_columns(frame)) - {KEY})
-            values = map(canonical_json, batch.selected() if batch.has_rows or batch.is_encoded else fields.iter_rows())
+            values = map(canonical_json, batch.selected() if batch.has_rows else fields.iter_rows())
             rows = zip(ids, cells(frame, ROW_KEY, b""), values, strict=True)
             ids = [blake2b(encode(row), digest_size=16).digest() for row in rows]
         return [
