@@ -114,8 +114,8 @@ class AsyncOperator(QueryableOperator):
         if calls:
             self._calls += calls
             # A retraction needs no call if it can reuse the stored results of its row.
-            calls = self._calls if any(ids) else ()
-            for index in self._results.known([call.row for call in calls], [call.change for call in calls]):
+            queued = self._calls if any(ids) else ()
+            for index in self._results.known([call.row for call in queued], [call.change for call in queued]):
                 self._calls[index].outcome = []
             self._futures = [future for future in self._futures if not future.done()]
             needed = [call for call in calls if call.outcome is None]

@@ -77,7 +77,7 @@ def test_a_top_n_keeps_the_changes_for_which_a_commit_had_no_time(seed, monkeypa
     monkeypatch.setattr(operator_task, "_FIRST_PIECE", 2)
     app, dice = App("app"), Random(seed)
     place = {"place": streams.row_number()}
-    app.table("rows", value=Row).group_by("group").over("top", place, order_by="whole", limit=("place", 2)).to("out")
+    app.table("rows", value=Row).over("top", place, group_by="group", order_by="whole", limit=("place", 2)).to("out")
     driver, rows, table = TestDriver(app), {}, {}
     for _ in range(4):
         driver._clock.budget = WorkBudget(count().__next__)  # Each commit has time for one piece.
