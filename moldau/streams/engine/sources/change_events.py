@@ -57,7 +57,7 @@ from moldau.streams.state.formats.captured_format import (
 
 logger = logging.getLogger("moldau.streams")
 
-BATCH_MIN = 24  # Fewer events than this are faster to decode one by one.
+BATCH_MIN = 40  # Fewer events than this are faster to decode one by one.
 _PIECE_EVENTS = 2048  # Decode only this many events at once, so that their objects stay in the CPU cache.
 _OF_EVENT = ("moldau.", "__debezium.")  # prefixes of headers that describe the event; results do not inherit them
 _MISSING_FIELD = re.compile("missing required field|Field required")  # as worded by msgspec and pydantic
@@ -422,7 +422,7 @@ def _by_headers(cells: list[bytes | None]) -> Iterator[tuple[bytes | None, Numbe
         if stop - first > 1:
             groups[cell].pop()
     for cell, places in groups.items():
-        if len(places) > 1 and not _capture_headers(cell).is_carrier:
+        if len(places) >= BATCH_MIN and not _capture_headers(cell).is_carrier:
             yield from zip(repeat(cell), np.array_split(np.array(places), len(places) // _PIECE_EVENTS + 1))
 
 

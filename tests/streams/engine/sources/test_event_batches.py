@@ -154,7 +154,11 @@ class Producer:
         marks = [[SnapshotMark(START, "rows", state, 3).header] for state in SnapshotState]
         keys, values, headers, mark = [], [], [], self.random.choice([[], *marks[:3]])
         for _ in range(EVENTS):
-            row, names, mark = self.row(), self.pick(self.key, self.key[::-1]), self.pick(mark, mark, [], *marks[:3])
+            row, names, mark = (
+                self.row(),
+                self.pick(self.key, self.key[::-1]),
+                self.pick(mark, *[mark] * 8, [], *marks[:3]),
+            )
             keys.append(self.pick(self.encode({name: self.pick(row[name], None) for name in names}, names), None, b"7"))
             values.append(None if self.random.random() < 0.1 else self.encode(value_of(row), self.names))
             headers.append([(TYPES_HEADER, types), *mark, *self.pick([], [("trace", b"1")], [(WRITER_HEADER, b"b")])])
