@@ -162,7 +162,7 @@ def parse(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser.add_argument("rows", nargs="*", help="rows to run, by parts of their names; NAME$ ends there (default: all)")
     parser.add_argument("--list", action="store_true", help="list the rows and exit")
     parser.add_argument("--quick", action="store_true", help="short rounds: to try the harness, not to compare")
-    parser.add_argument("--rounds", type=int, help="interleaved rounds per row")
+    parser.add_argument("--rounds", type=int, help="interleaved rounds per row; the rows of views have at most 3")
     parser.add_argument("--seconds", type=float, help="length of a round of small requests")
     parser.add_argument("--sides", default="moldau,peer", help="moldau,peer or one of them")
     parser.add_argument("--directory", help="where the brokers' data goes (default: the temporary folder)")
@@ -239,7 +239,7 @@ def started(names: Sequence[str], directory: Path) -> list[Side]:
 
 def run_row(row: Row, sides: Sequence[Side], scale: Scale, filler: Filler | None) -> list[Rounds]:
     """Warm up every side on this row, then A B A B ..."""
-    if isinstance(row, ViewRow):  # A round of these rows takes up to a minute.
+    if isinstance(row, ViewRow):  # A round of these rows can take minutes.
         scale = replace(scale, rounds=min(scale.rounds, conditions.ROUNDS_MIN))
     commit = conditions.measured_commit()
     rounds = {figure: Rounds(figure, row=row.name) for figure in row.figures}

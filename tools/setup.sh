@@ -205,5 +205,5 @@ if [ "$what" = prove ]; then
     for server in debezium mysql opensearch postgresql; do
         fetch_server $server
     done
-    with_progress "MirrorMaker, Flink and Quix Streams" "$venv/bin/python" -m bench.peers.installation || say "MirrorMaker, Flink or Quix Streams could not be installed: their benchmark rows will fail"
+    with_progress "MirrorMaker, Flink, Quix Streams and Pathway" "$venv/bin/python" -m bench.peers.installation || say "MirrorMaker, Flink, Quix Streams or Pathway could not be installed: their benchmark rows will fail"
 fi

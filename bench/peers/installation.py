@@ -49,7 +49,7 @@ def install_mirror_maker() -> None:
 
 
 def install_pathway() -> None:
-    """Create Pathway's environment if it is missing. Pathway cannot be imported with a newer OpenTelemetry."""
+    """Create Pathway's environment if it is missing. This release needs an older OpenTelemetry."""
     _install_environment(_pathway_home(), f"pathway=={PATHWAY_VERSION}", "opentelemetry-sdk<1.40")
 
 

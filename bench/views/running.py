@@ -33,7 +33,7 @@ from tests.support.wire.simple_requests import Topic, new_topic, produce
 TRICKLE_PER_S = 100
 IDLE_BELOW_CORES = 0.2
 SAMPLE_S = 0.25
-WRONG_AFTER_IDLE_S = 20.0
+WRONG_AFTER_IDLE_S = 60.0  # On a busy machine, a working program can look idle.
 
 Rows = list[dict[str, Any]]
 
