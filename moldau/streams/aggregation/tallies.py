@@ -72,14 +72,16 @@ class Multiset(NamedTuple):
 
     def add(self, counts: Mapping[bytes, int]) -> list[tuple[bytes, int, int]]:
         """Add positive or negative counts. Return each changed element with its old and new count."""
-        olds = [int(stored) if stored else 0 for stored in self.store.get_many(counts, self.prefix)]
-        changed = [
-            (element, old, new)
-            for (element, count), old in zip(counts.items(), olds, strict=True)
-            if (new := old + count if old > -count else 0) != old
-        ]
-        values = [b"1" if new == 1 else b"%d" % new if new else None for _, _, new in changed]
-        self.store.put_many(map(itemgetter(0), changed), values, self.prefix)
+        store, prefix, changed = self.store, self.prefix, []
+        keys = [prefix + element for element in counts]
+        for (element, count), key, stored in zip(counts.items(), keys, store.get_many(keys), strict=True):
+            old = 0 if stored is None else int(stored)
+            if (new := max(0, old + count)) != old:
+                changed.append((element, old, new))
+                if new:
+                    store.put(key, b"%d" % new if new > 1 else b"1")  # The shared constant saves memory.
+                else:
+                    store.delete(key)
         return changed
 
     def add_new(self, elements: Sequence[bytes]) -> int:
@@ -201,12 +203,8 @@ class SumTally(Tally):
         """Add a batch's sum to the exact sum. Return the new state, or None if no values remain."""
         count, total, least, nans, infinite, negative = change
         if state is not None:
-            count, nans, infinite, negative = (
-                count + state[0],
-                nans + state[3],
-                infinite + state[4],
-                negative + state[5],
-            )
+            count += state[0]
+            nans, infinite, negative = nans + state[3], infinite + state[4], negative + state[5]
             if state[2] < least:
                 total, least = total << (least - state[2]), state[2]
             total += int(state[1], 16) << (state[2] - least)

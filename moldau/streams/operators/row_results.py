@@ -57,12 +57,9 @@ class RowResults:
         Each change has a row id and a `ChangeKind`. Earlier changes in the batch are taken into account.
         """
         retracted = [row for row, kind in zip(ids, kinds, strict=True) if kind < 0 and row]
-        stored = (
-            map(bool, self._store.get_many(retracted))
-            if self._is_unique
-            else (sum(self._entry(row).values()) for row in retracted)
-        )
-        counts: dict[bytes, int] = dict(zip(retracted, stored, strict=True))
+        counts: dict[bytes, int] = dict(zip(retracted, map(bool, self._store.get_many(retracted)), strict=True))
+        if not self._is_unique:
+            counts = {row: sum(self._entry(row).values()) for row in counts}
         indexes = set()
         for index, row in enumerate(ids) if counts else ():
             if kinds[index] > 0:
@@ -85,6 +82,7 @@ class RowResults:
                 elif (old := self.pop(row, time)) is not None:
                     removed[index] = old
             return removed
+        # Here a row has at most one result, which never expires.
         retracted = [row for row, result in zip(ids, results, strict=True) if result is None]
         entries = dict(zip(retracted, self._store.get_many(retracted), strict=True))
         for index, (row, result) in enumerate(zip(ids, results, strict=True)):

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import groupby
-from operator import itemgetter
 from typing import Any, cast
 
 import numpy as np
@@ -164,10 +163,8 @@ class StoredAggregation(QueryableOperator):
         """
         new, self._new = self._new, []
         frame = concat_rows([rows for _, rows in new])
-        signs = (
-            np.sign(frame[CHANGE].to_numpy(), dtype=np.int64) if CHANGE in frame else np.ones(frame.height, np.int64)
-        )
-        frame = set_columns(frame, [pl.Series(SIGN, signs)])
+        kinds = frame[CHANGE].to_numpy() if CHANGE in frame.columns else np.ones(frame.height, np.int8)
+        frame = set_columns(frame, [pl.Series(SIGN, np.sign(kinds, dtype=np.int64))])
         if not self._node.becomes_final:
             final_at = NEVER if self._node.takes_retractions else None
             return set_columns(frame, [constant_column(FINAL_AT, final_at, pl.Int64, frame.height)])
@@ -255,7 +252,8 @@ class StoredAggregation(QueryableOperator):
     def _update(self, batch: PreparedBatch, expires_ms: int | None) -> None:
         """Write a prepared batch to the store, and remember the old and new results that have to be emitted."""
         places = self._emitting(batch.groups)
-        if self._skips_same and self._groups.only_adds:
+        # Counts and sums depend only on a group's stored row, so an unchanged row has an unchanged result.
+        if self._skips_same and all(call.kind in ("count", "sum", "mean") for call in self._what.aggregates.values()):
             places = [(at, group) for at, group in places if batch.old[at] != batch.new[at]]
         olds = [self._groups.result(group, batch.old[at]) for at, group in places]
         self._groups.apply(batch, expires_ms)
@@ -294,7 +292,7 @@ class StoredAggregation(QueryableOperator):
         """Emit and forget the remembered result changes, ordered by window and group."""
         changed = [
             (group, old, new)
-            for group, (old, new) in sorted(self._changed.items(), key=itemgetter(0))
+            for group, (old, new) in sorted(self._changed.items())
             if not (old == new if self._skips_same else old is None and new is None)
         ]
         self._changed = {}

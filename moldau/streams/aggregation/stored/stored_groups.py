@@ -21,16 +21,7 @@ import polars as pl
 from moldau.streams.aggregation.column_layout import UNEDITED, CellOrder, ColumnLayout
 from moldau.streams.aggregation.elements import GROUP, SIGN, GroupedRows
 from moldau.streams.aggregation.summaries import ResultFailed
-from moldau.streams.aggregation.tallies import (
-    FINAL_AT,
-    NEVER,
-    CollectTally,
-    CountTally,
-    Multiset,
-    RankingTally,
-    SumTally,
-    create_tally,
-)
+from moldau.streams.aggregation.tallies import FINAL_AT, NEVER, Multiset, RankingTally, create_tally
 from moldau.streams.columnar.batch import ColumnBatch
 from moldau.streams.columnar.column_reader import read_column
 from moldau.streams.columnar.frames import select_columns, set_columns, take_rows
@@ -105,10 +96,9 @@ class StoredGroups:
         self._window = None if what.group.window is None else what.group.fixed_window
         self._kinds = list(what.group.kinds.values())
         self._inexact = [(at, kind) for at, kind in enumerate(self._kinds) if not kind.is_exact]
-        self._by = [to_polars(expr, what.of.schema) for expr in what.group.by.values()] or [
-            pl.col(GROUP_KEY).cast(pl.String)
-        ]
-        self._unused = Multiset(store, b"")
+        self._by = [to_polars(expr, what.of.schema) for expr in what.group.by.values()]
+        self._by = self._by or [pl.col(GROUP_KEY).cast(pl.String)]
+        self._unused = Multiset(store, b"")  # passed to the aggregates that do not access their entries
         self._decode_cells = msgspec.msgpack.Decoder(stored_row(self._kinds)).decode
         self._tallies = [create_tally(aggregate, node) for aggregate in what.aggregates.values()]
         order = CellOrder(layout, list(what.aggregates), [None] * len(self._tallies), _STATES)
@@ -122,8 +112,7 @@ class StoredGroups:
             self._encode = lambda row: _encode(order.to_stored(row))
         # A column that was removed from the program may still have store entries. They are deleted with their group.
         self._has_entries = layout.is_edited or any(tally.has_entries for tally in self._tallies)
-        self.only_adds = all(isinstance(tally, CountTally | SumTally) for tally in self._tallies)
-        self._collects = any(isinstance(tally, CollectTally) for tally in self._tallies)
+        self._collects = any(aggregate.kind == "collect" for aggregate in what.aggregates.values())
 
     def grouped(self, batch: ColumnBatch, by: Sequence[str]) -> tuple[list[GroupChange], GroupedRows, pl.DataFrame]:
         """Divide a batch into groups of rows that are equal in the columns `by`.
@@ -138,9 +127,8 @@ class StoredGroups:
         cells = zip(*(canonical_column(read_column(firsts, expr)).to_list() for expr in self._by), strict=True)
         finals, times = np.full(firsts.height, UNKNOWN), frame[FINAL_AT]
         if times.null_count() < frame.height:
-            np.maximum.at(
-                finals, groups.numbers, (times.fill_null(UNKNOWN) if times.null_count() else times).to_numpy()
-            )
+            times = times.fill_null(UNKNOWN) if times.null_count() else times
+            np.maximum.at(finals, groups.numbers, times.to_numpy())
         counts = groups.sums(frame[SIGN].to_numpy()).tolist()
         rows = GroupedRows(set_columns(frame, [pl.Series(GROUP, groups.numbers.astype(np.uint32))]), batch, groups)
         return list(map(GroupChange, ids, range(firsts.height), cells, counts, finals.tolist())), rows, firsts

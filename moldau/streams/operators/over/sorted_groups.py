@@ -73,8 +73,8 @@ class SortedGroups:
             row.revision = revision
         # In a top-N, a row outside the first N can return only if another row is retracted. So if the input has no
         # retractions, the row need not be stored.
-        keeps_all = self._node.takes_retractions
-        self._store.put_many(new_results, [encode_row(row) if keeps_all or row.results else None for _, row in new])
+        for key, row in new:
+            self._store.put_or_delete(key, encode_row(row) if self._node.takes_retractions or row.results else None)
         return GroupUpdate(outdated, changed, revision)
 
     def trim(self, group: bytes, time: int) -> None:
