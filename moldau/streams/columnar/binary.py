@@ -62,7 +62,14 @@ def replaced(column: pl.Series, at: Numbers, values: pl.Series) -> pl.Series:
 
 
 def are_null(column: pl.Series) -> Flags:
-    return column.is_null().to_numpy() if column.null_count() else np.zeros(len(column), np.bool_)
+    return ~are_true(column == column) if column.null_count() else np.zeros(len(column), np.bool_)
+
+
+def are_true(flags: pl.Series) -> Flags:
+    """Convert a boolean column to an array, in which null is false."""
+    if len(flags) < 4 * SPANS_MIN:  # `fill_null` plans a query, which is slow for few rows
+        return np.array(flags.to_list(), np.bool_)
+    return flags.fill_null(False).to_numpy()
 
 
 def first_indexes(*columns: pl.Series | Numbers) -> Numbers:

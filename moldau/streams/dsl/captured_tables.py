@@ -32,6 +32,8 @@ class CapturedRowsNode(OperatorNode):
     history_rows: int
     snapshot_wait_ms: int = TableSource.snapshot_wait_ms
 
+    state_format = " in the format of version 0.5"
+
     @property
     def shape(self) -> str:
         return f"the captured rows of {self.topic}"

@@ -3,27 +3,35 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import compress, groupby
-from operator import ne
+from itertools import pairwise
 from typing import Any
 
 import polars as pl
 
-from moldau.streams.columnar.batch import HEADERS
+from moldau.streams.columnar.batch import HEADERS, KEY, TIME, concat_rows
+from moldau.streams.columnar.binary import binary, nulls
 from moldau.streams.columnar.encoded_rows import EncodedRows
+from moldau.streams.columnar.frames import drop_columns, frame_of
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.engine.stream_time import TimeProgress
-from moldau.streams.operators.changes import RowChanges
+from moldau.streams.operators.changes import NEW, OLD, RowChanges, change_columns
 from moldau.streams.operators.cutoff_alignment import CutoffAlignment
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.table_queries import StoredTable
 from moldau.streams.operators.versions.topic_versions import SNAPSHOT
 from moldau.streams.state.captured_rows import CapturedRows, IncompleteRow
-from moldau.streams.state.formats.captured_format import ROW_PREFIX, RowChange, decode_message, decode_row
+from moldau.streams.state.formats.captured_format import (
+    ROW_PREFIX,
+    are_msgpack,
+    decode_columns,
+    decode_message,
+    decode_row,
+)
 from moldau.streams.state.formats.metadata_format import metadata_prefixes, plain_value
 
-_BATCH_ROWS = 1 << 13  # Changes are emitted in large batches, because each batch has a fixed cost in later steps.
+RUN_MIN = 64  # Shorter runs of ordinary events are faster one by one.
+_BATCH_ROWS = 1 << 14
 
 
 class CapturedTable(StoredTable):
@@ -39,8 +47,8 @@ class CapturedTable(StoredTable):
         self._alignment = CutoffAlignment(context, self._rows)
         self._results = RowChanges(context)
         self._frames: list[pl.DataFrame] = []
-        # For each changed row, these lists have its key, time, old row, new row, headers and `_is_initial`.
-        self._versions: list[list[Any]] = [[] for _ in range(6)]
+        self._changes: list[pl.DataFrame] = []
+        self._versions: list[tuple[Any, ...]] = []  # the latest single changes, each followed by its `_is_initial`
         self._headers: bytes | None = None  # the headers of the event that is being applied
         self._is_initial = False  # whether that event belongs to the initial snapshot
         self._waiting_since_ms: int | None = None
@@ -52,9 +60,8 @@ class CapturedTable(StoredTable):
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
         """Apply the buffered change events, continue any deferred work, and emit the row changes."""
         frames, self._frames = self._frames, []
-        for frame in frames:
+        for frame in concat_rows(frames).iter_slices(_BATCH_ROWS) if frames else ():
             self._apply(frame)
-        self._emit()
         if self._alignment.is_holding:
             self._context.in_pieces(self._release)
             self._alignment.save()
@@ -77,39 +84,44 @@ class CapturedTable(StoredTable):
         if (frame := self._alignment.take(most)) is None:
             return 0
         self._apply(frame)
-        self._emit()
         return frame.height
 
     def _apply(self, frame: pl.DataFrame) -> None:
-        """Apply a frame of change events to the rows, report the invalid events, and buffer the changes."""
-        cells = frame[HEADERS].to_list() if HEADERS in frame.columns else [None] * frame.height
-        parts = self._results.metadata.parts
-        prefixes = metadata_prefixes(frame, parts) if parts else [b""] * frame.height
-        keys, messages = frame[GROUP_KEY].to_list(), list(map(decode_message, frame[VALUE].to_list()))
-        stop = 0
-        for is_ordinary, flags in groupby(self._rows.are_ordinary(messages)):
-            run = slice(stop, stop := stop + len(list(flags)))
-            if is_ordinary:
-                self._replace(keys[run], messages[run], prefixes[run], cells[run])
-                continue
-            for index, message in enumerate(messages[run], run.start):
-                self._headers, self._is_initial = cells[index], getattr(message, "is_initial", False)
-                try:
-                    self._rows.apply(keys[index], message, prefixes[index])
-                except (Broken, IncompleteRow) as error:
-                    self._context.fail(0, frame.row(index, named=True) | {VALUE: message.row}, error)
-        self._headers = None
-        if len(self._versions[0]) >= _BATCH_ROWS:
-            self._emit()
+        """Apply a frame of change events, and emit the changes. Long runs of ordinary events are applied by column."""
+        done = 0
+        unusual = are_msgpack(frame[VALUE]).nonzero()[0].tolist()
+        for before, stop in pairwise([-1, *unusual, frame.height]):
+            if stop - before > RUN_MIN:
+                self._apply_singly(frame[done : before + 1])
+                done = stop if self._replace(frame[before + 1 : stop]) else before + 1
+        self._apply_singly(frame[done:])
+        self._emit()
 
-    def _replace(self, keys: list[bytes], changes: list[RowChange], prefixes: list[bytes], cells: list[Any]) -> None:
-        """Apply ordinary changes at once, and buffer the rows' versions. `cells` has the events' packed headers."""
-        rows = [change.row and prefix + change.row for prefix, change in zip(prefixes, changes, strict=True)]
-        old = self._rows.replace(keys, changes, rows)
-        times, is_initial = [change.origin.timestamp for change in changes], [change.is_initial for change in changes]
-        is_changed = list(map(ne, old, rows))
-        for buffered, column in zip(self._versions, (keys, times, old, rows, cells, is_initial), strict=True):
-            buffered.extend(compress(column, is_changed))
+    def _apply_singly(self, frame: pl.DataFrame) -> None:
+        """Apply change events one by one, report the invalid ones, and buffer the changes."""
+        cells = frame[HEADERS].to_list() if HEADERS in frame.columns else [None] * frame.height
+        parts = self._results.metadata_parts
+        prefixes = metadata_prefixes(frame, parts) if parts else [b""] * frame.height
+        for index, (key, value) in enumerate(zip(frame[GROUP_KEY].to_list(), frame[VALUE].to_list(), strict=True)):
+            message, self._headers = decode_message(value), cells[index]
+            self._is_initial = getattr(message, "is_initial", False)
+            try:
+                self._rows.apply(key, message, prefixes[index])
+            except (Broken, IncompleteRow) as error:
+                self._context.fail(0, frame.row(index, named=True) | {VALUE: message.row}, error)
+        self._headers = None
+
+    def _replace(self, frame: pl.DataFrame) -> bool:
+        """Apply ordinary events by column and buffer the changes, if that is possible. Return whether it was."""
+        keys, (heads, rows) = frame[GROUP_KEY], decode_columns(frame[VALUE])
+        if parts := self._results.metadata_parts:
+            rows = binary(metadata_prefixes(frame, parts)) + rows
+        if (olds := self._rows.replace(keys, heads, rows)) is None:
+            return False
+        times, marks = pl.Series(TIME, heads["timestamp"].copy()), pl.Series(SNAPSHOT, heads["is_initial"].copy())
+        headers = frame[HEADERS] if HEADERS in frame.columns else nulls(frame.height).alias(HEADERS)
+        self._buffered().append(frame_of([keys.alias(KEY), times, olds.alias(OLD), rows.alias(NEW), headers, marks]))
+        return True
 
     def _complete_snapshots(self, progress: InputProgress, now_ms: int) -> None:
         """Stop waiting for snapshot rows that will not arrive.
@@ -134,15 +146,19 @@ class CapturedTable(StoredTable):
 
     def _note_version(self, key: bytes, time: int, old: bytes | None, new: bytes | None) -> None:
         """Buffer the change of a row from `old` to `new`."""
-        version = key, time, old, new, self._headers, self._is_initial and new is not None
-        for buffered, value in zip(self._versions, version, strict=True):
-            buffered.append(value)
+        self._versions.append((key, time, old, new, self._headers, self._is_initial and new is not None))
+
+    def _buffered(self) -> list[pl.DataFrame]:
+        """Move the single changes into the list of buffered frames, and return that list."""
+        versions, self._versions = self._versions, []
+        if versions:
+            self._changes.append(change_columns(versions).hstack([pl.Series(SNAPSHOT, [row[-1] for row in versions])]))
+        return self._changes
 
     def _emit(self) -> None:
-        (*columns, is_initial), self._versions = self._versions, [[] for _ in self._versions]
-        if columns[0]:
-            marks = [pl.Series(SNAPSHOT, is_initial, pl.Boolean)] if any(is_initial) else []
-            self._results.emit_columns(columns, self._values, marks)
+        if self._buffered():
+            frame, self._changes = pl.concat(self._changes), []
+            self._results.emit_stored(frame if frame[SNAPSHOT].any() else drop_columns(frame, SNAPSHOT), self._values)
 
     def _decoded(self, stored: Sequence[bytes]) -> list[Any]:
         return self._values.decode([plain_value(decode_row(entry).row) for entry in stored])

@@ -19,7 +19,7 @@ from moldau.streams.columnar.encoded_rows import EncodedRows
 from moldau.streams.dsl.keyed_rows import KeyedRowsNode
 from moldau.streams.dsl.sinks import TOPIC_END, OutputKeysNode
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
-from moldau.streams.operators.changes import RowChanges
+from moldau.streams.operators.changes import RowChanges, change_columns
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.table_queries import StoredTable
 from moldau.streams.operators.versions.spans import cells
@@ -98,7 +98,7 @@ class KeyedRows(_ClaimedKeys):
         keys = frame[GROUP_KEY].to_list()
         if self._node.is_windowed:
             keys = [key + time_key(time) for key, time in zip(keys, frame[TIME], strict=True)]
-        self._collect(keys, with_metadata(frame, VALUE, self._results.metadata.parts))
+        self._collect(keys, with_metadata(frame, VALUE, self._results.metadata_parts))
 
     def advance(self, progress: InputProgress, _now_ms: int) -> TimeProgress:
         """Apply the pending updates, emit the changed rows, and report keys that several rows share."""
@@ -111,7 +111,7 @@ class KeyedRows(_ClaimedKeys):
                 changed.append((update.key, update.time, change.old, change.new, update.headers))
             if update.has_repeats or (change.is_shared and any(row is not None for row in update.claims.values())):
                 shared.append(update.key)
-        self._results.emit_stored(changed, self._rows)
+        self._results.emit_stored(change_columns(changed), self._rows)
         if shared:
             self._report(shared)
         if self._node.is_windowed:

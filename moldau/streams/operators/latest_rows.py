@@ -7,17 +7,17 @@ the same.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import compress
-from operator import itemgetter, ne
 from typing import Any
 
 import polars as pl
 
-from moldau.streams.columnar.batch import HEADERS, TIME
+from moldau.streams.columnar.batch import HEADERS, KEY, TIME, concat_rows
+from moldau.streams.columnar.binary import are_null, are_true, last_indexes, spans_of, taken
 from moldau.streams.columnar.encoded_rows import EncodedRows
+from moldau.streams.columnar.frames import frame_of, take_columns
 from moldau.streams.dsl.tables import LatestRowsNode
 from moldau.streams.engine.stream_time import TimeProgress
-from moldau.streams.operators.changes import RowChanges
+from moldau.streams.operators.changes import NEW, OLD, RowChanges
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.table_queries import StoredTable
 from moldau.streams.state.formats.metadata_format import plain_value, with_metadata
@@ -32,23 +32,24 @@ class LatestRows(StoredTable):
         self._rows = EncodedRows(node.name, node.row)
         self._store = context.store
         self._results = RowChanges(context)
-        self._new: dict[bytes, tuple[bytes | None, int, bytes | None]] = {}
+        self._new: list[pl.DataFrame] = []
 
     def add(self, _sender: Sender, frame: pl.DataFrame) -> None:
-        """Buffer the latest value, timestamp and headers of each key until the next commit."""
-        frame = with_metadata(frame, VALUE, self._results.metadata.parts)
-        headers = frame[HEADERS].to_list() if HEADERS in frame.columns else [None] * frame.height
-        records = zip(frame[VALUE].to_list(), frame[TIME].to_list(), headers, strict=True)
-        self._new.update(zip(frame[GROUP_KEY].to_list(), records, strict=True))
+        self._new.append(with_metadata(frame, VALUE, self._results.metadata_parts))
 
     def advance(self, _progress: InputProgress, _now_ms: int) -> TimeProgress:
         """Store the latest buffered value of each key, and emit the rows that changed."""
-        new, self._new = self._new, {}
-        values, times, headers = (list(map(itemgetter(at), new.values())) for at in range(3))
-        olds = self._store.get_many(new)
-        is_changed = list(map(ne, olds, values))
-        self._store.put_many(compress(new, is_changed), list(compress(values, is_changed)))
-        self._results.emit_stored(compress(zip(new, times, olds, values, headers, strict=True), is_changed), self._rows)
+        new, self._new = self._new, []
+        if new:
+            frame = concat_rows(new)
+            columns = (frame[name] for name in (GROUP_KEY, VALUE, TIME, HEADERS) if name in frame)
+            keys, values, *rest = take_columns(columns, last_indexes(frame[GROUP_KEY]))
+            olds = self._store.get_column(keys)
+            (at,) = (~are_true(olds == values) & ~(are_null(olds) & are_null(values))).nonzero()
+            self._store.put_column(taken(keys, at), spans_of(taken(values, at)))
+            self._results.emit_stored(
+                frame_of([keys.alias(KEY), olds.alias(OLD), values.alias(NEW), *rest]), self._rows
+            )
         return TimeProgress(idle=True)
 
     def _decoded(self, stored: Sequence[bytes]) -> list[Any]:

@@ -10,11 +10,17 @@ An update may omit large unchanged values (PostgreSQL's TOAST). They are filled 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection
 from itertools import islice
+from typing import Any
 
 import msgspec
+import numpy as np
+import numpy.typing as npt
+import polars as pl
 
+from moldau.streams.columnar.binary import are_null, binary, fixed_size, numbered, replaced, spans_of, taken, zipped
+from moldau.streams.columnar.grouping import sort_order
 from moldau.streams.state.formats import captured_format
 from moldau.streams.state.formats.captured_format import (
     REMOVALS_KEY,
@@ -28,6 +34,7 @@ from moldau.streams.state.formats.captured_format import (
     SnapshotProgress,
     StoredRow,
     Truncate,
+    are_msgpack,
 )
 from moldau.streams.state.formats.metadata_format import plain_value
 from moldau.streams.state.keyed_store import KeyedStore
@@ -68,42 +75,36 @@ class CapturedRows:
         else:
             self._count(message)
 
-    def are_ordinary(self, messages: Sequence[ChangeMessage]) -> list[bool]:
-        """Return for each message whether `replace` can apply it.
+    def replace(self, keys: pl.Series, heads: npt.NDArray[Any], rows: pl.Series) -> pl.Series | None:
+        """Apply ordinary changes by column, without calling `on_version`. Return the row that each has replaced.
 
-        The message must have a whole row or be a delete, and must be newer than every truncate and snapshot.
+        Change nothing and return None if an event may be late, or if a truncate or snapshot may affect a row.
         """
-        classes = set(map(type, messages))
-        if self.is_sweeping or Truncate in classes or SnapshotProgress in classes:  # These can make rows obsolete.
-            return [False] * len(messages)
-        flags = [type(message) is RowChange and not message.unchanged for message in messages]
-        for cutoff in self._removals.cutoffs:
-            flags = [
-                flag and not _precedes(message.origin, cutoff) for flag, message in zip(flags, messages, strict=True)
-            ]
-        return flags
-
-    def replace(
-        self, keys: Sequence[bytes], changes: Sequence[RowChange], rows: Sequence[bytes | None]
-    ) -> list[bytes | None]:
-        """Apply ordinary changes at once, without calling `on_version`. `rows` has their rows, with any metadata.
-
-        Return the row that each change has replaced. For an ignored change, return its own row.
-        """
-        written: dict[bytes, bytes | None] = {}
-        replaced: list[bytes | None] = []
-        for key, change, row, first in zip(keys, changes, rows, self._store.get_many(keys, ROW_PREFIX), strict=True):
-            if (stored := written.get(key, first)) is None:
-                replaced.append(None)
-            elif _is_late(change.origin, (old := captured_format.decode_row(stored)).origin):
-                replaced.append(row)
-                continue
-            else:
-                replaced.append(old.row)
-            if row or stored:
-                written[key] = row and captured_format.encode(StoredRow(change.origin, row))
-        self._store.put_many(written, list(written.values()), ROW_PREFIX)
-        return replaced
+        if self.is_sweeping or any(_may_precede(heads, cutoff) for cutoff in self._removals.cutoffs):
+            return None
+        firsts, numbers = numbered(keys)
+        stored = self._store.get_column(distinct := taken(keys, firsts), ROW_PREFIX)
+        if len(at := are_msgpack(stored).nonzero()[0]):
+            decoded = map(captured_format.decode_row, taken(stored, at).to_list())
+            stored = replaced(
+                stored, at, binary([captured_format.encode(StoredRow(row.origin, row.row)) for row in decoded])
+            )
+            if are_msgpack(stored).any():
+                return None
+        # A change replaces the stored row, or the previous change of its key. Those come after the stored rows.
+        order, earlier = sort_order(numbers), numbers.copy()
+        is_repeat = numbers[order[1:]] == numbers[order[:-1]]
+        earlier[order[1:][is_repeat]] = len(stored) + order[:-1][is_repeat]
+        old_heads, old_rows = captured_format.decode_columns(stored)
+        partitions, orders = (
+            np.concatenate([old_heads[name], heads[name]])[earlier] for name in ("partition", "order")
+        )
+        if ((partitions != heads["partition"]) & (orders >= heads["order"])).any():
+            return None
+        values = zipped(fixed_size(heads), spans_of(rows))
+        values.sizes[are_null(rows)] = -1
+        self._store.put_column(distinct, values.taken(order[np.append(~is_repeat, True)]), ROW_PREFIX)
+        return taken(pl.concat([old_rows, rows]), earlier)
 
     def is_new_cutoff(self, message: ChangeMessage) -> bool:
         """Return whether a message starts a new removal of rows.
@@ -156,8 +157,8 @@ class CapturedRows:
         """Apply an insert, update or delete. Values that an update omits are taken from the stored row."""
         origin, row, stored = change.origin, change.row, self._store.get(ROW_PREFIX + key)
         old = None if stored is None else self._unless_gone(key, captured_format.decode_row(stored))
-        if old is not None and _is_late(origin, old.origin):
-            return
+        if old is not None and old.origin.partition != origin.partition and old.origin.order > origin.order:
+            return  # Ignore a late event from the key's old partition. Keys move when partitions are added.
         if row is not None and change.unchanged:
             if old is None and self._cutoff_after(origin) is not None:
                 return
@@ -233,11 +234,6 @@ class CapturedRows:
         self._store.put(REMOVALS_KEY, captured_format.encode(self._removals))
 
 
-def _is_late(event: EventOrigin, stored: EventOrigin) -> bool:
-    """Return whether an event comes late from its key's old partition. Keys move when partitions are added."""
-    return stored.partition != event.partition and stored.order > event.order
-
-
 def _scope(cutoff: EventOrigin) -> tuple[int, int]:
     """Return the connector and the table that an event belongs to."""
     return cutoff.writer, cutoff.table
@@ -255,6 +251,18 @@ def _precedes(row: EventOrigin, cutoff: EventOrigin) -> bool:
         # Compare by time if the row has no snapshot id. This also happens after a connector's offsets were reset.
         return row.snapshot < cutoff.snapshot if row.snapshot else row.order[0] <= cutoff.order[0]
     return row.offset < cutoff.offset if row.partition == cutoff.partition else row.order < cutoff.order
+
+
+def _may_precede(heads: npt.NDArray[Any], cutoff: EventOrigin) -> bool:
+    """Return False only if `_precedes` is false for all events. It tests the earliest position of each source."""
+    sources = [heads[name].astype(np.int64) for name in ("writer", "table", "snapshot", "partition")]
+    firsts, numbers = numbered(*sources)
+    for number, first in enumerate(firsts):
+        offset, order = (int(heads[name][numbers == number].min()) for name in ("offset", "order"))
+        writer, table, snapshot, partition = (int(source[first]) for source in sources)
+        if _precedes(EventOrigin(writer, table, snapshot, partition, offset, 0, (order, 0)), cutoff):
+            return True
+    return False
 
 
 def _completed(row: bytes, unchanged: Collection[str], old: StoredRow | None) -> bytes:

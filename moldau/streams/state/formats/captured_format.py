@@ -1,4 +1,4 @@
-"""The messages and the state of a table that is read from change events, in MessagePack.
+"""The messages and the state of a table that is read from change events.
 
     a message with a key        RowChange or SkippedChange
     a message without one       SnapshotProgress or Truncate; every partition of the table gets it
@@ -6,14 +6,30 @@
     "s"                         Removals
     "q" or "Q" + ...            messages that wait; see `operators/cutoff_alignment.py`
 
-A row is JSON, as a user's topic would have it.
+A row is JSON, as a user's topic would have it. An ordinary RowChange or StoredRow is written as a `HEAD` and then the
+row, which is empty for a delete. That form can be read by column. Everything else is MessagePack, as is all data of
+version 0.4 and earlier.
 """
 
 from __future__ import annotations
 
+import struct
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any
+
 import msgspec
+import numpy as np
+import numpy.typing as npt
+import polars as pl
+
+from moldau.streams.columnar.binary import Flags, are_true, fixed_size, spans_of, zipped
+from moldau.streams.columnar.records import ValueSpans
 
 ROW_PREFIX, REMOVALS_KEY = b"r", b"s"
+_HEAD = struct.Struct("<?IIqiqqqQ")  # The first byte is 0 or 1, unlike in a MessagePack array.
+_FIELDS = "is_initial", "writer", "table", "snapshot", "partition", "offset", "timestamp", "order", "suborder"
+HEAD = np.dtype([(name, f"<{code}") for name, code in zip(_FIELDS, _HEAD.format[1:], strict=True)])
 
 
 class EventOrigin(msgspec.Struct, array_like=True, frozen=True, gc=False):
@@ -99,7 +115,57 @@ class Removals(msgspec.Struct, array_like=True):
 
 ChangeMessage = RowChange | SnapshotProgress | Truncate | SkippedChange
 
-encode = msgspec.msgpack.Encoder().encode
-decode_message = msgspec.msgpack.Decoder(ChangeMessage).decode
-decode_row = msgspec.msgpack.Decoder(StoredRow).decode
+_decode_message = msgspec.msgpack.Decoder(ChangeMessage).decode
+_decode_row = msgspec.msgpack.Decoder(StoredRow).decode
 decode_removals = msgspec.msgpack.Decoder(Removals).decode
+
+
+def encode(value: ChangeMessage | StoredRow | Removals) -> bytes:
+    if (isinstance(value, RowChange) and not value.unchanged) or (
+        isinstance(value, StoredRow) and value.current is None
+    ):
+        with suppress(struct.error):  # A number from a foreign header may be too large.
+            *origin, order = msgspec.structs.astuple(value.origin)
+            return _HEAD.pack(getattr(value, "is_initial", False), *origin, *order) + (value.row or b"")
+    return msgspec.msgpack.encode(value)
+
+
+def decode_message(data: bytes) -> Any:
+    """Return the `ChangeMessage` that `encode` wrote."""
+    return (
+        _decode_message(data)
+        if data[0] > 1
+        else RowChange(_origin(data), data[_HEAD.size :] or None, (), bool(data[0]))
+    )
+
+
+def decode_row(data: bytes) -> StoredRow:
+    return _decode_row(data) if data[0] > 1 else StoredRow(_origin(data), data[_HEAD.size :])
+
+
+def _origin(data: bytes) -> EventOrigin:
+    _, writer, table, snapshot, partition, offset, timestamp, order, suborder = _HEAD.unpack_from(data)
+    return EventOrigin(writer, table, snapshot, partition, offset, timestamp, (order, suborder))
+
+
+def encode_changes(origins: Sequence[Any], rows: pl.Series, is_initial: Any) -> pl.Series:
+    """Encode ordinary changes by column. `origins` has an array or a number for each of the other fields of `HEAD`."""
+    heads = np.empty(len(rows), HEAD)
+    for name, column in zip(_FIELDS, (is_initial, *origins), strict=True):
+        heads[name] = column
+    return zipped(fixed_size(heads), spans_of(rows)).to_column()
+
+
+def are_msgpack(values: pl.Series) -> Flags:
+    """Return for each message or stored row whether it is in MessagePack. Null is not."""
+    return are_true(values >= pl.Series([b"\2"]))
+
+
+def decode_columns(values: pl.Series) -> tuple[npt.NDArray[Any], pl.Series]:
+    """Return the heads and the rows of values that are not in MessagePack. A delete or a null gives a null row."""
+    data, begins, sizes = spans_of(values)
+    heads = np.zeros(len(sizes), f"V{_HEAD.size}")
+    heads[sizes > 0] = ValueSpans(data, begins, np.minimum(sizes, _HEAD.size)).concatenated()[0].view(heads.dtype)
+    return heads.view(HEAD), ValueSpans(
+        data, begins + _HEAD.size, np.where(sizes > _HEAD.size, sizes - _HEAD.size, -1)
+    ).to_column()

@@ -52,9 +52,11 @@ def plain_value(stored: bytes) -> bytes:
     return stored[_HEAD.size + _HEAD.unpack_from(stored)[2] :] if stored.startswith(_MARK) else stored
 
 
-def plain_values(stored: Sequence[bytes | None]) -> Sequence[bytes | None]:
-    """Return stored values without their metadata prefixes. None stays None."""
-    return [value and plain_value(value) for value in stored] if _MARK[:1] in b"".join(filter(None, stored)) else stored
+def plain_values(stored: pl.Series) -> pl.Series:
+    """Return a column of stored values without their metadata prefixes."""
+    if not (stored >= pl.Series([_MARK])).any():
+        return stored
+    return pl.Series([value and plain_value(value) for value in stored.to_list()], dtype=pl.Binary)
 
 
 def metadata_columns(stored: Sequence[bytes]) -> list[pl.Series]:

@@ -289,6 +289,10 @@ def test_the_stored_forms_can_be_read() -> None:
     assert stored.decode_row(b"\x92%b\xc4\2{}" % packed) == stored.StoredRow(origin, b"{}")
     assert stored.decode_message(b"\x95\0%b\xc0\x90\xc2" % packed) == stored.RowChange(origin, None, (), False)
     assert stored.decode_message(b"\x92\2%b" % packed) == stored.Truncate(origin)
+    fixed = b"\1" + b"".join(at.to_bytes(size, "little") for at, size in enumerate([4, 4, 8, 4, 8, 8, 8, 8], 1)) + b"{}"
+    assert stored.decode_row(fixed) == stored.StoredRow(origin, b"{}")
+    assert stored.decode_message(fixed) == stored.RowChange(origin, b"{}", (), True)
+    assert stored.encode(stored.decode_message(fixed)) == fixed
     removals = stored.decode_removals(b"\x93\x81\x92\1\3\x93\1\x94\1%b\1\2\x91\4\x91%b\xc4\1r" % (packed, packed))
     assert removals == stored.Removals({(1, 3): stored.OpenSnapshot(1, end, [4])}, [origin], b"r")
 

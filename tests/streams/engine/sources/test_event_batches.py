@@ -30,8 +30,8 @@ from moldau.streams.dsl.values.schema import value_type
 from moldau.streams.engine.sources import change_events
 from moldau.streams.engine.sources.change_events import StreamChanges, TableChanges
 from moldau.streams.engine.topic_formats import TopicFormats
+from moldau.streams.operators import captured_table
 from moldau.streams.sql.topics.rows import SqlRows
-from moldau.streams.state.captured_rows import CapturedRows
 from moldau.streams.testing import TestDriver
 from tests.support.scale import seed_range
 
@@ -252,6 +252,6 @@ def test_a_table_applies_a_batch_like_single_events(seed: int) -> None:
                 driver.run()
         return driver.read("out"), driver.dropped
 
-    at_once = run()
-    with patch.object(CapturedRows, "are_ordinary", lambda _, messages: [False] * len(messages)):
-        assert at_once == run()
+    singly = run()
+    with patch.object(captured_table, "RUN_MIN", 1):
+        assert run() == singly
