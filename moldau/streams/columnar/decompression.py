@@ -19,9 +19,10 @@ from moldau.core.protocol.compression import MAX_DECOMPRESSED, by_name, decompre
 Octets = npt.NDArray[np.uint8]
 
 _LZ4 = by_name("lz4").number
-# The frame header that Kafka's clients write: independent 64 KiB blocks, no checksums.
-_LZ4_START = bytes.fromhex("04224d186040")
-_FIRST_BLOCK = len(_LZ4_START) + 1
+# The frame headers that clients write, with independent 64 KiB blocks. Each maps to the size of a block's checksum,
+# which is skipped because the batch has its own.
+_LZ4_STARTS = {bytes.fromhex("04224d186040"): 0, bytes.fromhex("04224d187040"): 4}
+_FIRST_BLOCK = 7
 _BLOCK_BYTES = 1 << 16
 _STORED = 1 << 31  # This bit in a block's size field marks the block as uncompressed.
 _USUAL_RATIO = 3
@@ -73,7 +74,7 @@ class _Output:
         Nothing is appended if the frame is invalid or uses other options than Kafka's clients do.
         """
         start, at = self.size, _FIRST_BLOCK
-        if frame[: len(_LZ4_START)] != _LZ4_START:
+        if (checksum := _LZ4_STARTS.get(bytes(frame[: _FIRST_BLOCK - 1]))) is None:
             return False
         while at + 4 <= len(frame) and self.size - start <= MAX_DECOMPRESSED - _BLOCK_BYTES:
             size = int.from_bytes(frame[at : at + 4], "little")
@@ -82,13 +83,14 @@ class _Output:
                 return True
             if not size or at > len(frame):
                 break
+            block, at = frame[begin:at], at + checksum
             if size >= _STORED:
-                self.append(frame[begin:at])
+                self.append(block)
                 continue
             self._reserve(_BLOCK_BYTES)
             room = self._array.data[self.size : self.size + _BLOCK_BYTES]
             try:
-                self.size += cramjam.lz4.decompress_block_into(frame[begin:at], room, _BLOCK_BYTES)
+                self.size += cramjam.lz4.decompress_block_into(block, room, _BLOCK_BYTES)
             # Cramjam 2.9.0 raises TypeError, because it has no size argument.
             except (cramjam.DecompressionError, TypeError):
                 break

@@ -47,6 +47,8 @@ _QUIET_SHARE, _QUIET_COMMIT_S = 0.2, 0.5
 ONCE_IDLE_S = 1.0
 # Records are fed to the engine in slices, called pieces. This limit keeps a piece from delaying the commit.
 _PIECE_RECORDS = 1 << 16
+# Larger pieces need new memory for every copy, which is slow. The size of a topic's records is guessed at first.
+_PIECE_BYTES, _GUESSED_BYTES = 8 << 20, 1024
 _TIGHT_RECORDS = 1 << 14  # the record limit per piece and per transaction when memory is low
 _SMALL_BUDGET_BYTES = 256 << 20
 # The fetch size for a small memory budget. Fetches must be small then, because an operator holds several decompressed
@@ -102,6 +104,7 @@ class WorkerSession:
         # The records of the first entry in `_parts` that the engine has not received yet.
         self._rest: RecordColumns | None = None
         self._piece: dict[Partition, int] = {}  # by partition: how many records to pass to the engine at once
+        self._record_bytes: dict[str, int] = {}  # by topic: the average size of the latest records
         self._has_functions = False
         self._engine: StreamEngine
         self._barrier: TableBarrier
@@ -249,7 +252,7 @@ class WorkerSession:
     def _piece_records(self, place: Partition) -> int:
         """Return how many records of a partition may be passed to the engine at once."""
         if not self._engine.memory.is_tight:
-            return _PIECE_RECORDS
+            return min(_PIECE_RECORDS, _PIECE_BYTES // self._record_bytes.get(place[0], _GUESSED_BYTES))
         # A limit of 1 means one batch at a time. A single record of a repartition topic may hold thousands of rows.
         return 1 if place in self._engine.repartition_partitions() else _TIGHT_RECORDS
 
@@ -281,6 +284,8 @@ class WorkerSession:
             if self._worker.tracer is not None:
                 self.writer.traced(value for row in part.records() for name, value in row.headers if name == HEADER)
             records = columns(part)
+            spans = records.nullable_spans
+            self._record_bytes[part[0]] = 1 + (len(spans.data) // (len(records) + 1) if spans else 0)
         size = self._piece.get(place, _FIRST_PIECE) if self._has_functions else len(records)
         if self._has_functions and part.position <= self.slow_until.get(place, -1):
             size = 1  # these records were slow before, so several at once could time out again

@@ -8,7 +8,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import chain, repeat
+from itertools import chain, islice, repeat
 from typing import Any
 
 from confluent_kafka import KafkaError, KafkaException, Message, Producer, TopicPartition
@@ -32,6 +32,8 @@ _REQUEST_TIMEOUT_S = 30.0
 _OFFSETS_S = DEFAULT_MS / 1000  # the timeout for sending offsets, equal to the default transaction timeout
 _GRACE_S = 1.0  # Wait this much longer than the client's own timeout, because the client's error is more informative.
 _LINGER_MS = 1000
+# A burst fits into one batch. librdkafka's thread spins while a partition's next batch waits for the previous one.
+_BURST_RECORDS, _BURST_BYTES, _BURST_S = 9000, 800_000, 1.0
 _DELIVERY_TIMEOUTS = (SETTING, "message.timeout.ms", "delivery.timeout.ms")
 # A transaction's records are kept in memory for `repeat_transaction`, but only up to this size.
 _REPEATABLE_BYTES = 32 << 20
@@ -182,16 +184,24 @@ class TransactionalWriter:
         """
         if self._tracer is not None or self._refusals.needs_reports or topic in self._refusals.oversized.limits:
             return 0
+        size = 0 if times and self._room <= 0 else sum(map(len, filter(None, chain(keys, values))))
         results: list[None] = []  # counts the successful calls, even if a later call raises
         with suppress(KafkaException, BufferError, TypeError):  # a null timestamp raises TypeError
             self.begin()
             options = repeat(partition), repeat(None), repeat(None)
-            results.extend(map(self._producer.produce, repeat(topic), values, keys, *options, times or repeat(0)))
+            calls = map(self._producer.produce, repeat(topic), values, keys, *options, times or repeat(0))
+            # A changelog is written just before the commit. Waiting now keeps librdkafka's thread from spinning.
+            step = len(keys) if times else min(_BURST_RECORDS, 1 + _BURST_BYTES * len(keys) // (size + 1))
+            for start in range(0, len(keys), max(step, 1)):
+                if start:
+                    with unwrap_fatal_errors():
+                        self._producer.flush(_BURST_S)
+                results.extend(islice(calls, step))
         if count := len(results):
             self.counts[topic] += count
             self._timestamps.setdefault(topic, times[0] if times else None)
         if count and self._room > 0:
-            self._room -= _WRITE_BYTES * count + sum(map(len, filter(None, chain(keys[:count], values[:count]))))
+            self._room -= _WRITE_BYTES * count + size
             timestamps: Iterable[int | None] = times or repeat(None)
             self._writes.append(zip(repeat(topic, count), keys, values, timestamps, repeat(partition), strict=False))
         return count
