@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import count, repeat
-from operator import concat
+from operator import add
 
 import polars as pl
 
@@ -75,7 +75,7 @@ class KeyedStore:
 
     def get_many(self, keys: Iterable[bytes], prefix: bytes = b"") -> list[bytes | None]:
         """Return the value that is stored under `prefix` and each key, or None."""
-        keys = list(map(concat, repeat(_VALUE + prefix), keys))
+        keys = list(map(add, repeat(_VALUE + prefix), keys))
         values = self._map.get_many(keys)
         if self._is_plain or PIECE_BYTES not in map(len, filter(None, values)):
             return values
@@ -83,7 +83,7 @@ class KeyedStore:
 
     def put_many(self, keys: Iterable[bytes], values: Sequence[bytes | None], prefix: bytes = b"") -> None:
         """Store a value under `prefix` and each of the distinct keys, without an expiry. None deletes its key."""
-        keys = list(map(concat, repeat(_VALUE + prefix), keys))
+        keys = list(map(add, repeat(_VALUE + prefix), keys))
         if not self._is_plain or max(map(len, filter(None, values)), default=0) >= PIECE_BYTES:
             expiries = self._map.get_many([_EXPIRY + key[1:] for key in keys])
             rows, keys, values = zip(keys, values, self._map.get_many(keys), expiries, strict=True), [], []

@@ -33,6 +33,8 @@ class PackedEntries:
         # A slot is 0, or has 31 bits of a key's hash and then 31 bits for its entry. Collisions take the next slot.
         self._slots = np.zeros(8, np.int64)
         self._keys = 0
+        # The keys and the result of the last `find_many`, until a slot changes. A batch often writes what it has read.
+        self._last: tuple[pl.Series, tuple[Numbers, Numbers, Numbers]] | None = None
 
     @property
     def memory_bytes(self) -> int:
@@ -56,6 +58,8 @@ class PackedEntries:
 
     def find_many(self, keys: pl.Series) -> tuple[Numbers, Numbers, Numbers]:
         """Return the hash, the slot and the latest entry of each key."""
+        if self._last is not None and self._last[0].equals(keys):
+            return self._last[1]
         codes, mask = np.fromiter(map(hash, keys.to_list()), np.int64, len(keys)) & _LOW, len(self._slots) - 1
         places, open_ = codes & mask, np.arange(len(keys))
         while len(open_):
@@ -66,6 +70,7 @@ class PackedEntries:
         is_other = (self.keys(entries) != keys).to_numpy() & (entries != 0)
         for at in np.flatnonzero(is_other).tolist():  # another key has the same hash
             places[at], entries[at] = self.find(keys[at])
+        self._last = keys, (codes, places, entries)
         return codes, places, entries
 
     def keys(self, entries: Numbers) -> pl.Series:
@@ -88,7 +93,7 @@ class PackedEntries:
         place, previous = self.find(key)
         self.entries[entry] = begin, len(key), -1 if value is None else len(value), previous
         self._slots[place] = (hash(key) & _LOW) << 31 | entry
-        self._keys += not previous
+        self._keys, self._last = self._keys + (not previous), None
 
     def append_many(self, keys: pl.Series, values: ValueSpans) -> None:
         """Add an entry for each of the distinct keys."""
@@ -119,7 +124,7 @@ class PackedEntries:
 
     def _place(self, slots: Numbers, places: Numbers) -> None:
         """Put new keys into the first free slots at or after `places`."""
-        self._keys += len(slots)
+        self._keys, self._last = self._keys + len(slots), None
         while len(slots):
             is_free = self._slots[places] == 0
             self._slots[places[is_free]] = slots[is_free]

@@ -171,7 +171,7 @@ class JoinedTable(StoredTable):
     def _are_results(self, shown: Numbers) -> Flags:
         """Return for each pair of a left and a right row whether this kind of join includes it."""
         (has_left, has_right), (no_left, no_right) = shown >= 0, self._node.optional
-        return np.where(has_left, has_right | no_right, has_right & no_left)
+        return np.asarray(np.where(has_left, has_right | no_right, has_right & no_left))
 
     def _decoded(self, stored: Sequence[bytes]) -> list[Any]:
         items, rows, _ = _entries(binary(stored))
