@@ -11,12 +11,10 @@ from __future__ import annotations
 import base64
 import math
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from datetime import date, datetime, time, timedelta
-from decimal import Context, Decimal, Rounded
+from decimal import Decimal
 from functools import partial
-from itertools import repeat
-from operator import add, contains
 from typing import Any
 from uuid import UUID
 
@@ -33,9 +31,7 @@ Conversion = Callable[[Any], Any]
 load_json = msgspec.json.Decoder(float_hook=Decimal).decode
 dump_json = msgspec.json.Encoder(decimal_format="number").encode
 
-_EXACT = Context(prec=100, traps=[Rounded])  # `convert_all` gives up on longer decimals.
 _DAY_NS = 86_400 * 10**9
-_NUMPY_UNITS: dict[tuple[Any, ...], str] = {(date, _DAY_NS): "D", (datetime, 10**6): "ms", (datetime, 1000): "us"}
 _BASE64 = re.compile(r"([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?")
 _DECIMALS = ("Decimal", "VariableScaleDecimal")
 _TEMPORAL = (mi.DateType, mi.TimeType, mi.DateTimeType, mi.TimeDeltaType)
@@ -134,36 +130,6 @@ def conversion(column: ColumnType, wanted: mi.Type) -> Conversion | None:
     return _conversion(column, wanted)
 
 
-def convert_all(convert: Conversion, values: list[Any]) -> Iterable[Any] | None:
-    """Apply a `conversion` to values of one class, without a Python call for each.
-
-    Return None, or raise as a conversion does, if the values must be converted one by one.
-    """
-    function, arguments = (convert.func, convert.args) if isinstance(convert, partial) else (convert, ())
-    cls = type(values[0])
-    if (function, cls) in ((_named_floats, str), (_named_floats, Decimal), (_without_unit, str), (_boolean, bool)):
-        return values
-    if function is temporal and cls is int and arguments in _NUMPY_UNITS:
-        import numpy as np
-
-        spans = np.array(values, np.int64).view(f"timedelta64[{_NUMPY_UNITS[arguments]}]").tolist()
-        return map(add, repeat(EPOCH if arguments[0] is datetime else EPOCH.date()), spans)
-    if function is _decimal_text and cls in (str, bytes) and arguments[0].name == "Decimal":
-        unscaled = [int.from_bytes(data, signed=True) for data in msgspec.convert(values, list[bytes])]
-        return map(str, map(_EXACT.multiply, unscaled, repeat(decimal_of(b"\1", arguments[0].scale))))
-    # A text without a type and without a decimal point might be Base64.
-    is_number = cls is Decimal or (cls is str and all(map(contains, values, repeat("."))))
-    return map(str, map(Decimal, values)) if function is _decimal_text and is_number else None
-
-
-def _decimal_text(column: ColumnType, value: Any) -> str:
-    return str(decimal(column, value))
-
-
-def _boolean(value: Any) -> Any:
-    return bool(value) if value in (0, 1) else value
-
-
 def _document(otherwise: Conversion | None, value: Any) -> Any:
     """Parse a string as JSON. Convert any other value with `otherwise`, if that is given."""
     if isinstance(value, str):
@@ -178,7 +144,7 @@ def _conversion(column: ColumnType, wanted: mi.Type) -> Conversion | None:
     if column.name == "bytes" and isinstance(wanted, mi.UUIDType):
         return lambda value: UUID(bytes=_binary(value))
     if isinstance(wanted, mi.BoolType) and column.name != "boolean":  # MySQL's BOOLEAN is a TINYINT
-        return _boolean
+        return lambda value: bool(value) if value in (0, 1) else value
     if isinstance(wanted, mi.IntType) and column.name == "Bits":
         return lambda value: int.from_bytes(_binary(value), "little")
     if isinstance(wanted, mi.IntType) and column.name in _DECIMALS:
@@ -189,7 +155,8 @@ def _conversion(column: ColumnType, wanted: mi.Type) -> Conversion | None:
         item = conversion(column.items or UNKNOWN_TYPE, getattr(wanted, "item_type", mi.AnyType()))
         return item and partial(_items, item)
     if column.name in _DECIMALS or isinstance(wanted, mi.DecimalType):
-        return partial(decimal if isinstance(wanted, mi.FloatType) else _decimal_text, column)
+        is_number = isinstance(wanted, mi.FloatType)
+        return partial(decimal, column) if is_number else lambda value: str(decimal(column, value))
     if column.name in TIME_UNITS:
         return _time_conversion(column.name, wanted)
     if isinstance(wanted, _TEMPORAL):

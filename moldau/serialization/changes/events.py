@@ -35,14 +35,6 @@ def is_omitted(value: Any) -> bool:
     return value in _PLACEHOLDERS.get(type(value), ())
 
 
-def omitted_indexes(column: Sequence[Any]) -> list[int]:
-    """Return the indexes of the values for which `is_omitted` is true."""
-    classes = _PLACEHOLDERS.keys() & set(map(type, column))
-    if not classes or (classes == {str} and set(_PLACEHOLDERS[str]).isdisjoint(column)):
-        return []
-    return [index for index, value in enumerate(column) if is_omitted(value)]
-
-
 def table_name(source: Mapping[str, Any]) -> str:
     """Return the qualified name of the table in an envelope's `source`."""
     return f"{source.get('db')}.{source.get('schema')}.{source.get('table')}"

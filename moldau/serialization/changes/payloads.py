@@ -44,18 +44,6 @@ def json_payload(data: bytes) -> Payload:
     return load_json(data), UNKNOWN_TYPE
 
 
-def schema_prefix(data: bytes) -> bytes:
-    """Return the bytes in front of the payload of a JSON record. They are empty if the record has no schema.
-
-    Raise ValueError if the payload is not at the end of the record.
-    """
-    try:
-        ending = bytes(_decode_with_schema(data).payload) + b"}"
-    except msgspec.ValidationError:
-        return b""
-    return data[: data.index(ending, -len(ending))]
-
-
 def msgpack_payload(data: bytes) -> Payload:
     return msgspec.msgpack.decode(data), MSGPACK_TYPE
 

@@ -112,6 +112,12 @@ def spans_of(column: pl.Series) -> ValueSpans:
     )
 
 
+def lines_of(column: pl.Series) -> ValueSpans:
+    """Copy the values of a binary column into a buffer for the JSON kernels, with a line feed after each value."""
+    data, begins, sizes = spans_of(column + binary([b"\n"]))
+    return ValueSpans(data.copy(), begins, sizes - (sizes > 0))  # The kernels are compiled for writable data only.
+
+
 def _adjacent(data: npt.NDArray[Any], sizes: Numbers) -> ValueSpans:
     """Return the spans of values that follow each other in the bytes of an array."""
     used = np.maximum(sizes, 0)

@@ -13,12 +13,12 @@ from typing import Any
 import polars as pl
 
 from moldau.streams.columnar.batch import LazyValues, deferred_values, numbered_batch
-from moldau.streams.columnar.binary import binary, spans_of
+from moldau.streams.columnar.binary import lines_of
 from moldau.streams.columnar.frames import take_columns
 from moldau.streams.columnar.json_cells import ROWS_MIN, canonical_cells, cell_class
 from moldau.streams.columnar.json_encoder import json_column
 from moldau.streams.columnar.projection import MAX_FIELDS, JsonProjection
-from moldau.streams.columnar.records import ValueSpans, load_kernels
+from moldau.streams.columnar.records import load_kernels
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.values.field_annotations import without_none
 from moldau.streams.dsl.values.schema import ValueType, struct_type
@@ -81,9 +81,8 @@ class EncodedRows:
 
 def _parsed(projection: JsonProjection, rows: pl.Series) -> Callable[[str], pl.Series] | None:
     """Parse rows, and return a function that builds a field's column. Return None if the parser rejects a row."""
-    data, begins, sizes = spans_of((rows.drop_nulls() if rows.null_count() else rows) + binary([b"\n"]))
-    # The kernel is compiled for writable data only.
-    column = projection.parse(ValueSpans(data.copy(), begins, sizes - 1)) if len(sizes) else None
+    lines = lines_of(rows.drop_nulls() if rows.null_count() else rows)
+    column = projection.parse(lines) if len(lines.sizes) else None
     if column is None or not rows.null_count():
         return column
     is_present = rows.is_not_null()

@@ -107,7 +107,7 @@ def _character_size(data: Any, at: int) -> int:
 
 
 @scanner
-def _plain_end(data: Any, at: int) -> int:
+def plain_end(data: Any, at: int) -> int:
     """Return the position of the next quote, backslash, control character or invalid UTF-8."""
     while True:
         while at + BLOCK <= len(data):
@@ -134,7 +134,7 @@ def _text_end(data: Any, at: int) -> int:
     The search starts at the position `at`, inside the string.
     """
     while at >= 0:
-        at = _plain_end(data, at)
+        at = plain_end(data, at)
         if byte_at(data, at) != _BACKSLASH:
             return at if byte_at(data, at) == _QUOTE else -1
         _, at = _escape(data, at)
@@ -172,7 +172,7 @@ def _digits_value(word: Any, count: int) -> Any:
 
 
 @scanner
-def _number(data: Any, at: int) -> Any:
+def number_at(data: Any, at: int) -> Any:
     """Parse a JSON number. Return its kind, its value (for integers only), and the next position.
 
     The position is -1 if the number is invalid or may be out of range.
@@ -223,8 +223,8 @@ def _literal(data: Any, at: int) -> Any:
 
 
 @scanner
-def _nested_end(data: Any, at: int) -> int:
-    """Return the position after the JSON object or array at `at`, or -1 if it may be invalid."""
+def value_end(data: Any, at: int) -> int:
+    """Return the position after the JSON value at `at`, or -1 if it may be invalid."""
     objects, depth = 0, 0
     while True:
         if depth and objects & 1:
@@ -244,7 +244,7 @@ def _nested_end(data: Any, at: int) -> int:
             at = _text_end(data, at + 1)
             at += at >= 0
         else:
-            _, _, at = _number(data, at) if octet <= _NINE else _literal(data, at)
+            _, _, at = number_at(data, at) if octet <= _NINE else _literal(data, at)
         if at < 0:
             return -1
         while depth and byte_at(data, at) == (_CLOSE if objects & 1 else _CLOSE_ARRAY):
@@ -268,7 +268,7 @@ def _digits(data: Any, at: int, count: int) -> int:
 
 
 @scanner
-def _instant(data: Any, at: int, end: int) -> Any:
+def instant_at(data: Any, at: int, end: int) -> Any:
     """Parse an RFC 3339 timestamp, and return whether it is valid and its microseconds since 1970.
 
     The text must have a time zone and at most six decimal places.
@@ -321,7 +321,7 @@ def instants(data: Any, numbers: Any, ends: Any, present: Any) -> bool:
     """
     for record in range(len(numbers)):
         if present[record]:
-            is_valid, numbers[record] = _instant(data, numbers[record], ends[record])
+            is_valid, numbers[record] = instant_at(data, numbers[record], ends[record])
             if not is_valid:
                 return False
     return True
@@ -372,7 +372,7 @@ def _name(data: Any, at: int, expected: Any, names: Any, name_ends: Any, pattern
     else:
         if byte_at(data, at) != _QUOTE:
             return -1, -1
-        end = _text_end(data, at + 1) if flags & IS_CLOSED else _plain_end(data, at + 1)
+        end = _text_end(data, at + 1) if flags & IS_CLOSED else plain_end(data, at + 1)
         if end < 0 or byte_at(data, end) != _QUOTE or byte_at(data, end + 1) != _COLON:
             return -1, -1
         field = np.int64(_field(data, at + 1, end, names, name_ends, np.int64(0)))
@@ -501,14 +501,14 @@ def project(
             has_escapes = False
             kind, number, begin, end = TEXT, at + 1, at, at
             if byte_at(data, at) == _QUOTE:
-                end = _plain_end(data, at + 1)
+                end = plain_end(data, at + 1)
                 if byte_at(data, end) != _QUOTE:
                     end, has_escapes = _text_end(data, end), True
                 at = end + 1 if end >= 0 else -1
             elif byte_at(data, at) <= _NINE:
-                kind, number, at = _number(data, at)
+                kind, number, at = number_at(data, at)
             elif byte_at(data, at) | _CASE == _OPEN:  # matches "{" and "["
-                kind, at = NESTED, _nested_end(data, at)
+                kind, at = NESTED, value_end(data, at)
             else:
                 kind, number, at = _literal(data, at)
             if at < 0:

@@ -20,7 +20,7 @@ import polars as pl
 from moldau.client.consumer.bulk_reader import FetchedPartition
 from moldau.core.base.errors import CorruptData
 from moldau.streams.columnar.decompression import Octets, decompressed
-from moldau.streams.columnar.frames import constant_column
+from moldau.streams.columnar.frames import constant_column, take_columns
 from moldau.streams.columnar.headers import headers_column, pack_headers
 
 Numbers = npt.NDArray[np.int64]
@@ -88,7 +88,7 @@ class RecordColumns:
     def __init__(
         self,
         keys: pl.Series | ValueSpans,
-        values: Sequence[bytes | None] | ValueSpans,
+        values: Sequence[bytes | None] | ValueSpans | pl.Series,
         timestamps: Numbers,
         offsets: Numbers,
         *,
@@ -97,7 +97,7 @@ class RecordColumns:
         self.headers = headers
         self._keys = keys
         self._spans = values if isinstance(values, ValueSpans) else None
-        self._values: Sequence[bytes | None] | None = None if isinstance(values, ValueSpans) else values
+        self._values = None if isinstance(values, ValueSpans) else values
         self._packed: PackedValues | None = None
         self.timestamps = timestamps
         self.offsets = offsets
@@ -121,6 +121,8 @@ class RecordColumns:
         if self._values is None:
             assert self._spans is not None
             self._values = self._spans.to_list()
+        elif isinstance(self._values, pl.Series):
+            self._values = self._values.to_list()
         return self._values
 
     def pairs(self) -> Iterator[tuple[bytes | None, bytes | None]]:
@@ -191,6 +193,8 @@ class RecordColumns:
         """Return the values at the given indexes as a column."""
         if self._spans is not None:
             return self._spans.taken(at).to_column()
+        if isinstance(self._values, pl.Series):
+            return take_columns([self._values], at)[0]
         return pl.Series(self._values_at(at), dtype=pl.Binary)
 
     def slice(self, start: int, stop: int) -> RecordColumns:

@@ -10,7 +10,6 @@ from __future__ import annotations
 import re
 import struct
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from typing import Any
@@ -19,7 +18,6 @@ import msgspec
 import numpy as np
 
 from moldau.core.base.decoding import described
-from moldau.serialization.changes.batches import Columns, column_of, read_batch, row_struct
 from moldau.serialization.changes.column_types import UNKNOWN_TYPE, ColumnType, effective_type
 from moldau.serialization.changes.column_values import TIME_UNITS, dump_json, key_part, load_json
 from moldau.serialization.changes.payloads import UNREADABLE, Payload, PayloadReader, json_payload, msgpack_payload
@@ -31,8 +29,6 @@ from moldau.streams.dsl.key_formats import JAVA_NUMBERS
 KeyEncoder = Callable[[bytes], bytes]
 
 _MSGPACK_MAPS = range(0x81, 0x90)  # the first byte of a map; no UTF-8 text starts with it
-# `key_part` does not change the values of these column types.
-_PLAIN_TYPES = ("", "int8", "int16", "int32", "int64", "int", "long", "string", "Uuid")
 _NANOSECONDS = re.compile(r"[.,]\d{6}0*[1-9]")
 
 
@@ -53,32 +49,6 @@ def decoded_key(read: PayloadReader, data: bytes, declared: ColumnType = UNKNOWN
         return None if key is None else key_of([key_part(types, key)])
     except UNREADABLE as error:
         raise ValueError(f"the key {data[:60]!r} cannot be read: {error}") from None
-
-
-def key_columns(read: PayloadReader, keys: Sequence[Any], declared: ColumnType) -> Columns:
-    """Return the fields of record keys as columns. `declared` is the type to assume if a key has no schema.
-
-    There are no columns unless all keys have the same fields in the same order, with plain integers or texts.
-    """
-    with suppress(*UNREADABLE):
-        sample, types = read(keys[0])
-        names, types = tuple(sample.keys()), effective_type(types, declared)
-        if len(names) == 1:
-            columns = {names[0]: column_of(read_batch(read, keys, keys[0], row_struct(names)), 0)}
-        else:  # A Struct would not show the order of the fields.
-            objects = read_batch(read, keys, keys[0], dict)
-            is_ordered = set(map(tuple, objects)) == {names}
-            columns = {name: [key[name] for key in objects if is_ordered] for name in names}
-        if all(types.of(name).name in _PLAIN_TYPES and {*map(type, columns[name])} in ({int}, {str}) for name in names):
-            return columns
-    return {}
-
-
-def keys_of(columns: list[Any]) -> list[bytes]:
-    """Apply `key_of` to each row of columns from `key_columns`."""
-    if len(columns) != 1:
-        return list(map(dump_json, zip(*columns, strict=True)))
-    return list(map(dump_json if isinstance(columns[0][0], int) else str.encode, columns[0]))
 
 
 def typed_key(key: bytes | None, kinds: Sequence[type]) -> bytes | None:

@@ -240,7 +240,7 @@ class StreamReader:
         self._format = flow.formats.row_decoder(flow.policy.source, flow.root.value)
         self._converter = _converter(flow, place[1])
         self._projection = flow.formats.projection(flow.root)
-        self._passes_json = passes_json(flow.root)
+        self._passes_json = passes_json(flow.root) or isinstance(self._converter, TableChanges)
         ends = (step.what for _, step in steps([flow.root]))
         self._tombstone_sinks = [end for end in ends if isinstance(end, SinkNode) and end.tombstones]
         self._table_rows = TableRows(*place)
@@ -269,7 +269,7 @@ class StreamReader:
     def _run(self, records: RecordColumns, original: Callable[[int], OriginalRecord]) -> None:
         """Decode converted records in the fastest way that works, and run the stream's steps on them."""
         rejections = DroppedRecords(self.flow.policy, len(records), original)
-        if next(self._samples):
+        if next(self._samples) and not self.flow.policy.source.changes:
             for data in records.values_at([0, len(records) - 1]):
                 self.flow.formats.check_fields(self.flow.policy.source, self.flow.root.value, data)
         batch = self._projected(records) or self._decoded(records) or self._one_by_one(records, rejections)
@@ -302,7 +302,7 @@ class StreamReader:
 
     def _projected(self, records: RecordColumns) -> ColumnBatch | None:
         """Decode only the needed columns into a batch. Return None if whole values must be decoded."""
-        columns = self._projection(records)
+        columns = {} if isinstance(self._converter, TableChanges) else self._projection(records)
         if columns is None:
             return None
         timestamps = records.timestamps

@@ -14,9 +14,10 @@ if TYPE_CHECKING:
     import polars as pl
     from msgspec import inspect as mi
 
-    from moldau.serialization.changes.batches import Columns
+    from moldau.serialization.changes.cell_rules import CellRule
     from moldau.serialization.changes.payloads import Payload, PayloadReader
     from moldau.serialization.schema_cache import CachedSchema
+    from moldau.streams.columnar.json_templates import Output
     from moldau.streams.columnar.records import RecordColumns
 
 
@@ -56,11 +57,11 @@ class RowFormat(Protocol):
     def row(self, payload: Payload, key: Sequence[Any] = (), unchanged: Collection[str] = ()) -> Any:
         """Convert a decoded payload to a row. The `unchanged` columns may be null: they are filled in later."""
 
-    def keys(self, columns: Columns) -> list[Any]:
-        """Apply `key` to keys that are given as columns. Return no columns if the keys must be read one by one."""
+    def narrowed(self, column: str, rule: CellRule) -> CellRule:
+        """Restrict a rule to the values that fit a column, and make it write them as the row class does."""
 
-    def captured_rows(self, columns: Columns, keys: list[Any], unusual: set[int]) -> list[bytes]:
-        """Return the JSON rows for the columns of change events. Add the indexes of invalid rows to `unusual`."""
+    def captured_outputs(self, outputs: Mapping[str, Output]) -> tuple[Mapping[str, Output | None], list[Output]]:
+        """Extend the outputs of a change event's columns by `row`. Return the outputs of the row and of its key."""
 
     def decoder(self, read: PayloadReader) -> ValueDecoder: ...
 

@@ -12,35 +12,35 @@ from __future__ import annotations
 import logging
 import re
 import zlib
-from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
-from functools import lru_cache, partial
-from itertools import compress, groupby, repeat
-from operator import attrgetter
+from functools import lru_cache
+from itertools import groupby, repeat
+from operator import attrgetter, ne
 from typing import Any, NamedTuple
 
 import numpy as np
 import polars as pl
 
 from moldau.core.base.log_limiter import LogLimiter
-from moldau.serialization.changes.batches import mapped, row_struct
-from moldau.serialization.changes.column_values import dump_json
 from moldau.serialization.changes.events import ChangeEvent, ChangeEventReader, RowHeaders
 from moldau.serialization.changes.headers import WRITER_HEADER
 from moldau.serialization.changes.payloads import CACHED_SCHEMAS, UNREADABLE
 from moldau.serialization.changes.renames import ColumnReplaced
 from moldau.serialization.changes.snapshot_marks import SnapshotMark, SnapshotState, find_mark
 from moldau.serialization.repeated_records import CARRIER
+from moldau.streams.columnar.binary import Flags, are_null, are_true, binary, replaced, taken
 from moldau.streams.columnar.headers import headers_column, pack_headers, unpack_headers
-from moldau.streams.columnar.records import Numbers, RecordColumns
+from moldau.streams.columnar.json_cells import ROWS_MIN
+from moldau.streams.columnar.json_templates import attempted
+from moldau.streams.columnar.records import Numbers, RecordColumns, load_kernels
 from moldau.streams.columnar.serde import Broken, ValueSerde, format_hint
 from moldau.streams.columnar.struct_mirror import accepted_names, accepts_any_name, defaulted_names
 from moldau.streams.dsl.topology import REGISTRY_FORMATS, SourceNode, TableSource
 from moldau.streams.dsl.values.row_formats import row_format
 from moldau.streams.dsl.values.schema import ValueType
-from moldau.streams.engine.key_codecs import decoded_key, key_columns, keys_of, typed_key
-from moldau.streams.engine.sources.event_batches import EventColumns, read_events
+from moldau.streams.engine.key_codecs import decoded_key, typed_key
+from moldau.streams.engine.sources.event_batches import EventColumns, read_events, read_keys
 from moldau.streams.engine.sources.formatted_rows import RowsWithKeys
 from moldau.streams.engine.sources.source_records import ConvertedRecords, Reject, framed
 from moldau.streams.engine.topic_formats import TopicFormats
@@ -58,7 +58,7 @@ from moldau.streams.state.formats.captured_format import (
 logger = logging.getLogger("moldau.streams")
 
 BATCH_MIN = 40  # Fewer events than this are faster to decode one by one.
-_PIECE_EVENTS = 2048  # Decode only this many events at once, so that their objects stay in the CPU cache.
+_PIECE_EVENTS = 8192  # Decode only this many events at once, to limit the temporary memory.
 _OF_EVENT = ("moldau.", "__debezium.")  # prefixes of headers that describe the event; results do not inherit them
 _MISSING_FIELD = re.compile("missing required field|Field required")  # as worded by msgspec and pydantic
 _ENDED = (SnapshotState.LAST, SnapshotState.READ, SnapshotState.TRUNCATED)
@@ -95,42 +95,47 @@ class _Record(NamedTuple):
 
 
 class _Batch:
-    """Holds a batch of change events as lists, and collects the records that they are converted to."""
+    """Holds a batch of change events, and collects the records that they are converted to.
+
+    Consecutive events usually have equal headers, so `cells` lists the packed headers only where they change.
+    `cell_indexes` has each event's index in that list.
+    """
 
     def __init__(self, records: RecordColumns) -> None:
-        self.records, self.keys, cells = records, records.keys.to_list(), records.headers
-        # Equal headers are the normal case. They are large, so avoid a copy for each record.
-        if cells is None or (len(cells) >= BATCH_MIN and cells.eq_missing(cells[:1]).all()):
-            self.cells = [None if cells is None else cells[0]] * len(records)
-        else:
-            self.cells = cells.to_list()
-        self.is_pending = np.ones(len(records), np.bool_)
-        # For each result, these lists have the index of its event, its key, its value and its timestamp.
-        self._results: tuple[list[Any], ...] = [], [], [], []
+        self.records, cells, is_new = records, records.headers, np.ones(len(records), np.bool_)
+        if cells is None:
+            is_new[1:] = False
+        elif len(cells) >= BATCH_MIN:
+            is_new[1:] = cells[1:].ne_missing(cells[:-1]).to_numpy()
+            cells = taken(cells, is_new.nonzero()[0])
+        self.cells: list[bytes | None] = [None] if cells is None else cells.to_list()
+        self.cell_indexes, self.is_pending = is_new.cumsum() - 1, np.ones(len(records), np.bool_)
+        self._results: list[tuple[Numbers, Numbers, pl.Series, pl.Series]] = []
 
     def pending(self) -> Iterator[_Record]:
         """Return the events that were not converted by column."""
-        records, at = self.records, self.is_pending.nonzero()[0].tolist()
-        columns = _at(self.keys, at), records.values_at(at), _at(self.cells, at)
-        return map(_Record, at, *columns, records.offsets[at].tolist(), records.timestamps[at].tolist())
+        records, at = self.records, self.is_pending.nonzero()[0]
+        keys, cells = taken(records.keys, at) if self._results else records.keys, _at(self.cells, self.cell_indexes[at])
+        columns = at.tolist(), keys.to_list(), records.values_at(at.tolist()), cells
+        return map(_Record, *columns, records.offsets[at].tolist(), records.timestamps[at].tolist())
 
-    def add(self, events: EventColumns, keys: list[Any], values: Iterable[Any], times: list[int]) -> None:
-        """Add the results of events that were converted by column. The unusual events stay pending."""
-        self.is_pending[events.places] = False
-        self.is_pending[events.places[list(events.unusual)]] = True
-        for results, column in zip(self._results, (events.places.tolist(), keys, values, times), strict=True):
-            results.extend(compress(column, ~self.is_pending[events.places]) if events.unusual else column)
+    def add(self, events: EventColumns, keys: pl.Series, values: pl.Series, times: Numbers) -> None:
+        """Add the results of events that were converted by column. The invalid events stay pending."""
+        self.is_pending[events.at] = ~events.is_valid
+        self._results.append((np.where(events.is_valid, events.at, -1), times, keys, values))
 
     def converted(self, others: list[_Record]) -> ConvertedRecords:
         """Return all results in the order of their events. `others` has the results of the pending events."""
-        for results, name in zip(self._results, ("at", "key", "value", "timestamp"), strict=True):
-            results.extend(map(attrgetter(name), others))
-        order = sorted(range(len(self._results[0])), key=self._results[0].__getitem__)
-        indexes, keys, values, times = (_at(results, order) for results in self._results)
-        inherited = {cell: _capture_headers(cell).inherited for cell, _ in groupby(self.cells)}
-        headers = headers_column([inherited[self.cells[at]] for at in indexes]) if any(inherited.values()) else None
-        columns = pl.Series(keys, dtype=pl.Binary), values, np.array(times, np.int64), self.records.offsets[indexes]
-        return ConvertedRecords(RecordColumns(*columns, headers=headers), indexes)
+        at, times = (np.fromiter(map(attrgetter(name), others), np.int64) for name in ("at", "timestamp"))
+        keys, values = (binary(list(map(attrgetter(name), others))) for name in ("key", "value"))
+        if self._results:
+            parts = list(zip(*self._results, (at, times, keys, values), strict=True))
+            at, times = map(np.concatenate, parts[:2])
+            order = at.argsort(kind="stable")[np.count_nonzero(at < 0) :]
+            at, times, keys, values = at[order], times[order], *(taken(pl.concat(part), order) for part in parts[2:])
+        inherited = [_capture_headers(cell).inherited for cell in self.cells]
+        headers = headers_column(_at(inherited, self.cell_indexes[at])) if any(inherited) else None
+        return ConvertedRecords(RecordColumns(keys, values, times, self.records.offsets[at], headers=headers), at.data)
 
 
 class _EventDecoder:
@@ -144,9 +149,9 @@ class _EventDecoder:
         self._read_key = formats.key_reader(source)
         fields, has_all = accepted_names(row.type), accepts_any_name(row.type)
         self._unreported = defaulted_names(row.type)
-        self._rows = None
+        self._rows, self._form = None, row_format(row.type)
         self._is_table, self._seen, self._dropped = is_table, set[str](), set[str]()
-        if (form := row_format(row.type)) is not None:
+        if (form := self._form) is not None:
             fields, self._rows = dict(form.captured_types()), RowsWithKeys(source, row, form, formats)
             self._unreported = set(fields).difference(form.key_columns)
         read = formats.payload_reader(source.topic, source.format)
@@ -183,29 +188,39 @@ class _EventDecoder:
                 *(self.source.topic, field, ", ".join(columns)),
             )
 
-    def ordinary(self, batch: _Batch) -> Iterator[tuple[EventColumns, list[Any], list[Any], list[int]]]:
-        """Decode a batch's ordinary events by column. Yield groups of them, with their keys, rows and event times."""
-        for cell, places in _by_headers(batch.cells) if len(batch.cells) >= BATCH_MIN else ():
+    def ordinary(self, batch: _Batch) -> Iterator[tuple[EventColumns, pl.Series, Numbers]]:
+        """Decode a batch's ordinary events by column. Yield groups of them, with their keys and event times."""
+        records = batch.records
+        # A few records in a Python list come from a test, which should not wait for Numba's compilation.
+        is_large = len(records) >= (BATCH_MIN if records.is_from_kernels else ROWS_MIN)
+        for cell, places in _by_headers(batch) if is_large and load_kernels("template_kernels") else ():
             with suppress(ColumnReplaced, *UNREADABLE):  # The events stay pending, and `decode` reports the error.
-                for events in read_events(self._events, batch.records, places, headers := _row_headers(cell)):
-                    if len(sent := batch.records.timestamps[events.places]) > 1:
-                        changed = np.array([event.source.ts_ms for event in events.envelopes], np.int64)
-                        keys, rows = self._keys_and_rows(_at(batch.keys, events.places.tolist()), events, headers)
-                        yield events, keys, rows, np.where(changed, np.minimum(changed, sent), sent).tolist()
+                keys, arrays, has_key = self._keys(taken(records.keys, places), headers := _row_headers(cell))
+                for events in read_events(self._events, self._form, records, places, headers):
+                    is_valid, sent = events.is_valid & has_key[events.at], records.timestamps[places[events.at]]
+                    if events.key_arrays is not None:
+                        is_valid &= are_true(events.key_arrays == taken(arrays, events.at))
+                    if is_valid.any():
+                        times = np.where(events.time_ms, np.minimum(events.time_ms, sent), sent)
+                        yield events._replace(at=places[events.at], is_valid=is_valid), taken(keys, events.at), times
 
-    def _keys_and_rows(self, keys: list[Any], events: EventColumns, headers: RowHeaders) -> tuple[list[Any], list[Any]]:
-        """Return the internal keys and the JSON rows of events. Mark the invalid events as unusual."""
-        columns, unusual = events.columns, events.unusual
-        if self._rows is not None:
-            return self._rows.captured_batch(keys, events, headers)
-        if keys.count(None) < len(keys):
-            plain = keys_of(list(key_columns(self._read_key, keys, headers.key_type).values()))
-            keys = plain or mapped(partial(decoded_key, self._read_key, declared=headers.key_type), keys, unusual)
-        if self.source.key_types:
-            keys = mapped(partial(typed_key, kinds=self.source.key_types), keys, unusual)
-        if columns is None:
-            return keys, [None] * len(keys)
-        return keys, mapped(dump_json, map(row_struct(tuple(columns)), *columns.values()), unusual, b"")
+    def _keys(self, keys: pl.Series, headers: RowHeaders) -> tuple[pl.Series, pl.Series, Flags]:
+        """Return the two columns of `read_keys` for keys of any kind, and whether each key is valid."""
+        is_optional = not (self._is_table or (self._form and self._form.key_columns))
+        if self._form and is_optional:
+            return keys, keys, np.ones(len(keys), np.bool_)
+        plain, arrays = read_keys(self._read_key, self._form, keys, headers.key_type)
+        if len(at := ((are_null(plain) | bool(self.source.key_types)) & ~are_null(keys)).nonzero()[0]):
+            read = self._rows.captured_key if self._rows else lambda *key: (self._key(*key), None)
+            pairs = attempted(read, taken(keys, at).to_list(), repeat(headers))
+            plain = replaced(plain, at, binary([pair and pair[0] for pair in pairs]))
+            arrays = replaced(arrays, at, binary([pair and pair[1] for pair in pairs]))
+        return plain, arrays, ~are_null(plain) | are_null(keys) & is_optional
+
+    def _key(self, data: bytes | None, headers: RowHeaders) -> bytes | None:
+        """Convert a record key to its internal form, for a source that is not declared in SQL."""
+        key = None if data is None else decoded_key(self._read_key, data, headers.key_type)
+        return typed_key(key, self.source.key_types)
 
     def decode(self, record: _Record) -> tuple[bytes | None, ChangeEvent]:
         """Return a record's key and change event.
@@ -217,8 +232,7 @@ class _EventDecoder:
             event = self._events.event(record.value, headers, record.timestamp)
             if self._rows is not None:
                 return self._rows.captured(record.key, event, headers)
-            key = None if record.key is None else decoded_key(self._read_key, record.key, headers.key_type)
-            return typed_key(key, self.source.key_types), event
+            return self._key(record.key, headers), event
         except ColumnReplaced as error:  # always stop, because skipping this record would leave earlier rows wrong
             declared = self.source.renames
             time = max([record.timestamp + 1, *(rename[2] for rename in declared)])
@@ -245,8 +259,8 @@ class StreamChanges:
     def convert(self, records: RecordColumns, reject: Reject) -> ConvertedRecords:
         """Convert database change events to records that hold the new rows. Pass invalid events to `reject`."""
         batch, rows = _Batch(framed(records, self._decoder.source)), []
-        for results in self._decoder.ordinary(batch):
-            batch.add(*results)
+        for events, keys, times in self._decoder.ordinary(batch):
+            batch.add(events, keys, events.rows, times)
         for record in batch.pending():
             try:
                 rows.append(self._row(record))
@@ -272,7 +286,7 @@ class TableChanges:
         self._topic, self._partition = source.topic, partition
         self._decoder = _EventDecoder(source, row, formats, is_table=True)
         self._serde = ValueSerde(row, is_external=True)
-        self._has_user_class = row_format(row.type) is None
+        self._has_user_class, self._has_hooks = row_format(row.type) is None, not row.is_json_object
         # The latest finished snapshot of each connector that writes to the topic.
         self._reported: dict[int, SnapshotMark] = {}
         self._warnings = LogLimiter(logger)
@@ -280,10 +294,8 @@ class TableChanges:
     def convert(self, records: RecordColumns, reject: Reject) -> ConvertedRecords:
         """Return a message for each change, and messages that report the progress of snapshots."""
         batch, messages = _Batch(framed(records, self._decoder.source)), []
-        for events, keys, rows, times in self._decoder.ordinary(batch):
-            if not all(keys):
-                events.unusual.update(index for index, key in enumerate(keys) if key is None)
-            batch.add(events, keys, self._changes(batch, events, rows, times), times)
+        for events, keys, times in self._decoder.ordinary(batch):
+            batch.add(events, keys, self._changes(batch, events, times), times)
         # The first and the last event of each run are always pending, so their indexes give the run's length.
         for (writer, mark), group in groupby(batch.pending(), lambda record: self._snapshot_of(record.cell)):
             run = list(group)
@@ -300,23 +312,21 @@ class TableChanges:
                 messages.append(self._progress(run[-1], writer, mark, run[-1].at - run[0].at + 1))
         return batch.converted(messages)
 
-    def _changes(self, batch: _Batch, events: EventColumns, rows: list[Any], times: list[int]) -> Iterator[bytes]:
-        """Return the encoded messages for events that were decoded by column. Mark invalid rows as unusual."""
-        if events.columns is not None and self._has_user_class:
-            try:
-                self._serde.decode(rows)
+    def _changes(self, batch: _Batch, events: EventColumns, times: Numbers) -> pl.Series:
+        """Return the messages for events that were decoded by column. Mark the rows that do not fit as invalid."""
+        if self._has_user_class and len(at := (events.is_valid & ~are_null(events.rows)).nonzero()[0]):
+            try:  # If all values fit their fields, one row shows whether a required field is missing.
+                self._serde.decode(
+                    taken(events.rows, at[:1] if events.is_proved and not self._has_hooks else at).to_list()
+                )
             except Broken:
-                events.unusual.update(error.index for error in self._serde.decode_valid(rows)[1])
-        writer, mark = self._snapshot_of(batch.cells[events.places[0]])
-        shared = map(repeat, (writer, zlib.crc32(events.table.encode()), mark.id if mark else 0, self._partition))
-        offsets, sent = (column[events.places].tolist() for column in (batch.records.offsets, batch.records.timestamps))
-        orders = (
-            (event.ts_ms, event.source.lsn or event.ts_ns or event.source.pos) if event.ts_ms else (timestamp, 0)
-            for event, timestamp in zip(events.envelopes, sent, strict=True)
-        )
-        origins = map(EventOrigin, *shared, offsets, times, orders)
-        is_initial = [event.op == "r" and not mark for event in events.envelopes]
-        return map(captured_format.encode, map(RowChange, origins, rows, repeat(()), is_initial))
+                errors = self._serde.decode_valid(taken(events.rows, at).to_list())[1]
+                events.is_valid[at[[error.index for error in errors]]] = False
+        writer, mark = self._snapshot_of(batch.cells[batch.cell_indexes[events.at[0]]])
+        shared = writer, zlib.crc32(events.table.encode()), mark.id if mark else 0, self._partition
+        (time, within), sent = events.order, batch.records.timestamps[events.at]
+        origins = *shared, batch.records.offsets[events.at], times, np.where(time, time, sent), within * (time > 0)
+        return captured_format.encode_changes(origins, events.rows, np.full(len(sent), not mark) & events.is_read)
 
     def _snapshot_of(self, cell: bytes | None) -> tuple[int, SnapshotMark | None]:
         """Return the id of the connector that wrote a record, and the record's snapshot header.
@@ -407,24 +417,20 @@ def _message(record: _Record, key: bytes | None, message: ChangeMessage) -> _Rec
     return _Record(record.at, key, captured_format.encode(message), *record[3:])
 
 
-def _by_headers(cells: list[bytes | None]) -> Iterator[tuple[bytes | None, Numbers]]:
+def _by_headers(batch: _Batch) -> Iterator[tuple[bytes | None, Numbers]]:
     """Group the indexes of records by their packed headers, and yield the groups that can be decoded by column.
 
     Consecutive records with the same connector and snapshot header form a run. The first and the last record of a run
     are left out, because they may have to report the progress of a snapshot.
     """
-    groups, stop = defaultdict[bytes | None, list[int]](list), 0
-    sizes = ((cell, len(list(equal))) for cell, equal in groupby(cells))
-    for _, run in groupby(sizes, lambda size: _capture_headers(size[0])[:2]):
-        first = stop
-        for cell, size in run:
-            groups[cell] += range(max(stop, first + 1), stop := stop + size)
-        if stop - first > 1:
-            groups[cell].pop()
-    for cell, places in groups.items():
-        if len(places) >= BATCH_MIN and not _capture_headers(cell).is_carrier:
-            yield from zip(repeat(cell), np.array_split(np.array(places), len(places) // _PIECE_EVENTS + 1))
+    numbers, runs = dict[bytes | None, int](), [_capture_headers(cell)[:2] for cell in batch.cells]
+    groups = np.array([numbers.setdefault(cell, len(numbers)) for cell in batch.cells])[batch.cell_indexes]
+    firsts = batch.cell_indexes.searchsorted(np.flatnonzero(list(map(ne, runs, [None, *runs]))))
+    groups[firsts] = groups[firsts - 1] = len(numbers)
+    for (cell, number), size in zip(numbers.items(), np.bincount(groups).tolist(), strict=False):
+        if size >= BATCH_MIN and not _capture_headers(cell).is_carrier:
+            yield from zip(repeat(cell), np.array_split((groups == number).nonzero()[0], size // _PIECE_EVENTS + 1))
 
 
-def _at(values: Sequence[Any], indexes: list[int]) -> list[Any]:
-    return [values[index] for index in indexes]
+def _at(values: Sequence[Any], indexes: Numbers) -> list[Any]:
+    return [values[index] for index in indexes.tolist()]

@@ -17,7 +17,7 @@ class ChangeShuffleWriter(ShuffleWriter):
 
     def _values(self, batch: ColumnBatch) -> pl.Series:
         """Return the messages, which are already encoded."""
-        return pl.Series(batch.selected(), dtype=pl.Binary)
+        return pl.Series(batch.selected(), dtype=pl.Binary) if (column := batch.original_json()) is None else column
 
     def _send(self, frame: pl.DataFrame) -> None:
         """Send change events to their keys' partitions, in order. An event without a key goes to all partitions."""

@@ -1,103 +1,155 @@
 """Decodes the ordinary change events of a batch by column: inserts, updates, deletes and tombstones.
 
-`serialization.changes.batches` explains which records are unusual. Truncates, flattened events, and updates that omit a
-large value are unusual too.
+The results are the same as those of `ChangeEventReader.event`. That method must read the remaining events, such as
+truncates, invalid events, and updates that omit a large value. It reports all errors and warnings.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import suppress
-from functools import lru_cache, partial
-from itertools import compress
-from typing import Annotated, Any, Literal, NamedTuple
+from functools import partial
+from typing import Any, NamedTuple
 
-import msgspec
 import numpy as np
+import polars as pl
+from msgspec import inspect as mi
 
-from moldau.serialization.changes.batches import Columns, column_of, converted, read_batch, row_struct
-from moldau.serialization.changes.column_types import effective_type
-from moldau.serialization.changes.column_values import convert_all
-from moldau.serialization.changes.events import ChangeEventReader, RowHeaders, omitted_indexes, table_name
-from moldau.serialization.changes.payloads import CACHED_SCHEMAS, UNREADABLE, PayloadReader
-from moldau.streams.columnar.records import Numbers, RecordColumns
+from moldau.serialization.changes.cell_rules import INT, PLAIN_TYPES, TEXT, UUID, CellRule, cell_rule
+from moldau.serialization.changes.column_types import ColumnType, effective_type
+from moldau.serialization.changes.column_values import Conversion, dump_json
+from moldau.serialization.changes.events import ChangeEventReader, RowHeaders, is_omitted, table_name
+from moldau.serialization.changes.payloads import UNREADABLE, PayloadReader
+from moldau.serialization.changes.wrappers import is_envelope
+from moldau.streams.columnar.binary import Flags, lines_of, nulls, replaced
+from moldau.streams.columnar.json_templates import Matches, Output, as_json
+from moldau.streams.columnar.records import Numbers, RecordColumns, ValueSpans
+from moldau.streams.dsl.values.row_formats import RowFormat
 
-_Count = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
-
-
-class _Source(msgspec.Struct, gc=False, kw_only=True):
-    ts_ms: _Count = 0
-    lsn: _Count | None = None
-    pos: _Count = 0
-
-
-class _Envelope(msgspec.Struct, gc=False, kw_only=True):
-    op: Literal["c", "r", "u", "d"]
-    source: _Source
-    ts_ms: _Count = 0
-    ts_ns: _Count | None = None
+_SAMPLES_MAX = 6  # Each sample costs a pass over the events that have not matched an earlier sample.
+_EVENTS_MIN = 8  # Fewer remaining events than this are not worth another sample.
+_FIXED = [("source", "db"), ("source", "schema"), ("source", "table"), ("__deleted",)]
 
 
 class EventColumns(NamedTuple):
-    """Change events that either all write a row, or all delete one.
+    """Change events that either all write a row, or all delete one. The other fields are as in `ChangeEvent`.
 
-    `places` has the index of each event in its batch. `columns` has the rows' values by field, and is None for deletes.
-    `unusual` holds indexes into `places`.
+    `at` has the indexes of the events. The results of an event are meaningless unless `is_valid` is set for it.
+    `is_proved` says that all values fit their fields. In SQL, `key_arrays` has each row's primary key as a JSON array.
+    An unknown time is 0.
     """
 
-    places: Numbers
-    envelopes: list[_Envelope]
-    table: str
-    unusual: set[int]
-    columns: Columns | None = None
+    at: Numbers
+    is_valid: Flags
+    rows: pl.Series
+    table: str = ""
+    time_ms: Numbers | int = 0
+    order: tuple[Numbers | int, Numbers | int] = 0, 0
+    is_read: Flags | bool = False
+    is_proved: bool = True
+    key_arrays: pl.Series | None = None
 
 
 def read_events(
-    reader: ChangeEventReader, records: RecordColumns, places: Numbers, headers: RowHeaders
+    reader: ChangeEventReader, form: RowFormat | None, records: RecordColumns, places: Numbers, headers: RowHeaders
 ) -> Iterator[EventColumns]:
-    """Yield the ordinary events among the records at `places`, which all have these headers.
-
-    The sample is not yielded, because `ChangeEventReader.event` must report its layout. If the sample is invalid, raise
-    the same errors as that method.
-    """
-    if (column := records.value_column(places)).null_count():
-        is_null = column.is_null().to_numpy()
-        yield EventColumns(places[is_null], [_Envelope(op="d", source=_Source())] * column.null_count(), "", set())
-        places = places[~is_null]
-    values, renamed = column.drop_nulls().to_list(), reader.count_renames(records.timestamps.min())
-    if not values or headers.texts or headers.values or renamed != reader.count_renames(records.timestamps.max()):
+    """Yield the ordinary events among the records at `places`, which all have these headers."""
+    spans = records.nullable_spans
+    values = lines_of(records.value_column(places)) if spans is None else spans.taken(places)
+    if len(at := (values.sizes < 0).nonzero()[0]):
+        yield EventColumns(at, np.ones(len(at), np.bool_), nulls(len(at)))
+    is_left, renamed = values.sizes > 0, reader.count_renames(records.timestamps.min())
+    if headers.texts or headers.values or renamed != reader.count_renames(records.timestamps.max()):
         return
-    sample, types = reader.read(values[first := _first_with_row(reader.read, values)])
-    names, source, table = tuple(sample.get("after") or ()), sample["source"], table_name(sample["source"])
-    kind = _envelope_struct(names, **{part: source.get(part) for part in ("db", "schema", "table")})
-    events = read_batch(reader.read, values, values[first], kind)
-    events[first] = None
-    deletes = [index for index, event in enumerate(events) if event and event.op == "d"]
-    yield EventColumns(places[deletes], [events[index] for index in deletes], table, set())
-    has_row = [event and event.op != "d" and event.after for event in events]
-    rows, columns, unusual = list(filter(None, has_row)), {}, set[int]()
-    row_types = effective_type(types, headers.value_type).of("after")
-    for field, name, convert in reader.conversions(names, row_types, headers, renamed):
-        cells = column_of(rows, names.index(name))
-        unusual.update(omitted_indexes(cells))
-        columns[field] = cells if convert is None else converted(cells, convert, partial(convert_all, convert), unusual)
-    if columns:
-        yield EventColumns(places[np.fromiter(has_row, bool)], [*compress(events, has_row)], table, unusual, columns)
-
-
-def _first_with_row(read: PayloadReader, values: Sequence[bytes]) -> int:
-    """Return the index of the first event that is readable and is not a delete or truncate, or 0 if there is none."""
-    for index, value in enumerate(values):
+    is_json = ord("{") in values.data[values.begins[is_left][:_SAMPLES_MAX]]
+    values, originals = (values, None) if is_json else as_json(reader.read, values)
+    for _ in range(_SAMPLES_MAX):
+        if len(at := (is_left & (values.sizes > 0)).nonzero()[0]) < _EVENTS_MIN:
+            return
+        is_left[at[0]] = False
         with suppress(*UNREADABLE):
-            if read(value)[0].get("op") not in ("d", "t"):
-                return index
-    return 0
+            sample, types = reader.read(records.values_at([places[at[0]]])[0])
+            types, is_wrapped = effective_type(types, headers.value_type), is_envelope(sample, is_expected=True)
+            is_marked = not is_wrapped and sample.pop("__deleted", None) in ("true", True)
+            is_delete = is_marked or sample.get("op" if is_wrapped else "__op") == "d"
+            path, row, types = (
+                (("after",), sample.get("after"), types.of("after")) if is_wrapped else ((), sample, types)
+            )
+            opened = [("source",), () if is_delete else path] if is_wrapped else []
+            # A delete must not match the events that have a row.
+            fixed = [*_FIXED, path if is_wrapped else ("__op",)] if is_delete else _FIXED
+            matches = Matches(values.taken(at), opened, fixed, None if is_json else originals[at])
+            is_left[at[matches.at]] = False
+            events = _events(
+                matches, at, table_name(sample["source"]) if is_wrapped else "", b"d" if is_delete else b"cru"
+            )
+            if {"op", "source"} <= set(row or ()):  # Such a row might be taken for an envelope.
+                return
+            if not is_delete:
+                outputs = {
+                    field: Output((*path, name), cell_rule(types.of(name), wanted), partial(_encoded, convert))
+                    for field, name, convert in reader.conversions(tuple(row), types, headers, renamed)
+                    for wanted in [reader.fields.get(field, mi.AnyType())]
+                }
+                events = _with_rows(events, matches, outputs, form)
+            yield events
 
 
-@lru_cache(CACHED_SCHEMAS)
-def _envelope_struct(columns: tuple[str, ...], **table: str | None) -> type[msgspec.Struct]:
-    """Return a Struct for the envelopes of one table. `table` has the fields of `source` that name the table."""
-    fields: list[Any] = [(part, None, None) if name is None else (part, Literal[name]) for part, name in table.items()]
-    source = msgspec.defstruct("Source", fields, bases=(_Source,), kw_only=True)
-    fields = [("source", source), ("after", row_struct(columns) | None, None)]
-    return msgspec.defstruct("Envelope", fields, bases=(_Envelope,), kw_only=True)
+def _events(matches: Matches, at: Numbers, table: str, operations: bytes) -> EventColumns:
+    """Read the operations and times of events. `table` is empty if the events are flattened."""
+    is_valid, is_read = np.ones(len(matches.at), np.bool_), False
+    if (cell := matches.cells.get(("op" if table else "__op",))) is not None:
+        data, begins, sizes = matches.spans(cell)
+        letters = data[begins + 1]
+        is_valid, is_read = (sizes == len('"c"')) & np.isin(letters, list(operations)), letters == ord("r")
+    changed, time, within = matches.integers("__source_ts_ms"), 0, np.zeros(len(is_valid), np.int64)
+    if table:
+        changed, time = matches.integers("source", "ts_ms"), matches.integers("ts_ms")
+        for path in ("source", "lsn"), ("ts_ns",), ("source", "pos"):
+            within = within if within.all() else np.where(within, within, matches.integers(*path))
+    order, is_valid = (np.maximum(time, 0), within), is_valid & (within >= 0)
+    return EventColumns(at[matches.at], is_valid, nulls(len(is_valid)), table, np.maximum(changed, 0), order, is_read)
+
+
+def _with_rows(
+    events: EventColumns, matches: Matches, outputs: dict[str, Output], form: RowFormat | None
+) -> EventColumns:
+    """Add the JSON rows to inserts and updates. `outputs` says how to write each field."""
+    fields, key = (outputs, []) if form is None else form.captured_outputs(outputs)
+    rows, is_proved = matches.object(fields)
+    # Leave the first event to `ChangeEventReader.event`, which warns about missing columns.
+    events.is_valid[events.is_valid.argmax()] = False
+    events.is_valid[rows.sizes < 0] = False
+    arrays = matches.array(key).to_column() if key else None
+    return events._replace(rows=rows.to_column(), is_proved=is_proved, key_arrays=arrays)
+
+
+def _encoded(convert: Conversion | None, value: Any) -> bytes:
+    """Convert a column's value, and return its JSON. Raise ValueError if the update has omitted the value."""
+    if is_omitted(value):
+        raise ValueError("the value is omitted")
+    return dump_json(value if convert is None or value is None else convert(value))
+
+
+def read_keys(read: PayloadReader, form: RowFormat | None, keys: pl.Series, declared: ColumnType) -> list[pl.Series]:
+    """Return two columns: the internal form of record keys, and a JSON array of each key's values.
+
+    Both are null unless a key is a JSON object of plain integers and texts, and has the fields of the first key.
+    """
+    with suppress(*UNREADABLE):
+        (sample, types), matches = read(keys[0]), Matches(lines_of(keys))
+        names, rule = form.key_columns if form else list(sample), CellRule(INT | TEXT | UUID)
+        if (
+            sample.keys()
+            == set(names)
+            == {name for name in names if effective_type(types, declared).of(name).name in PLAIN_TYPES}
+        ):
+            data, begins, sizes = arrays = matches.array(
+                [Output((name,), form.narrowed(name, rule) if form else rule) for name in names]
+            )
+            edge = (len(names) == 1) * (1 + (data[begins + 1] == ord('"')))  # A single value has no brackets or quotes.
+            columns = [spans.to_column() for spans in (ValueSpans(data, begins + edge, sizes - 2 * edge), arrays)]
+            return [
+                cells if len(cells) == len(keys) else replaced(nulls(len(keys)), matches.at, cells) for cells in columns
+            ]
+    return [nulls(len(keys))] * 2

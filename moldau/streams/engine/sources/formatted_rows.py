@@ -3,28 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import partial
 from typing import Any
 
 import msgspec
 import polars as pl
 
-from moldau.serialization.changes.batches import mapped
 from moldau.serialization.changes.column_types import UNKNOWN_TYPE, effective_type
 from moldau.serialization.changes.column_values import load_json
 from moldau.serialization.changes.events import ChangeEvent, RowHeaders
 from moldau.serialization.changes.payloads import UNREADABLE, Payload, PayloadReader
 from moldau.streams.aggregation.partial.result_headers import REVISION
 from moldau.streams.columnar.headers import last_values
-from moldau.streams.columnar.keys import NULL_GROUP, group_key
+from moldau.streams.columnar.keys import group_key
 from moldau.streams.columnar.records import RecordColumns
-from moldau.streams.columnar.serde import ValueSerde, format_hint
+from moldau.streams.columnar.serde import ValueSerde, format_hint, to_json
 from moldau.streams.dsl.topology import REGISTRY_FORMATS, SourceNode, TableSource
 from moldau.streams.dsl.values.row_formats import RowFormat
 from moldau.streams.dsl.values.schema import ValueType
-from moldau.streams.engine.key_codecs import key_columns, keys_of
 from moldau.streams.engine.sink_writer import RETRACTION
-from moldau.streams.engine.sources.event_batches import EventColumns
 from moldau.streams.engine.sources.source_records import ConvertedRecords, PlainRecords, Reject, framed
 from moldau.streams.engine.topic_formats import TopicFormats
 
@@ -90,17 +86,9 @@ class RowsWithKeys:
             event = event._replace(row=self._encode(row), unchanged=unchanged)
         return group_key(parts, nulls=True) if parts else key, event
 
-    def captured_batch(self, keys: list[Any], events: EventColumns, headers: RowHeaders) -> tuple[list[Any], list[Any]]:
-        """Apply `captured` to a batch, and return its keys and rows. Mark the invalid events as unusual."""
-        form, unusual, parts = self._format, events.unusual, []
-        if width := len(form.key_columns):
-            parts = form.keys(key_columns(self._read_key, keys, headers.key_type))
-            if parts and NULL_GROUP not in b"".join(plain := keys_of(parts)):  # NULL_GROUP may need an escape.
-                keys = plain
-            else:
-                values = mapped(partial(self._key, headers=headers), keys, unusual, [None] * width)
-                keys, parts = mapped(partial(group_key, nulls=True), values, unusual), list(zip(*values, strict=True))
-        return keys, form.captured_rows(events.columns, parts, unusual) if events.columns else [None] * len(keys)
+    def captured_key(self, key: bytes | None, headers: RowHeaders) -> tuple[bytes, bytes]:
+        """Return the internal form of a change event's key, and a JSON array of its values."""
+        return group_key(parts := self._key(key, headers), nulls=True), to_json(parts)
 
     def _key(self, data: bytes | None, headers: RowHeaders | None = None) -> Sequence[Any]:
         """Decode a record's key into the values of the primary key's columns."""

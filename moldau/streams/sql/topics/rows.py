@@ -6,8 +6,6 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC
 from functools import cached_property, partial
-from itertools import compress, count
-from operator import ne
 from typing import TYPE_CHECKING, Any
 from zoneinfo import ZoneInfo
 
@@ -17,20 +15,21 @@ from duckdb.sqltypes import DuckDBPyType
 from msgspec import inspect as mi
 from msgspec.structs import astuple
 
-from moldau.serialization.changes.batches import Columns, converted
+from moldau.serialization.changes.cell_rules import NULL, CellRule
 from moldau.serialization.changes.column_types import UNKNOWN_TYPE
 from moldau.serialization.changes.column_values import dump_json, load_json
 from moldau.serialization.changes.payloads import Payload, PayloadReader, json_payload
 from moldau.serialization.json_strings import path_of
+from moldau.streams.columnar.json_templates import Output
 from moldau.streams.columnar.keys import plain_key
 from moldau.streams.columnar.records import RecordColumns
-from moldau.streams.columnar.serde import named_floats, to_json
+from moldau.streams.columnar.serde import to_json
 from moldau.streams.dsl.topology import JSON
 from moldau.streams.dsl.values.row_formats import ValueDecoder
 from moldau.streams.sql.topics.field_check import FieldCheck
 from moldau.streams.sql.topics.json_batches import ColumnProjection, RowDecoder, is_plain
 from moldau.streams.sql.topics.options import TEXT
-from moldau.streams.sql.topics.value_readers import folded, is_json, read_all, read_fields, value_reader
+from moldau.streams.sql.topics.value_readers import folded, is_json, narrowed_rule, read_fields, value_reader
 from moldau.streams.sql.topics.value_writers import Target, ValueWriter, json_paths, row_type, value_writer
 from moldau.streams.sql.values.types import INTEGERS, LISTS, field_type, members
 from moldau.worker.class_fields import ROW_FORMAT
@@ -181,31 +180,24 @@ class SqlRows:
                 raise ValueError(f"{column} is null or missing, but is declared NOT NULL")
         return self.value.type(*fields.values())
 
-    def keys(self, columns: Columns) -> list[Any]:
-        """Apply `key` to keys that are given as columns. Return no columns if the keys must be read one by one."""
-        if columns.keys() != set(self.key_columns):
-            return []
-        # Accept only columns that need no conversion, because a key is not always encoded like a value.
-        is_plain = all(read_all(self.columns[name], values) is values for name, values in columns.items())
-        return [columns[name] for name in self.key_columns if is_plain]
+    def narrowed(self, column: str, rule: CellRule) -> CellRule:
+        return narrowed_rule(self.columns[column], rule)
 
-    def captured_rows(self, columns: Columns, keys: list[Any], unusual: set[int]) -> list[bytes]:
-        """Apply `row` to the columns of change events and of their keys, and return the JSON of each row."""
-        fields: Columns = dict.fromkeys(self.columns, [None] * max(map(len, columns.values())))
-        for name, values in columns.items():
-            fields[name] = converted(values, partial(self._cell, name), partial(read_all, self.columns[name]), unusual)
-        for name, parts in zip(self.key_columns, keys, strict=True):
-            if name not in columns:
-                fields[name] = named_floats(parts)
-            elif to_json(fields[name]) != to_json(parts):
-                unusual.update(compress(count(), map(ne, map(to_json, fields[name]), map(to_json, parts))))
-        for name in self.required:
-            unusual.update(index for index, cell in enumerate(fields[name]) if cell is None)
-        return list(map(msgspec.json.Encoder().encode, map(self.value.type, *fields.values())))
+    def captured_outputs(self, outputs: Mapping[str, Output]) -> tuple[Mapping[str, Output | None], list[Output]]:
+        """Return the outputs of a row and of its key. Raise KeyError if a key or NOT NULL column is missing."""
+        own = {}
+        for column in {*outputs, *self.required}:
+            path, rule, encode = outputs[column]
+            rule = self.narrowed(column, rule)
+            accepts = rule.accepts | NULL * (column not in self.required)
+            own[column] = Output(path, rule._replace(accepts=accepts), partial(self._cell, column, encode))
+        fields = zip(self.value.fields, map(own.get, self.columns), strict=True)
+        return {field.encode_name: output for field, output in fields}, [own[column] for column in self.key_columns]
 
-    def _cell(self, column: str, value: Any) -> Any:
-        """Convert one value of a change event. The value passes through JSON first, as in `ChangeEvent.row`."""
-        return named_floats(self._readers[column](load_json(dump_json(value)), UNKNOWN_TYPE))
+    def _cell(self, column: str, encode: Callable[[Any], Any], value: Any) -> bytes | None:
+        """Return the internal JSON of one value of a change event, or None if the value violates NOT NULL."""
+        cell = self._readers[column](load_json(encode(value)), UNKNOWN_TYPE)
+        return None if cell is None and column in self.required else to_json(cell)
 
     def decoder(self, read: PayloadReader) -> ValueDecoder:
         return RowDecoder(self, read)

@@ -9,17 +9,17 @@ from __future__ import annotations
 import math
 import re
 import struct
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from datetime import UTC, date, datetime, time, timedelta, tzinfo
 from decimal import Context, Decimal, DecimalException, Inexact, InvalidOperation
 from functools import lru_cache, partial
-from itertools import filterfalse, repeat
 from typing import Any, cast
 from uuid import UUID
 
 import msgspec
 from duckdb.sqltypes import DuckDBPyType
 
+from moldau.serialization.changes import cell_rules as rules
 from moldau.serialization.changes.column_types import UNKNOWN_TYPE, ColumnType
 from moldau.serialization.changes.column_values import TIME_UNITS, dump_json, key_part, load_json
 from moldau.serialization.changes.payloads import UNREADABLE
@@ -44,10 +44,10 @@ INT64 = range(-(1 << 63), 1 << 63)
 _BITS = {"tinyint": 8, "smallint": 16, "integer": 32}
 _ENCODED = {*TIME_UNITS, "Decimal", "VariableScaleDecimal", "bytes"}
 _UNCONVERTED = {"varchar": str, "boolean": bool, "double": float}
+_CELL_KINDS = {"varchar": rules.TEXT, "boolean": rules.BOOL, "uuid": rules.UUID, "date": rules.TIME}
 _UNIT_MICROS = {"timestamp_s": 10**6, "timestamp_ms": 1000}
 _NANOSECONDS = re.compile(r"[.,]\d{6}0*[1-9]")
 _EPOCH_TEXT = re.compile(r"-?\d+")
-_HEX_TO_ZERO = bytes.maketrans(b"123456789abcdef", b"0" * 15)
 _FLOAT32 = struct.Struct("<f")
 _BOOLEANS = {True: True, False: False, "true": True, "false": False}  # 1 and 0 also match, as True and False
 _ASCII_LOWER = {code: code + 32 for code in range(ord("A"), ord("Z") + 1)}
@@ -98,31 +98,18 @@ def _scalar_reader(kind: DuckDBPyType, zone: tzinfo) -> ValueReader:
     return lambda value, types: value if type(value) is cls and types.name not in _ENCODED else read(value, types)
 
 
-def read_all(kind: DuckDBPyType, values: list[Any]) -> Iterable[Any] | None:
-    """Convert values of one class without a Python call for each. The results have the same JSON as `value_reader`'s.
-
-    Return None, or raise one of `UNREADABLE`, if the values must be read one by one.
-    """
-    match None if is_json(kind) else kind.id, type(values[0]).__name__:
-        case ("varchar", "str") | ("boolean", "bool") | ("date", "date"):
-            return values
-        case name, "int" if name in INTEGERS:
-            return values if min(values) in (bounds := integer_range(kind)) and max(values) in bounds else None
-        case "double", "int" | "float" | "Decimal":
-            return floats if math.isfinite(sum(floats := list(map(float, values)))) else None
-        case "uuid", "str":
-            pattern = f"{UUID(int=0)},".encode() * len(values)
-            return values if ",".join([*values, ""]).encode().translate(_HEX_TO_ZERO) == pattern else None
-        case "decimal", "str":
-            precision, scale = precision_and_scale(kind)
-            exact = Context(prec=precision, traps=[Inexact, InvalidOperation])
-            numbers = list(map(exact.quantize, map(Decimal, values), repeat(Decimal(1).scaleb(-scale))))
-            has_negative_zero = any(map(Decimal.is_signed, filterfalse(None, numbers)))
-            return numbers if all(map(Decimal.is_finite, numbers)) and not has_negative_zero else None
-        case name, "str" | "datetime" as cls if name in ("timestamp", TIMESTAMPTZ):
-            moments = list(map(datetime.fromisoformat, values)) if cls == "str" else values
-            return moments if [moment.tzinfo for moment in moments].count(UTC) == len(moments) else None
-    return None
+def narrowed_rule(kind: DuckDBPyType, rule: rules.CellRule) -> rules.CellRule:
+    """Restrict a rule to the non-null values that fit a SQL type. Its results are then the JSON of `value_reader`'s."""
+    if kind.id in INTEGERS:
+        return rule._replace(accepts=rule.accepts & rules.INT, low=integer_range(kind)[0], high=integer_range(kind)[-1])
+    if kind.id == "decimal":
+        precision, scale = precision_and_scale(kind)
+        return rule._replace(accepts=rule.accepts & rules.DECIMAL, high=min(rule.high, 10**precision - 1), scale=scale)
+    if kind.id == "double":  # A float may round a number with more than 15 digits.
+        return rule._replace(accepts=rule.accepts & rules.FLOAT, high=10**15 - 1)
+    if kind.id in ("timestamp", TIMESTAMPTZ):
+        return rule._replace(accepts=rules.INSTANT if rule.accepts & rules.TEXT else rule.accepts & rules.TIME)
+    return rule._replace(accepts=0 if is_json(kind) else rule.accepts & _CELL_KINDS.get(kind.id, 0))
 
 
 def read_fields(readers: Mapping[str, ValueReader], value: Any, types: ColumnType) -> dict[str, Any] | None:

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from datetime import date, datetime
 from decimal import Decimal
 from random import Random
-from typing import Any, NamedTuple
+from typing import Annotated, Any, NamedTuple
 from unittest.mock import MagicMock, patch
 from uuid import UUID
 
@@ -24,6 +24,7 @@ from moldau.serialization.changes.snapshot_marks import SnapshotMark, SnapshotSt
 from moldau.serialization.structs.memory_registry import MemoryRegistryClient, memory_cache
 from moldau.serialization.structs.registry import StructRegistry
 from moldau.streams import App
+from moldau.streams.columnar.binary import binary, lines_of
 from moldau.streams.columnar.records import RecordColumns, from_lists
 from moldau.streams.dsl.topology import SourceNode
 from moldau.streams.dsl.values.schema import value_type
@@ -105,7 +106,7 @@ class Producer:
         source = {
             "table": pick("a", "b", None),
             "ts_ms": pick(START, 0, -1, None, START * 2),
-            "lsn": pick(9, 0, -1, None),
+            "lsn": pick(9, 0, -1, None, 0 if self.form == "avro" else ""),
         }
         after = pick(row, None, dict(list(row.items())[:-1]), row | {"added": 1})
         return {
@@ -115,6 +116,11 @@ class Producer:
             "ts_ms": pick(START + 1, 0, -1, None),
             "ts_ns": 5,
         }
+
+    def flattened(self, row: dict[str, Any]) -> dict[str, Any]:
+        op = self.pick(self.random.choice("cruud"), "t", None)
+        deleted = self.pick("true" if op == "d" else "false", True, "false", None)
+        return row | {"__op": op, "__deleted": deleted, "__source_ts_ms": self.pick(START, 0, -1, "1", None)}
 
     def encode(self, value: dict[str, Any], names: list[str]) -> bytes:
         """Encode an envelope or a row that has these columns."""
@@ -143,7 +149,10 @@ class Producer:
         else:
             data = dump_json(value)
         damaged = data.replace(b'"op"', b'"x":"\xff","op"')
-        return bytes(self.pick(data, data[:-1], data + b" ", damaged, b"", b"null"))
+        repeated = data.replace(b'"op"', b'"op":"d","op"')
+        return bytes(
+            self.pick(data, data[:-1], data + b" ", damaged, repeated, data.replace(b'":', b'": '), b"", b"null")
+        )
 
     def records(self, value_of: Callable[[dict[str, Any]], dict[str, Any]]) -> RecordColumns:
         fields = {name: connect_type(name, 2) for name in self.names}
@@ -162,7 +171,10 @@ class Producer:
             keys.append(self.pick(self.encode({name: self.pick(row[name], None) for name in names}, names), None, b"7"))
             values.append(None if self.random.random() < 0.1 else self.encode(value_of(row), self.names))
             headers.append([(TYPES_HEADER, types), *mark, *self.pick([], [("trace", b"1")], [(WRITER_HEADER, b"b")])])
-        return from_lists(keys, values, range(START - 9, START - 9 + EVENTS), range(5, 5 + EVENTS), headers)
+        listed = from_lists(keys, values, range(START - 9, START - 9 + EVENTS), range(5, 5 + EVENTS), headers)
+        return RecordColumns(
+            listed.keys, lines_of(binary(values)), listed.timestamps, listed.offsets, headers=listed.headers
+        )
 
 
 def connect_type(name: str, scale: int) -> dict[str, Any]:
@@ -193,13 +205,16 @@ def avro_record(name: str, fields: dict[str, Any]) -> dict[str, Any]:
 
 @pytest.mark.parametrize("seed", seed_range("event_batches", test=3, prove=300))
 @pytest.mark.parametrize("language", ["sql", "class", "dict"])
-@pytest.mark.parametrize("form", ["headers", "schemas", "avro"])
+@pytest.mark.parametrize("form", ["headers", "schemas", "avro", "flattened"])
 def test_a_batch_is_decoded_like_single_events(
     form: str, language: str, seed: int, caplog: pytest.LogCaptureFixture
 ) -> None:
     random = Random(f"{form} {language} {seed}")
     producer = Producer(random, form, [0, 0.003, 0.02][seed % 3])
-    records, is_table = producer.records(producer.event), random.random() < 0.7
+    records, is_table = (
+        producer.records(producer.flattened if form == "flattened" else producer.event),
+        random.random() < 0.7,
+    )
     source = SourceNode("rows", None, "skip", format="avro" if form == "avro" else "json", changes="debezium")
     formats = TopicFormats(MagicMock(), StructRegistry(memory_cache(producer.registry)))
     formats.fetch({("rows", schema_id) for schema_id in range(1, 9)})
@@ -213,7 +228,9 @@ def test_a_batch_is_decoded_like_single_events(
             )
             row = SqlRows("Row", kinds, key_columns=producer.key * is_table, required=list(required)).value
         else:
-            fields = [(name, COLUMNS[name].python | None, None) for name in names]
+            fields: list[Any] = [(name, COLUMNS[name].python | None, None) for name in names]
+            if producer.odds:  # Make the first field required, and sometimes give it a constraint.
+                fields[0] = names[0], Annotated[int, msgspec.Meta(gt=-7)] if seed % 2 else COLUMNS[names[0]].python
             row = value_type(dict if language == "dict" else msgspec.defstruct("Row", fields))
         converter = TableChanges(source, row, formats, 1) if is_table else StreamChanges(source, row, formats)
         caplog.clear()
@@ -232,7 +249,7 @@ def test_a_batch_is_decoded_like_single_events(
         by_column = convert()
     with patch.object(change_events, "BATCH_MIN", EVENTS + 1):
         assert by_column == convert()
-    assert producer.odds or single.call_count <= 5
+    assert producer.odds or single.call_count <= 10
 
 
 @pytest.mark.parametrize("seed", seed_range("event_batches", test=3, prove=300))

@@ -1,0 +1,145 @@
+"""Rewrites batches of similar JSON records without a Python object for each record. Needs Numba.
+
+One record is the sample. Its values are called cells. Another record matches if it differs from the sample only in its
+cells. Nothing here reports an invalid record: the caller passes it to a reader of single records.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import reduce
+from operator import getitem
+from typing import Any, NamedTuple
+
+import msgspec
+import numpy as np
+
+from moldau.serialization.changes.cell_rules import CellRule
+from moldau.serialization.changes.column_values import dump_json, load_json
+from moldau.serialization.changes.payloads import UNREADABLE, PayloadReader
+from moldau.streams.columnar.binary import binary, lines_of, spans_of
+from moldau.streams.columnar.records import Numbers, ValueSpans, load_kernels
+from moldau.streams.columnar.serde import may_have_nan
+
+Path = tuple[str, ...]
+
+_GROWTH_BYTES = 32  # The kernel makes a value at most this much longer.
+_NAME, _END = re.compile(rb'\s*[{,]\s*"(?:[^"\\]+|\\.)*+"\s*:\s*'), re.compile(rb"\s*}")
+_STEP = np.dtype([(name, np.int64) for name in ("text_size", "cell", "skip", *CellRule._fields)])
+_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+
+
+class Output(NamedTuple):
+    """Says how to write a cell. `encode` returns the JSON of a value that the rule does not accept, or raises."""
+
+    path: Path
+    rule: CellRule
+    encode: Callable[[Any], bytes | None] = lambda _: None
+
+
+class Matches:
+    """The records that match the first of `records`. `at` has their indexes.
+
+    The objects at the paths `opened` have a cell for each member. The values at the paths `fixed` are not cells.
+    `originals` is set if the records were converted to JSON from another format, and has their decoded values.
+    """
+
+    def __init__(
+        self, records: ValueSpans, opened: Sequence[Path] = (), fixed: Sequence[Path] = (), originals: Any = None
+    ) -> None:
+        self._kernels: Any = load_kernels("template_kernels")
+        self._data, self._originals, sample = records.data, originals, records.taken(slice(1)).to_list()[0] or b""
+        cells = {path: span for path, span in _cells(sample, 0, (), opened, originals is None) if path not in fixed}
+        edges = np.array([0, *(edge for span in cells.values() for edge in span), len(sample)]) + records.begins[0]
+        self.cells, self._skips = {path: cell for cell, path in enumerate(cells)}, edges[1::2] - edges[::2]
+        bounds, matches = np.empty((len(records.sizes), len(cells) + 1), np.int64), np.zeros(len(records.sizes), bool)
+        self._kernels.split(*records, edges[::2].copy(), self._skips, bounds, matches)
+        self.at, self._bounds = matches.nonzero()[0], bounds if matches.all() else bounds[matches]
+
+    def spans(self, cell: int | Numbers, at: slice | Numbers = np.s_[:]) -> ValueSpans:
+        """Return the JSON of a cell in the matching records."""
+        begins = self._bounds[at, cell] + self._skips[cell]
+        return ValueSpans(self._data, begins, self._bounds[at, cell + 1] - begins)
+
+    def integers(self, *path: str) -> Numbers:
+        """Return a cell of the matching records. A null or missing value gives 0, and any other non-integer -1."""
+        numbers = np.zeros(len(self.at), np.int64)
+        if path in self.cells:
+            self._kernels.integers(self._data, self.spans(self.cells[path]).begins, numbers)
+        return numbers
+
+    def array(self, outputs: Sequence[Output]) -> ValueSpans:
+        """Write a JSON array for each matching record. It is null if a value is invalid."""
+        return self._write([b"[", *[b","] * (len(outputs) - 1), b"]"], outputs)[0]
+
+    def object(self, outputs: Mapping[str, Output | None]) -> tuple[ValueSpans, bool]:
+        """Write a JSON object like `array`. Also return whether the rules have proved that all values are valid."""
+        members = (dump_json(name) + (b":\0" if output else b":null") for name, output in outputs.items())
+        return self._write((b"{%s}" % b",".join(members)).split(b"\0"), list(filter(None, outputs.values())))
+
+    def _write(self, texts: list[bytes], outputs: Sequence[Output]) -> tuple[ValueSpans, bool]:
+        """Write the texts for each matching record, with one output between each two."""
+        cells, count = [self.cells[output.path] for output in outputs], len(self.at)
+        parts = zip(texts, [*cells, -1], [*(output.rule for output in outputs), CellRule(0)], strict=True)
+        steps = np.array([(len(text), cell, self._skips[cell], *rule) for text, cell, rule in parts], _STEP)
+        size = np.diff(self._bounds.sum(axis=0))[cells].sum() + count * (steps["text_size"] + _GROWTH_BYTES).sum()
+        out, ends, gaps = np.empty(size, "u1"), np.zeros(count + 1, "i8"), np.empty((count * len(cells), 3), "i8")
+        joined = np.frombuffer(b"".join(texts), np.uint8)
+        rows, columns, places = gaps[: self._kernels.write(self._data, self._bounds, steps, joined, out, ends, gaps)].T
+        if not len(rows):
+            return ValueSpans(out, ends[:-1], np.diff(ends)), all(output.rule.is_proof for output in outputs)
+
+        def encode(column: int, row: int, text: bytes) -> bytes | None:
+            path, _, function = outputs[column]
+            return function(load_json(text) if self._originals is None else reduce(getitem, path, self._originals[row]))
+
+        refused = self.spans(steps["cell"][columns], rows).to_column().to_list()
+        fills = spans_of(binary(attempted(encode, columns.tolist(), self.at[rows].tolist(), refused)))
+        added, sizes = np.maximum(fills.sizes, 0), np.diff(ends)
+        np.add.at(sizes, rows, added)
+        filled = ValueSpans(np.insert(out[: ends[-1]], places.repeat(added), fills.data), sizes.cumsum() - sizes, sizes)
+        sizes[rows[fills.sizes < 0]] = -1
+        return filled, False
+
+
+def _cells(data: bytes, start: int, path: Path, opened: Sequence[Path], may_wrap: bool = False) -> Iterator[Any]:
+    """Yield the path and the span of each cell of a JSON object. Raise one of `UNREADABLE` if a name is repeated.
+
+    With `may_wrap`, the object may consist of a schema and a payload. Only the payload has cells then.
+    """
+    members, end = _members(data), 0
+    for name, raw in members.items():
+        begin = _NAME.match(data, end).end()  # type: ignore[union-attr]
+        end = data.index(value := bytes(raw), begin, begin + len(raw)) + len(raw)
+        if may_wrap and members.keys() == {"schema", "payload"}:
+            yield from _cells(value, start + begin, (), opened) if name == "payload" else ()
+        elif (*path, name) in opened:
+            yield from _cells(value, start + begin, (*path, name), opened)
+        else:
+            yield (*path, name), (start + begin, start + end)
+    if not _END.match(data, end):
+        raise ValueError("the object is empty or repeats a name")
+
+
+def as_json(read: PayloadReader, records: ValueSpans) -> tuple[ValueSpans, Any]:
+    """Convert records of another format to JSON. Also return an array of their decoded values.
+
+    A record becomes empty if it is invalid, if it may contain NaN, or if its schema differs from the last valid one's.
+    """
+    payloads = attempted(read, records.to_list())
+    types = next((payload[1] for payload in reversed(payloads) if payload), None)
+    values = [payload[0] if payload and payload[1] is types else None for payload in payloads]
+    texts = attempted(lambda value: None if value is None or may_have_nan(value) else dump_json(value), values)
+    return lines_of(binary([text or b"" for text in texts])), np.fromiter(values, object)
+
+
+def attempted(function: Callable[..., Any], *arguments: Iterable[Any]) -> list[Any]:
+    """Call a function like `map` does. The result of a call that raises one of `UNREADABLE` is None."""
+    results, calls = list[Any](), map(function, *arguments)
+    while True:
+        with suppress(*UNREADABLE):
+            results.extend(calls)  # After an error, the list keeps the earlier results, and `calls` can continue.
+            return results
+        results.append(None)

@@ -1,0 +1,195 @@
+"""Numba kernels that split JSON records like a sample, and write their values into new JSON. See `json_templates`.
+
+A line feed must follow each record. A function that writes returns the next position in `out`, or -1 if it gives up.
+"""
+
+from __future__ import annotations
+
+from string import ascii_lowercase, ascii_uppercase, digits
+from typing import Any
+
+import numpy as np
+
+from moldau.serialization.changes.cell_rules import BOOL, DAY_US, DECIMAL, FLOAT, INSTANT, INT, NULL, TEXT, TIME, UUID
+from moldau.serialization.changes.placeholder import PLACEHOLDER, Placeholder
+from moldau.streams.columnar.jit import BLOCK, byte_at, copy_bytes, different_bytes, prefetch, scanner, word_at
+from moldau.streams.columnar.json_kernels import INTEGER, instant_at, number_at, plain_end, value_end
+
+_QUOTE, _MINUS, _POINT, _ZERO, _NINE, _PADDING, _N, _T, _F, _Z = b'"-.09=ntfZ'
+_DIGITS_MAX, _AHEAD_BYTES = 18, 4096
+_POWERS = 10 ** np.arange(_DIGITS_MAX + 1)
+_BASE64 = np.array([f"{ascii_uppercase}{ascii_lowercase}{digits}+/".find(chr(octet)) for octet in range(256)])
+_HEX_TO_ZERO = np.frombuffer(bytes.maketrans(b"123456789abcdef", b"0" * 15), np.uint8)
+_UUID = np.frombuffer(b'"00000000-0000-0000-0000-000000000000"', np.uint8)
+_TIME_MARKS, _TIME_WIDTHS = tuple(b'"--T::.'), (4, 2, 2, 2, 2, 2, 6)
+# The first eight bytes of each text that stands for an omitted value.
+_OMITTED = tuple(int.from_bytes(text.encode()[:8], "little") for text in Placeholder(PLACEHOLDER).forms[str])
+
+
+@scanner
+def _are_equal(data: Any, at: int, other: int, size: int) -> bool:
+    """Return whether the `size` bytes at two positions are equal."""
+    while size > 0 and max(at, other) + BLOCK <= len(data):
+        if different_bytes(data, at, other) & (1 << min(size, BLOCK)) - 1:
+            return False
+        at, other, size = at + BLOCK, other + BLOCK, size - BLOCK
+    while size > 0 and byte_at(data, at + size - 1) == byte_at(data, other + size - 1):
+        size -= 1
+    return size <= 0
+
+
+@scanner
+def split(data: Any, begins: Any, sizes: Any, text_begins: Any, text_sizes: Any, bounds: Any, matches: Any) -> None:
+    """Set `matches` for each record that consists of the given texts, with a valid JSON value between each two.
+
+    The texts are in `data` too. `bounds[record, index]` receives the position of a text in the record.
+    """
+    for record in range(len(begins)):
+        at, end = begins[record], begins[record] + sizes[record]
+        for index in range(len(text_sizes)):
+            bounds[record, index], size = at, text_sizes[index]
+            prefetch(data, at + _AHEAD_BYTES)
+            if not (0 <= at <= end - size and _are_equal(data, at, text_begins[index], size)):
+                break
+            if index == len(text_sizes) - 1:
+                matches[record] = at + size == end
+            else:
+                at = value_end(data, at + size)
+
+
+@scanner
+def integers(data: Any, begins: Any, numbers: Any) -> None:
+    """Parse the JSON values at `begins` into `numbers`. Null gives 0, and any other non-integer gives -1."""
+    for record in range(len(begins)):
+        kind, number, end = number_at(data, begins[record])
+        numbers[record] = number if kind == INTEGER and end >= 0 else (byte_at(data, begins[record]) == _N) - 1
+
+
+@scanner
+def _decimal(data: Any, at: int, end: int) -> Any:
+    """Parse a number such as -1.50. Return its unscaled value and its scale. The scale is -1 for other notations."""
+    is_negative, number, scale = byte_at(data, at) == _MINUS, 0, 0
+    for index in range(at + is_negative, end):
+        if _ZERO <= byte_at(data, index) <= _NINE and number < _POWERS[_DIGITS_MAX - 1]:
+            number = number * 10 + byte_at(data, index) - _ZERO
+        elif byte_at(data, index) == _POINT and not scale and index < end - 1:
+            scale = end - 1 - index
+        else:
+            return 0, -1
+    return -number if is_negative else number, -1 if is_negative and not number else scale
+
+
+@scanner
+def _base64(data: Any, at: int, end: int, scale: int) -> Any:
+    """Parse the Base64 of a signed integer of 1 to 7 bytes. Return it with `scale`, or with -1 for any other text."""
+    padding = (byte_at(data, end - 1) == _PADDING) * (1 + (byte_at(data, end - 2) == _PADDING))
+    bits, number = 6 * (end - at - padding), 0
+    for index in range(at, end - padding):
+        number = number << 6 | _BASE64[byte_at(data, index)]
+    if (end - at) % 4 or not 0 < bits <= 60 or number < 0:
+        return 0, -1
+    return number << 64 - bits >> 64 - bits + 2 * padding, scale
+
+
+@scanner
+def _put(out: Any, to: int, mark: int, number: int, width: int) -> int:
+    """Write the byte `mark`, and then the last `width` digits of a number."""
+    out[to], rest = mark, np.uint64(number)
+    for index in range(width):
+        out[np.uint64(to + width - index)], rest = np.uint64(_ZERO) + rest % np.uint64(10), rest // np.uint64(10)
+    return to + width + 1
+
+
+@scanner
+def _put_decimal(out: Any, to: int, number: int, scale: int, wanted: int, high: int) -> int:
+    """Write a decimal as a string with the scale `wanted`. Give up if its unscaled value would exceed `high`."""
+    if not 0 <= scale <= wanted <= _DIGITS_MAX or abs(number) > high // _POWERS[wanted - scale]:
+        return -1
+    unscaled, width = abs(number) * _POWERS[wanted - scale], wanted + 1
+    if wanted > 6 and unscaled < _POWERS[wanted - 6]:  # Python writes such a small decimal with an exponent.
+        return -1
+    while width <= _DIGITS_MAX and unscaled >= _POWERS[width]:
+        width += 1
+    out[to] = _QUOTE
+    to = _put(out, to + (number < 0), _MINUS if number < 0 else _QUOTE, unscaled // _POWERS[wanted], width - wanted)
+    to = _put(out, to, np.int64(_POINT), unscaled, wanted) - (wanted == 0)
+    out[to] = _QUOTE
+    return to + 1
+
+
+@scanner
+def _put_time(out: Any, to: int, micros: int, is_date: bool) -> int:
+    """Write microseconds since 1970 as a string with a date, or with a timestamp in UTC."""
+    # Count quarter days from March of the year 0, so that a leap day is the last day of its year and century.
+    quarters, clock = 4 * (micros // DAY_US + 719_468) + 3, micros % DAY_US // 10**6
+    of_century = quarters % 146_097 | 3
+    fifths = 5 * (of_century % 1461 // 4) + 2  # From March on, every five months have 153 days.
+    year, month = quarters // 146_097 * 100 + of_century // 1461, fifths // 153 + 2
+    day, fraction = fifths % 153 // 5 + 1, micros % 10**6
+    parts = year + month // 12, month % 12 + 1, day, clock // 3600, clock // 60 % 60, clock % 60, fraction
+    for index in range(3 if is_date else 7 if fraction else 6):
+        to = _put(out, to, _TIME_MARKS[index], parts[index], _TIME_WIDTHS[index])
+    out[to], out[to + 1 - is_date] = _Z, _QUOTE
+    return to + 2 - is_date
+
+
+@scanner
+def _put_cell(data: Any, at: int, end: int, rule: Any, out: Any, to: int) -> int:
+    """Write the JSON value `data[at:end]` as a `CellRule` says."""
+    accepts, first, kind = rule.accepts, byte_at(data, at), 0
+    if first in (_N, _T, _F):
+        kind = NULL if first == _N else BOOL
+    elif accepts & DECIMAL:
+        is_text = first == _QUOTE
+        if is_text and rule.base64_scale >= 0:
+            number, scale = _base64(data, at + 1, end - 1, rule.base64_scale)
+        else:
+            number, scale = _decimal(data, at + is_text, end - is_text)
+            scale -= is_text and not scale  # A text without a decimal point might be Base64.
+        return _put_decimal(out, to, number, scale, scale if rule.scale < 0 else rule.scale, rule.high)
+    elif first != _QUOTE:
+        notation, number, stop = number_at(data, at)
+        if notation != INTEGER:
+            number, scale = _decimal(data, at, end)
+            is_shortest = 0 < scale <= _DIGITS_MAX and abs(number) >= _POWERS[max(scale - 5, 0)] and number % 10 != 0
+            kind = FLOAT if (scale == 1 or is_shortest) and abs(number) <= rule.high else 0
+        elif stop == end and rule.low <= number <= rule.high:
+            if accepts & TIME:
+                return _put_time(out, to, number * rule.unit_us, rule.unit_us == DAY_US)
+            kind = INT
+    elif accepts & INSTANT:
+        is_valid, number = instant_at(data, at + 1, end - 1)
+        return _put_time(out, to, number, rule.unit_us == DAY_US) if is_valid else -1
+    elif accepts & TEXT:
+        is_omitted = end - at > 8 and np.int64(word_at(data, at + 1)) in _OMITTED
+        kind = TEXT if plain_end(data, at + 1) == end - 1 and not is_omitted else 0
+    elif end - at == len(_UUID):
+        kind = UUID
+        for index in range(len(_UUID)):
+            kind = kind if _HEX_TO_ZERO[byte_at(data, at + index)] == _UUID[index] else 0
+    copy_bytes(data, at, out, to, end - at)
+    return to + end - at if accepts & kind else -1
+
+
+@scanner
+def write(data: Any, bounds: Any, steps: Any, texts: Any, out: Any, ends: Any, gaps: Any) -> int:
+    """Write a row for each record, and store the rows' boundaries in `ends`. Each step writes a text and a value.
+
+    If a step does not accept its value, the record, the step and the position go into `gaps`. Return their count.
+    """
+    count = to = ends[0]
+    for record in range(len(bounds)):
+        text = 0
+        for index in range(len(steps)):
+            step = steps[index]
+            copy_bytes(texts, text, out, to, step.text_size)
+            text, to = text + step.text_size, to + step.text_size
+            if step.cell >= 0:
+                prefetch(data, bounds[min(record + 4, len(bounds) - 1), step.cell + 1])
+                end = _put_cell(
+                    data, bounds[record, step.cell] + step.skip, bounds[record, step.cell + 1], step, out, to
+                )
+                gaps[count, 0], gaps[count, 1], gaps[count, 2] = record, index, to
+                count, to = count + (end < 0), max(to, end)
+        ends[record + 1] = to
+    return count  # type: ignore[no-any-return]
