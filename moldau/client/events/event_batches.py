@@ -17,14 +17,13 @@ from typing import NamedTuple
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.protocol.batch import (
-    CRC_FROM,
     HEADER,
     HEADER_SIZE,
     LENGTH_FROM,
     MAGIC,
     TRANSACTIONAL,
     RecordBatch,
-    checksum,
+    with_checksum,
 )
 from moldau.core.protocol.compression import MAX_DECOMPRESSED, decompress
 from moldau.core.protocol.event_records import (
@@ -133,7 +132,7 @@ def encode_events(
     records = b"".join(parts)
     length = HEADER_SIZE - LENGTH_FROM + len(records)
     head = HEADER.pack(0, length, -1, MAGIC, 0, 0, count - 1, now_ms, now_ms, -1, -1, -1, count)
-    return _with_checksum(head, records)
+    return with_checksum(head, records)
 
 
 def encode_append(
@@ -150,7 +149,7 @@ def encode_append(
     ))  # fmt: skip
     records = _varint(len(body)) + body
     length = HEADER_SIZE - LENGTH_FROM + len(records)
-    return _with_checksum(HEADER.pack(0, length, -1, MAGIC, 0, 0, 0, now_ms, now_ms, -1, -1, -1, 1), records)
+    return with_checksum(HEADER.pack(0, length, -1, MAGIC, 0, 0, 0, now_ms, now_ms, -1, -1, -1, 1), records)
 
 
 def as_transactional(batch: bytes, producer_id: int, epoch: int, sequence: int) -> tuple[bytes, int]:
@@ -158,13 +157,7 @@ def as_transactional(batch: bytes, producer_id: int, epoch: int, sequence: int) 
     *start, attributes, delta, first_ms, last_ms, _, _, _, count = HEADER.unpack_from(batch)
     sender = producer_id, epoch, sequence
     head = HEADER.pack(*start, attributes | TRANSACTIONAL, delta, first_ms, last_ms, *sender, count)
-    return _with_checksum(head, batch[HEADER_SIZE:]), count
-
-
-def _with_checksum(head: bytes, records: bytes) -> bytes:
-    """Join a batch header and its records, and fill in the CRC."""
-    covered = head[CRC_FROM:] + records
-    return head[: CRC_FROM - 4] + checksum(covered).to_bytes(4, "big") + covered
+    return with_checksum(head, batch[HEADER_SIZE:]), count
 
 
 def read_events(batch: RecordBatch, keys: Container[bytes] | None = None) -> Iterator[EventRecord]:

@@ -243,6 +243,12 @@ def checksum(data: Buffer) -> int:
     return int(google_crc32c.value(data if isinstance(data, bytes) else bytes(data)))
 
 
+def with_checksum(head: bytes, records: bytes) -> bytes:
+    """Join a batch header and its records, and fill in the CRC."""
+    covered = head[CRC_FROM:] + records
+    return head[: CRC_FROM - 4] + checksum(covered).to_bytes(4, "big") + covered
+
+
 def read_batches(buffer: Buffer, *, cut_tail: bool = False, verify: bool = True) -> Iterator[RecordBatch]:
     """Iterate over consecutive batches in a buffer.
 
@@ -327,8 +333,7 @@ def pack_batch(
         *producer,
         count,
     )
-    covered = head[CRC_FROM:] + data
-    return head[: CRC_FROM - 4] + checksum(covered).to_bytes(4, "big") + covered
+    return with_checksum(head, data)
 
 
 def _encode(record: Record, timestamp_delta: int, offset_delta: int) -> bytes:

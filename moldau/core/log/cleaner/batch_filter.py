@@ -25,7 +25,7 @@ from moldau.core.log.segments.batch_scan import (
     BASE_TIMESTAMP,
     CHECKSUM,
     LAST_OFFSET_DELTA,
-    LEADER_EPOCH,
+    LENGTH,
     MAX_TIMESTAMP,
     PRODUCER_EPOCH,
     PRODUCER_ID,
@@ -42,9 +42,9 @@ from moldau.core.protocol.batch import (
     HEADER,
     HEADER_SIZE,
     LENGTH_FROM,
-    MAGIC,
     NO_TIMESTAMP,
     TRANSACTIONAL,
+    with_checksum,
 )
 from moldau.core.protocol.compression import BY_NUMBER, decompress
 from moldau.core.protocol.primitives import read_zigzag, zigzag
@@ -295,18 +295,7 @@ def _build_batch(
     header: BatchHeader, packed: bytes, attributes: int, base_timestamp: int, max_timestamp: int, count: int
 ) -> bytes:
     """Return a batch of the `packed` records with the offsets, producer and leader epoch of `header`."""
-    head = HEADER.pack(
-        header[BASE_OFFSET],
-        HEADER_SIZE - LENGTH_FROM + len(packed),
-        header[LEADER_EPOCH],
-        MAGIC,
-        0,
-        attributes,
-        header[LAST_OFFSET_DELTA],
-        base_timestamp,
-        max_timestamp,
-        *header[PRODUCER_ID:RECORD_COUNT],
-        count,
-    )
-    covered = head[CRC_FROM:] + packed
-    return head[: CRC_FROM - 4] + int(google_crc32c.value(covered)).to_bytes(4, "big") + covered
+    fields = list(header)
+    fields[LENGTH], fields[ATTRIBUTES] = HEADER_SIZE - LENGTH_FROM + len(packed), attributes
+    fields[BASE_TIMESTAMP], fields[MAX_TIMESTAMP], fields[RECORD_COUNT] = base_timestamp, max_timestamp, count
+    return with_checksum(HEADER.pack(*fields), packed)

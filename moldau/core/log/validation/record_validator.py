@@ -28,6 +28,7 @@ from moldau.core.protocol.batch import (
     MAGIC,
     NO_TIMESTAMP,
     checksum,
+    with_checksum,
 )
 from moldau.core.protocol.compression import (
     MAX_DECOMPRESSED,
@@ -303,5 +304,4 @@ def _rebuild_batch(header: tuple[int, ...], attributes: int, max_timestamp: int,
     length = HEADER_SIZE - LENGTH_FROM + len(packed)
     base_offset, _, epoch, magic, _, _, delta, base_timestamp, _, *rest = header
     head = HEADER.pack(base_offset, length, epoch, magic, 0, attributes, delta, base_timestamp, max_timestamp, *rest)
-    covered = head[CRC_FROM:] + packed
-    return head[: CRC_FROM - 4] + checksum(covered).to_bytes(4, "big") + covered
+    return with_checksum(head, packed)
