@@ -336,6 +336,21 @@ def pack_batch(
     return with_checksum(head, data)
 
 
+def renumbered(data: bytes, count: int) -> bytes:
+    """Return the encoded records with consecutive offset deltas, starting at 0."""
+    parts: list[bytes] = []
+    position = 0
+    for number in range(count):
+        length, start = read_zigzag(data, position)
+        position = start + length
+        # A record starts with its attributes, its time, and its offset within the batch.
+        _, offset_at = read_zigzag64(data, start + 1)
+        _, rest = read_zigzag(data, offset_at)
+        body = data[start:offset_at] + zigzag(number) + data[rest:position]
+        parts += (zigzag(len(body)), body)
+    return b"".join(parts)
+
+
 def _encode(record: Record, timestamp_delta: int, offset_delta: int) -> bytes:
     """Encode one record of a batch, without its length prefix."""
     parts = [b"\0", zigzag(timestamp_delta), zigzag(offset_delta)]

@@ -28,6 +28,7 @@ from moldau.core.protocol.batch import (
     MAGIC,
     NO_TIMESTAMP,
     checksum,
+    renumbered,
     with_checksum,
 )
 from moldau.core.protocol.compression import (
@@ -37,7 +38,7 @@ from moldau.core.protocol.compression import (
     compress_at,
     decompress,
 )
-from moldau.core.protocol.primitives import read_zigzag, read_zigzag64, zigzag
+from moldau.core.protocol.primitives import read_zigzag
 
 LZ4_USUAL = 9  # Kafka's default, which selects fast lz4 rather than a high-compression level
 ZSTD_USUAL = 3
@@ -163,7 +164,7 @@ def _stored(
     if codec is None or codec.number == attributes & CODEC_MASK:
         return whole if newest == max_timestamp else _rebuild_batch(header, attributes, newest, whole[HEADER_SIZE:])
     if not in_order:  # as in Kafka, recompression gives the records consecutive offsets
-        data = _renumbered(data, header[RECORD_COUNT])
+        data = renumbered(data, header[RECORD_COUNT])
     packed = compress_at(codec.name, rules.level, data)
     return _rebuild_batch(header, attributes & ~CODEC_MASK | codec.number, newest, packed)
 
@@ -283,20 +284,6 @@ def _rejection(wrong: list[tuple[int, str]], *, late: bool) -> Refusal:
             f"and only showing the first three errors at most: [{shown}]"
         )
     return Refusal(code, text, tuple(wrong))
-
-
-def _renumbered(data: bytes, count: int) -> bytes:
-    """Return the encoded records with consecutive offset deltas, starting at 0."""
-    parts: list[bytes] = []
-    position = 0
-    for number in range(count):
-        length, start = read_zigzag(data, position)
-        position = start + length
-        _, offset_at = read_zigzag64(data, start + 1)
-        _, behind = read_zigzag(data, offset_at)
-        body = data[start:offset_at] + zigzag(number) + data[behind:position]
-        parts += (zigzag(len(body)), body)
-    return b"".join(parts)
 
 
 def _rebuild_batch(header: tuple[int, ...], attributes: int, max_timestamp: int, packed: bytes) -> bytes:
