@@ -29,6 +29,7 @@ from moldau.core.protocol.batch import (
     build_batch,
 )
 from moldau.core.protocol.compression import MAX_DECOMPRESSED, decompress
+from moldau.core.protocol.primitives import read_uvarint, uvarint_tail
 
 NOT_PLAIN = CODEC_MASK | TRANSACTIONAL | CONTROL
 
@@ -100,7 +101,7 @@ def _split(data: bytes, header: BatchHeader) -> Iterator[bytes]:
     # Ignore corruption here. It is reported when the rest of the batch is replayed.
     with suppress(IndexError, CorruptData):
         while count < left:
-            size, after = _varint(data, position)
+            size, after = read_uvarint(data, position)
             position = after + (size >> 1)
             count += 1
             if position - begin >= PIECE_BYTES:
@@ -150,7 +151,7 @@ def _read_pairs(data: bytes, position: int, end: int, count: int) -> list[Record
         size = data[position]
         position += 1
         if size > 0x7F:
-            size, position = _varint(data, position - 1)
+            size, position = uvarint_tail(data, position, size)
         after = position + (size >> 1)
         position += 1
         while data[position] > 0x7F:
@@ -161,28 +162,15 @@ def _read_pairs(data: bytes, position: int, end: int, count: int) -> list[Record
         size = data[position + 1]
         position += 2
         if size > 0x7F:
-            size, position = _varint(data, position - 1)
+            size, position = uvarint_tail(data, position, size)
         key_end = position if size & 1 else position + (size >> 1)
         size = data[key_end]
         value_at = key_end + 1
         if size > 0x7F:
-            size, value_at = _varint(data, key_end)
+            size, value_at = uvarint_tail(data, value_at, size)
         value_end = value_at if size & 1 else value_at + (size >> 1)
         if value_end > after or after > end:
             raise IndexError
         pairs.append((data[position:key_end], None if size & 1 else data[value_at:value_end]))
         position = after
     return pairs
-
-
-def _varint(data: bytes, position: int) -> tuple[int, int]:
-    """Read an unsigned varint of up to five bytes; return it and the position after it."""
-    number = shift = 0
-    while shift < 35:
-        byte = data[position]
-        position += 1
-        number |= (byte & 0x7F) << shift
-        if byte < 0x80:
-            return number, position
-        shift += 7
-    raise CorruptData("a varint is longer than five bytes")

@@ -18,7 +18,8 @@ from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import DecodeError, EncodeError, Message
 from google.protobuf.unknown_fields import UnknownFieldSet
 
-from moldau.core.protocol.primitives import zigzag
+from moldau.core.base.errors import CorruptData
+from moldau.core.protocol.primitives import read_zigzag, zigzag
 from moldau.serialization.schemas import limits
 from moldau.serialization.schemas.errors import SchemaError, excerpt
 from moldau.serialization.schemas.exact_json import OPAQUE_BYTES, UNKNOWN_FIELDS
@@ -138,15 +139,10 @@ def write_indexes(indexes: list[int]) -> bytes:
 
 def _read(payload: bytes, position: int) -> tuple[int, int]:
     """Read a zigzag varint, and return it with the position after it."""
-    number = shift = 0
-    while position < len(payload) and shift < 35:
-        byte = payload[position]
-        position += 1
-        number |= (byte & 0x7F) << shift
-        shift += 7
-        if byte < 0x80:
-            return (number >> 1) ^ -(number & 1), position
-    raise SchemaError("the data ends before the message: it was written in another format")
+    try:
+        return read_zigzag(payload, position)
+    except (IndexError, CorruptData):
+        raise SchemaError("the data ends before the message: it was written in another format") from None
 
 
 def descriptor_of(linked: LinkedFile, payload: bytes) -> tuple[Any, list[int], bytes]:
