@@ -23,7 +23,9 @@ from moldau.core.protocol.messages.incremental_alter_configs import (
     IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
 )
+from moldau.core.protocol.messages.list_config_resources import ListConfigResourcesRequest, ListConfigResourcesResponse
 from moldau.core.protocol.mirrors import MIRROR
+from moldau.core.protocol.schema import schema_of
 
 TOPIC_RESOURCE, BROKER_RESOURCE, GROUP_RESOURCE = 2, 4, 32
 # The prefixes of topic configs that name a folder in remote storage or a mirror. Tools must not copy them.
@@ -40,6 +42,18 @@ _SOURCES = {
     7: "DYNAMIC_CLIENT_METRICS_CONFIG",
     GROUP_SOURCE: "DYNAMIC_GROUP_CONFIG",
 }
+
+
+def resource_names(link: BrokerConnection, resource_type: int, unsupported: Exception) -> list[str]:
+    """Return the names of the config resources of one type. Raise `unsupported` if the broker cannot list that type."""
+    # Apache Kafka before 4.1 has only version 0, which has no resource types.
+    if link.versions().get(schema_of(ListConfigResourcesRequest).key, (0, 0))[1] < 1:
+        raise unsupported
+    response = link.ask(ListConfigResourcesRequest([resource_type]), ListConfigResourcesResponse)
+    if response.error_code == ErrorCode.UNSUPPORTED_VERSION:
+        raise unsupported
+    raise_for_error(response.error_code)
+    return [row.resource_name for row in response.config_resources if row.resource_type == resource_type]
 
 
 def describe_configs(

@@ -15,14 +15,13 @@ import time
 from dataclasses import dataclass, fields
 
 from moldau.client.admin import acls, quotas, tenants, users
-from moldau.client.admin.configs import GROUP_RESOURCE, TOPIC_RESOURCE, alter_configs
+from moldau.client.admin.configs import GROUP_RESOURCE, TOPIC_RESOURCE, alter_configs, resource_names
 from moldau.client.admin.propagation import POLL_S
 from moldau.client.config import Connection
 from moldau.client.errors import raise_for_error
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ErrorCode, KafkaError, some_of
 from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicsResponse, DeleteTopicState
-from moldau.core.protocol.messages.list_config_resources import ListConfigResourcesRequest, ListConfigResourcesResponse
 from moldau.security import acl_text
 from moldau.security.tenants.ownership import is_tenants_acl
 from moldau.security.tenants.settings import DELETING, ID, KEEP_DATA, SUSPENDED, TENANT_RESOURCE
@@ -88,9 +87,8 @@ def _resources(brokers: BrokerPool, tenant: Tenant, kind: int) -> list[str]:
 
     Unlike Metadata, ListConfigResources also lists the topics that the caller may not describe.
     """
-    response = brokers.any.ask(ListConfigResourcesRequest([kind]), ListConfigResourcesResponse)
-    raise_for_error(response.error_code)
-    return [row.resource_name for row in response.config_resources if row.resource_name.startswith(tenant.prefix)]
+    names = resource_names(brokers.any, kind, tenants.TenantsUnsupported())
+    return [name for name in names if name.startswith(tenant.prefix)]
 
 
 def _tokens(connection: Connection, tenant: Tenant) -> list[str]:

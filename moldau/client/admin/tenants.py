@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
 
-from moldau.client.admin.configs import alter_configs, describe_configs
+from moldau.client.admin.configs import alter_configs, describe_configs, resource_names
 from moldau.client.admin.propagation import read_until
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound, Unreachable, UnsupportedApi, raise_for_error
@@ -30,7 +30,6 @@ from moldau.core.protocol.messages.describe_transactions import (
     DescribeTransactionsRequest,
     DescribeTransactionsResponse,
 )
-from moldau.core.protocol.messages.list_config_resources import ListConfigResourcesRequest, ListConfigResourcesResponse
 from moldau.core.protocol.messages.list_groups import ListGroupsRequest, ListGroupsResponse
 from moldau.core.protocol.messages.list_transactions import ListTransactionsRequest, ListTransactionsResponse
 from moldau.core.protocol.mirrors import MIRROR_RESOURCE, SOURCE_TENANTS
@@ -40,7 +39,6 @@ from moldau.security.tenants.tenant import Tenant, tenant_name_problem
 
 Listing = TypeVar("Listing", ListGroupsResponse, ListTransactionsResponse)
 
-_LIST_CONFIG_RESOURCES = 74
 NO_SETTINGS: Mapping[str, str] = {}
 
 
@@ -74,13 +72,7 @@ def tenant_names(connection: Connection) -> list[str]:
 
 def _names(link: BrokerConnection) -> list[str]:
     """Return the sorted tenant names. Raise TenantsUnsupported if the broker does not support tenants."""
-    if link.versions().get(_LIST_CONFIG_RESOURCES, (0, 0))[1] < 1:  # Apache Kafka before 4.1 has no resource types
-        raise TenantsUnsupported
-    response = link.ask(ListConfigResourcesRequest([TENANT_RESOURCE]), ListConfigResourcesResponse)
-    if response.error_code == ErrorCode.UNSUPPORTED_VERSION:
-        raise TenantsUnsupported
-    raise_for_error(response.error_code)
-    return sorted(row.resource_name for row in response.config_resources if row.resource_type == TENANT_RESOURCE)
+    return sorted(resource_names(link, TENANT_RESOURCE, TenantsUnsupported()))
 
 
 def list_tenants(connection: Connection) -> list[TenantDescription]:

@@ -4,14 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
-from moldau.client.admin.configs import GROUP_RESOURCE, alter_configs, config_descriptions, describe_configs
+from moldau.client.admin.configs import (
+    GROUP_RESOURCE,
+    alter_configs,
+    config_descriptions,
+    describe_configs,
+    resource_names,
+)
 from moldau.client.errors import UnsupportedApi, raise_for_error
 from moldau.client.model import ConfigDescription
 from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import KafkaError
-from moldau.core.protocol.messages.list_config_resources import ListConfigResourcesRequest, ListConfigResourcesResponse
-from moldau.core.protocol.schema import schema_of
 
 OFFSET_RESET = "share.auto.offset.reset"
 ISOLATION_LEVEL = "share.isolation.level"
@@ -26,11 +30,8 @@ def configured_groups(brokers: BrokerPool) -> list[str]:
 
     Raise UnsupportedApi before Kafka 4.1, and KafkaError on a rejection.
     """
-    if brokers.any.versions().get(schema_of(ListConfigResourcesRequest).key, (0, 0))[1] < 1:
-        raise UnsupportedApi("this cluster cannot list the groups that have configs")
-    response = brokers.any.ask(ListConfigResourcesRequest([GROUP_RESOURCE]), ListConfigResourcesResponse)
-    raise_for_error(response.error_code)
-    return sorted(resource.resource_name for resource in response.config_resources)
+    unsupported = UnsupportedApi("this cluster cannot list the groups that have configs")
+    return sorted(resource_names(brokers.any, GROUP_RESOURCE, unsupported))
 
 
 def describe_group_configs(brokers: BrokerPool, group: str) -> list[ConfigDescription]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from moldau.client.admin.configs import alter_configs, describe_configs
+from moldau.client.admin.configs import alter_configs, describe_configs, resource_names
 from moldau.client.errors import NotFound, Unreachable, UnsupportedApi, raise_for_error
 from moldau.client.mirrors.source_login import login_settings
 from moldau.client.mirrors.status import MirrorStatus, combine_reports
@@ -14,9 +14,7 @@ from moldau.core.base.documents import load_struct
 from moldau.core.base.errors import ConfigError, ErrorCode
 from moldau.core.base.options import table
 from moldau.core.protocol.messages.describe_configs import DescribeConfigsResourceResult
-from moldau.core.protocol.messages.list_config_resources import ListConfigResourcesRequest, ListConfigResourcesResponse
 from moldau.core.protocol.mirrors import MIRROR_RESOURCE, MIRRORING, REPORT, BrokerReport, MirrorConfig
-from moldau.core.protocol.schema import schema_of
 
 SERVERS = "bootstrap.servers"
 _UNSUPPORTED = "this cluster is Apache Kafka or a Moldau before 0.5, so it can only be the source of a mirror"
@@ -45,13 +43,7 @@ def with_login(settings: Mapping[str, str], login_file: str | None) -> dict[str,
 
 def mirror_names(brokers: BrokerPool) -> list[str]:
     """Return the names of all mirrors, including the promoted ones. Raise UnsupportedApi if there can be none."""
-    if brokers.any.versions().get(schema_of(ListConfigResourcesRequest).key, (0, 0))[1] < 1:
-        raise UnsupportedApi(_UNSUPPORTED)
-    response = brokers.any.ask(ListConfigResourcesRequest([MIRROR_RESOURCE]), ListConfigResourcesResponse)
-    if response.error_code == ErrorCode.UNSUPPORTED_VERSION:
-        raise UnsupportedApi(_UNSUPPORTED)
-    raise_for_error(response.error_code)
-    return [resource.resource_name for resource in response.config_resources]
+    return resource_names(brokers.any, MIRROR_RESOURCE, UnsupportedApi(_UNSUPPORTED))
 
 
 def create_mirror(brokers: BrokerPool, name: str, settings: Mapping[str, str]) -> None:
