@@ -62,6 +62,7 @@ from moldau.core.protocol.messages.share_group_describe import Assignment as Sha
 from moldau.core.protocol.messages.share_group_describe import ShareGroupDescribeRequest, ShareGroupDescribeResponse
 from moldau.security.acl import AclOperation
 
+GroupOffsets = dict[PartitionKey, tuple[int, str]]  # each offset has its commit metadata
 _Results = Iterator[tuple[GroupDescription, int, str | None]]  # (description, error code, error message) per group
 
 CLASSIC, CONSUMER, SHARE, STREAMS = "classic", "consumer", "share", "streams"
@@ -218,8 +219,10 @@ def _describe_listed(
                 results = describe(link, node_id, names, True)
                 groups.update((group.name, group) for group, code, _ in results if not code and group.state != "dead")
     wanted = [name for name, group in groups.items() if group.kind in (CLASSIC, CONSUMER, STREAMS)]
-    for name, committed in _committed(link, wanted).items():
-        groups[name] = replace(groups[name], committed=committed)
+    for name, code, offsets in committed_offsets(link, wanted) if wanted else ():
+        if not code:
+            committed = {key: offset for key, (offset, _) in offsets.items() if offset >= 0}
+            groups[name] = replace(groups[name], committed=committed)
     if shared := {name: group for name, group in groups.items() if group.kind == SHARE}:
         groups.update((group.name, group) for group in _with_share_offsets(link, _with_share_configs(link, shared)))
     return groups
@@ -310,22 +313,13 @@ def _consumer_assignment(assignment: Assignment | ShareAssignment) -> tuple[Part
     return tuple(sorted((topic.topic_name, part) for topic in assignment.topic_partitions for part in topic.partitions))
 
 
-def _committed(link: BrokerConnection, names: list[str]) -> dict[str, dict[PartitionKey, int]]:
-    """Return the committed offsets of each group. Omit groups that the user may not describe."""
-    if not names:
-        return {}
-    asked = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(name, topics=None) for name in names])
-    response = link.ask(asked, OffsetFetchResponse, _BY_NAME)
-    return {
-        group.group_id: {
-            (topic.name, part.partition_index): part.committed_offset
-            for topic in group.topics
-            for part in topic.partitions
-            if part.committed_offset >= 0
-        }
-        for group in response.groups
-        if group.error_code == ErrorCode.NONE
-    }
+def committed_offsets(link: BrokerConnection, names: Iterable[str]) -> Iterator[tuple[str, int, GroupOffsets]]:
+    """Yield the name, the error code and the offsets of each consumer group."""
+    request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(name, topics=None) for name in names])
+    for group in link.ask(request, OffsetFetchResponse, _BY_NAME).groups:
+        parts = {(topic.name, part.partition_index): part for topic in group.topics for part in topic.partitions}
+        offsets = {key: (part.committed_offset, part.metadata or "") for key, part in parts.items()}
+        yield group.group_id, group.error_code, offsets
 
 
 def _with_share_configs(link: BrokerConnection, groups: Mapping[str, GroupDescription]) -> dict[str, GroupDescription]:

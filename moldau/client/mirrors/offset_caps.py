@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from moldau.client.config import Connection
 from moldau.client.errors import COORDINATOR_NOT_READY, raise_for_error
-from moldau.client.groups.group_admin import COORDINATOR_WAIT_S, SHARE, send_commit
+from moldau.client.groups.group_admin import COORDINATOR_WAIT_S, SHARE, GroupOffsets, committed_offsets, send_commit
 from moldau.client.groups.in_flight import GROUPS_MAX
 from moldau.client.groups.share_offsets import reset_share_offsets
 from moldau.client.model import PartitionKey
@@ -19,12 +19,8 @@ from moldau.core.base.errors import ErrorCode, KafkaError, some_of
 from moldau.core.protocol.messages import describe_share_group_offsets as share
 from moldau.core.protocol.messages.list_groups import ListGroupsRequest, ListGroupsResponse
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
-from moldau.core.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchResponse
 
-_BY_NAME = 8  # this version of OffsetFetch takes several groups, and names their topics
 _HAS_MEMBERS = (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.NON_EMPTY_GROUP)
-
-_Offsets = dict[PartitionKey, tuple[int, str]]  # each offset has its commit metadata
 
 
 class _Group(NamedTuple):
@@ -34,7 +30,7 @@ class _Group(NamedTuple):
     is_share: bool
     name: str
     error_code: int
-    offsets: _Offsets
+    offsets: GroupOffsets
 
 
 def cap_offsets(connection: Connection, ends: Mapping[PartitionKey, int]) -> list[str]:
@@ -66,22 +62,13 @@ def _all_offsets(brokers: BrokerPool) -> Iterator[_Group]:
     for link in map(brokers.node, brokers.nodes()):
         listing = link.ask(ListGroupsRequest(), ListGroupsResponse)
         raise_for_error(listing.error_code)
-        for is_share, read in ((False, _committed_offsets), (True, _start_offsets)):
+        for is_share, read in ((False, committed_offsets), (True, _start_offsets)):
             groups = [row.group_id for row in listing.groups if (row.group_type.lower() == SHARE) == is_share]
             for names in batched(groups, GROUPS_MAX):
                 yield from (_Group(link, is_share, *result) for result in read(link, names))
 
 
-def _committed_offsets(link: BrokerConnection, names: Sequence[str]) -> Iterator[tuple[str, int, _Offsets]]:
-    """Yield the name, the error code and the offsets of each consumer group."""
-    request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(name, topics=None) for name in names])
-    for group in link.ask(request, OffsetFetchResponse, _BY_NAME).groups:
-        parts = {(topic.name, part.partition_index): part for topic in group.topics for part in topic.partitions}
-        offsets = {key: (part.committed_offset, part.metadata or "") for key, part in parts.items()}
-        yield group.group_id, group.error_code, offsets
-
-
-def _start_offsets(link: BrokerConnection, names: Sequence[str]) -> Iterator[tuple[str, int, _Offsets]]:
+def _start_offsets(link: BrokerConnection, names: Sequence[str]) -> Iterator[tuple[str, int, GroupOffsets]]:
     """Yield the name, the error code and the start offsets of each share group."""
     asked = [share.DescribeShareGroupOffsetsRequestGroup(name, None) for name in names]
     response = link.ask(share.DescribeShareGroupOffsetsRequest(asked), share.DescribeShareGroupOffsetsResponse)
