@@ -71,9 +71,8 @@ class CoordinatorClient:
         terminated = {key: f"{text}\0" for key, text in metadata.items()}
 
         def send(link: BrokerConnection, _node_id: int) -> None:
-            for topic in send_commit(link, group, offsets, terminated).topics:
-                for part in topic.partitions:
-                    raise_for_error(part.error_code)
+            for code in send_commit(link, group, offsets, terminated).values():
+                raise_for_error(code)
 
         self._ask(group, send)
 

@@ -357,27 +357,26 @@ def commit(brokers: BrokerPool, group: str, offsets: Mapping[PartitionKey, int])
     If some are rejected, the rest are still committed and the first error is raised.
     """
     for _ in range(COORDINATOR_TRIES):
-        response = send_commit(coordinator_of(brokers, group)[0], group, offsets, {})
-        if not any(part.error_code in _COORDINATOR_NOT_READY for topic in response.topics for part in topic.partitions):
+        codes = send_commit(coordinator_of(brokers, group)[0], group, offsets, {})
+        if _COORDINATOR_NOT_READY.isdisjoint(codes.values()):
             break
         time.sleep(COORDINATOR_WAIT_S)
-    for topic_response in response.topics:
-        for part in topic_response.partitions:
-            code = part.error_code
-            why = f"group {group} has members: stop them first, or their commits would overwrite these offsets"
-            raise_for_error(code, why if code in _HAS_MEMBERS else f"{topic_response.name}-{part.partition_index}")
+    why = f"group {group} has members: stop them first, or their commits would overwrite these offsets"
+    for (topic, partition), code in codes.items():
+        raise_for_error(code, why if code in _HAS_MEMBERS else f"{topic}-{partition}")
 
 
 def send_commit(
     link: BrokerConnection, group: str, offsets: Mapping[PartitionKey, int], metadata: Mapping[PartitionKey, str]
-) -> OffsetCommitResponse:
-    """Send one OffsetCommit for an empty group. The caller checks the partitions' error codes."""
+) -> dict[PartitionKey, int]:
+    """Send one OffsetCommit for an empty group, and return the error code of each partition."""
     topics: dict[str, list[OffsetCommitRequestPartition]] = {}
     for (topic, partition), offset in offsets.items():
         part = OffsetCommitRequestPartition(partition, offset, committed_metadata=metadata.get((topic, partition), ""))
         topics.setdefault(topic, []).append(part)
     named = [OffsetCommitRequestTopic(name=name, partitions=parts) for name, parts in topics.items()]
-    return link.ask(OffsetCommitRequest(group, topics=named), OffsetCommitResponse, _COMMIT_BY_NAME)
+    results = link.ask(OffsetCommitRequest(group, topics=named), OffsetCommitResponse, _COMMIT_BY_NAME).topics
+    return {(result.name, row.partition_index): row.error_code for result in results for row in result.partitions}
 
 
 _COORDINATOR_NOT_READY = frozenset({ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.NOT_COORDINATOR})

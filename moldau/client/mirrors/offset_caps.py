@@ -90,9 +90,8 @@ def _cap_group(brokers: BrokerPool, group: _Group, ends: Mapping[PartitionKey, i
         if is_share:
             reset_share_offsets(brokers, name, capped)
         else:
-            for topic in send_commit(link, name, capped, {key: offsets[key][1] for key in capped}).topics:
-                for part in topic.partitions:
-                    raise_for_error(part.error_code)
+            for commit_code in send_commit(link, name, capped, {key: offsets[key][1] for key in capped}).values():
+                raise_for_error(commit_code)
     except KafkaError as error:
         if error.code in COORDINATOR_NOT_READY:
             raise
