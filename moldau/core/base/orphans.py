@@ -31,6 +31,18 @@ def signal_when_orphaned(parent: int, number: int = signal.SIGTERM) -> bool:
     return True
 
 
+def leave_stopping_to_parent() -> int:
+    """Ignore stop signals, and arrange for this process to be killed when its parent dies. Return the parent's id.
+
+    The parent handles the stop signals, and then stops this process.
+    """
+    parent = os.getppid()
+    for number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, signal.SIG_IGN)
+    signal_when_orphaned(parent, signal.SIGKILL)
+    return parent
+
+
 def _watch_parent(parent: int, number: int) -> None:
     # Block the signal in this thread, so that it interrupts the main thread.
     signal.pthread_sigmask(signal.SIG_BLOCK, [number])

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import signal
 import sys
 import time
 from typing import BinaryIO
@@ -16,7 +15,7 @@ from typing import BinaryIO
 from moldau.core.base.clock import SystemClock
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.files import OsFiles
-from moldau.core.base.orphans import signal_when_orphaned
+from moldau.core.base.orphans import leave_stopping_to_parent
 from moldau.core.log.cleaner.job import RoundFailed, decode_job, encode_report
 from moldau.core.log.cleaner.removal_round import round_for
 from moldau.core.log.cleaner.throttler import CleanerThrottler
@@ -27,13 +26,9 @@ NICE = 10
 
 def main() -> None:
     """Run the log cleaner's child process, which reads jobs from stdin and reports to stdout."""
-    parent = os.getppid()
-    for number in (signal.SIGINT, signal.SIGTERM):
-        # Ignore stop signals: the broker handles them, and then stops this process.
-        signal.signal(number, signal.SIG_IGN)
-    os.nice(NICE)
     # A killed broker must not leave a process behind that writes to its directories.
-    signal_when_orphaned(parent, signal.SIGKILL)
+    parent = leave_stopping_to_parent()
+    os.nice(NICE)
     with contextlib.suppress(BrokenPipeError):
         serve(sys.stdin.buffer, sys.stdout.buffer, parent)
     os._exit(0)  # exit at once, without spending time on freeing the offset map

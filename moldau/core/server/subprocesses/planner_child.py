@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import gc
 import os
-import signal
 import sys
 
-from moldau.core.base.orphans import signal_when_orphaned
+from moldau.core.base.orphans import leave_stopping_to_parent
 from moldau.core.server.balancer.plan_job import run_job
 
 NICE = 10
@@ -15,12 +14,8 @@ NICE = 10
 
 def main() -> None:
     """Run the planner's child process, which reads one job from stdin and writes the result to stdout."""
-    parent = os.getppid()
-    for number in (signal.SIGINT, signal.SIGTERM):
-        # Ignore stop signals: the broker handles them, and then stops this process.
-        signal.signal(number, signal.SIG_IGN)
+    leave_stopping_to_parent()
     os.nice(NICE)
-    signal_when_orphaned(parent, signal.SIGKILL)
     gc.disable()  # planning creates many objects but no cyclic garbage, so collecting would only waste time
     sys.stdout.buffer.write(run_job(sys.stdin.buffer.read()))
 

@@ -6,7 +6,6 @@ Jobs arrive on stdin and run in threads. Each reply is written to stdout as soon
 from __future__ import annotations
 
 import os
-import signal
 import sys
 import threading
 import time
@@ -20,7 +19,7 @@ import msgspec
 from moldau.core.base.errors import MoldauError
 from moldau.core.base.files import OsFiles
 from moldau.core.base.memory import keep_freed_memory
-from moldau.core.base.orphans import signal_when_orphaned
+from moldau.core.base.orphans import leave_stopping_to_parent
 from moldau.core.log.remote.bucket import Bucket
 from moldau.core.log.remote.config import RemoteConfig
 from moldau.core.log.remote.jobs import Job
@@ -84,13 +83,10 @@ class Worker:
 
 def main() -> None:
     """Run the child process for tiered storage, which reads its settings and jobs from stdin."""
-    parent, writes = os.getppid(), sys.argv[1] == "write"
-    for number in (signal.SIGINT, signal.SIGTERM):
-        # Ignore stop signals: the broker handles them, and then stops this process.
-        signal.signal(number, signal.SIG_IGN)
+    leave_stopping_to_parent()
+    writes = sys.argv[1] == "write"
     if writes:
         os.nice(NICE)
-    signal_when_orphaned(parent, signal.SIGKILL)
     keep_freed_memory()
     worker, decoder = Worker(writes=writes), msgspec.json.Decoder(Request)
     for line in sys.stdin.buffer:
