@@ -101,6 +101,15 @@ def describe_user_error(error: BaseException) -> str:
     return f"{place}{type(error).__name__}: {what}"
 
 
+def describe_import_error(module: str, error: BaseException) -> str:
+    """Return why a user's module cannot be imported."""
+    if not isinstance(error, ModuleNotFoundError):
+        return f"{module} cannot be imported: {describe_user_error(error)}"
+    if error.name is None or not f"{module}.".startswith(f"{error.name}."):
+        return f"{module} needs {error.name or error}, which is not installed"
+    return f"module {module} was not found in the current directory or among installed packages"
+
+
 def sync_result(result: T, role: str) -> T:
     """Return `result`. Raise TypeError if it is a coroutine or async generator, which would never run."""
     if isinstance(result, CoroutineType | AsyncGeneratorType):

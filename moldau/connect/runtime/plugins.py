@@ -14,7 +14,7 @@ from typing import NamedTuple
 from moldau.connect.connector import Connector, SinkConnector, SourceConnector
 from moldau.connect.settings import BadSettings
 from moldau.core.base.errors import MoldauError
-from moldau.worker.user_code import describe_user_error
+from moldau.worker.user_code import describe_import_error
 
 ENTRY_POINTS = "moldau.connectors"
 
@@ -115,14 +115,10 @@ def load(target: str) -> type[Connector]:
         raise _bad(f"{target!r} is not MODULE:CLASS")
     try:
         kind = getattr(importlib.import_module(module), name, None)
-    except ModuleNotFoundError as error:
-        if error.name is None or not f"{module}.".startswith(f"{error.name}."):
-            raise _bad(f"{module} needs {error.name or error}, which is not installed") from None
-        raise _bad(f"module {module} was not found in the current directory or among installed packages") from None
     except MoldauError:
         raise
     except Exception as error:  # noqa: BLE001 - a user's module may raise anything
-        raise _bad(f"{module} cannot be imported: {describe_user_error(error)}") from None
+        raise _bad(describe_import_error(module, error)) from None
     if not isinstance(kind, type) or not issubclass(kind, SourceConnector | SinkConnector):
         raise _bad(f"{target} is neither a SourceConnector nor a SinkConnector")
     return kind

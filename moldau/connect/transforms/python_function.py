@@ -20,7 +20,7 @@ from moldau.connect.transforms.removal.copies import scalar_text, scalars
 from moldau.connect.transforms.removal.fields import FieldRemoval, MasksCopies
 from moldau.connect.transforms.removal.names import NamedValues
 from moldau.connect.transforms.schemas import SchemaFitter
-from moldau.worker.user_code import describe_user_error, require_sync, sync_result
+from moldau.worker.user_code import describe_import_error, require_sync, sync_result
 
 _CONTAINERS = frozenset({dict, list})
 
@@ -32,12 +32,8 @@ def load_user_object(target: str) -> Any:
         raise _bad(f"python:{target} is not python:MODULE:FUNCTION")
     try:
         function = getattr(importlib.import_module(module), name, None)
-    except ModuleNotFoundError as error:
-        if error.name is None or not f"{module}.".startswith(f"{error.name}."):
-            raise _bad(f"{module} needs {error.name or error}, which is not installed") from None
-        raise _bad(f"module {module} was not found in the current directory or among installed packages") from None
     except (Exception, SystemExit) as error:  # noqa: BLE001 - a user's module may raise anything
-        raise _bad(f"{module} cannot be imported: {describe_user_error(error)}") from None
+        raise _bad(describe_import_error(module, error)) from None
     if not callable(function):
         raise _bad(f"module {module} has no function {name}")
     return function
