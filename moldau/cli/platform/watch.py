@@ -21,11 +21,10 @@ from moldau.cli.common.errors import CliError, describe_error
 from moldau.cli.platform.parts.messages import PartSpec
 from moldau.cli.platform.supervisor import CheckFailed, PlatformSupervisor
 from moldau.cli.platform.wiring import WiredPlatform
+from moldau.security.tls.reloading import file_stamp
 
 _POLL_S = 0.25
 _KEEP_STATE = "keep-state"
-
-_Version = tuple[int, int, int] | None
 
 
 class PlatformWatcher:
@@ -40,7 +39,7 @@ class PlatformWatcher:
         self._supervisor = supervisor
         self._file = str(file)
         self._load = load
-        self._versions: dict[str, _Version] = {}
+        self._versions: dict[str, tuple[int, int, int] | None] = {}
         self._unapplied: set[str] = set()  # changed files whose change was rejected
         # The files that the last failed check has read. They are watched too, because an edit may fix the failure.
         self._of_failed_check: set[str] = set()
@@ -67,7 +66,7 @@ class PlatformWatcher:
         files = {self._file, *self._of_failed_check}
         for part in self._supervisor.parts.values():
             files.update(part.checked.files, part.process.checked.files if part.process.checked else ())
-        before, self._versions = self._versions, {path: _version(path) for path in files}
+        before, self._versions = self._versions, {path: file_stamp(path) for path in files}
         return {path for path in files if before.get(path, self._versions[path]) != self._versions[path]}
 
     async def _try_reload(self) -> None:
@@ -125,15 +124,6 @@ class PlatformWatcher:
         supervisor.platform = platform
         supervisor.parts = {name: new.get(name) or old[name] for name in platform.specs}
         await supervisor.start()
-
-
-def _version(path: str) -> _Version:
-    """Return a value for detecting changes to a file, or None if the file is missing."""
-    try:
-        status = os.stat(path)
-    except OSError:
-        return None
-    return status.st_mtime_ns, status.st_size, status.st_ino
 
 
 def _remove_bytecode(files: Iterable[str]) -> None:

@@ -30,11 +30,12 @@ def file_stamps(paths: Iterable[str | os.PathLike[str]]) -> list[object]:
                 names = [os.path.join(path, name) for name in sorted(os.listdir(path))]
         except OSError:
             names = []
-        stamps += map(_stamp, names)
+        stamps += map(file_stamp, names)
     return stamps
 
 
-def _stamp(path: str | os.PathLike[str]) -> tuple[int, int, int] | None:
+def file_stamp(path: str | os.PathLike[str]) -> tuple[int, int, int] | None:
+    """Return a value for detecting changes to a file, or None if the file is missing."""
     try:
         status = os.stat(path)
     except OSError:
