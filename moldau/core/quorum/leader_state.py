@@ -44,13 +44,12 @@ class QuorumReplicaState:
 class LeaderState:
     """The replicas of one leader's epoch, which begins at `epoch_start`."""
 
-    __slots__ = ("_others", "_quorum_heard", "epoch_start", "high_watermark", "me", "quorum_heard_ms", "since_ms")
+    __slots__ = ("_others", "_quorum_heard", "epoch_start", "high_watermark", "me", "quorum_heard_ms")
 
     def __init__(self, me: ReplicaKey, epoch_start: int, now_ms: int) -> None:
         self.me = QuorumReplicaState(me)
         self.epoch_start = epoch_start
         self.high_watermark: int | None = None  # None until a record of this epoch is committed
-        self.since_ms = now_ms
         self.quorum_heard_ms = now_ms  # when a majority had last fetched
         self._quorum_heard: set[int] = set()
         self._others: dict[ReplicaKey, QuorumReplicaState] = {}

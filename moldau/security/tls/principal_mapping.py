@@ -16,7 +16,6 @@ from typing import NamedTuple
 
 from moldau.security.tenants.tenant import tenant_name_problem
 
-DEFAULT = "DEFAULT"
 _RULE = r"(DEFAULT)|RULE:((?:\\.|[^\\/])*)/((?:\\.|[^\\/])*)/([LU]?).*?|(.*?)"
 _SPLITTER = re.compile(rf"\s*({_RULE})\s*(?:,\s*|$)", re.ASCII)
 _PARSER = re.compile(_RULE, re.ASCII)
