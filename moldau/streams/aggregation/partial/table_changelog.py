@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 
 import msgspec
 import polars as pl
 
 from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
 from moldau.streams.aggregation.summaries import stored_values
-from moldau.streams.engine.error_handling import BulkWriter, RecordWriter
+from moldau.streams.engine.changelog_writer import ChangelogWriter
 from moldau.streams.errors import StateMismatch
 from moldau.streams.state.aggregate_store import AggregateStore
 from moldau.streams.state.changelog import Changelog
@@ -33,20 +33,11 @@ class TableChangelog:
     """
 
     def __init__(
-        self,
-        aggregator: Aggregator,
-        place: tuple[str, int],
-        write: RecordWriter,
-        inputs: Mapping[str, str],
-        *,
-        retracts: bool,
-        write_many: BulkWriter | None = None,
+        self, aggregator: Aggregator, writer: ChangelogWriter, inputs: Mapping[str, str], *, retracts: bool
     ) -> None:
         self.offset = 0  # All changelog records before this offset are included in the state.
         self._aggregator = aggregator
-        self._topic, self._partition = place
-        self._write = write
-        self._write_many = write_many
+        self._write = writer.write
         self._inputs = dict(inputs)
         self._format = ChangelogFormat(aggregator)
         # Store whether results of open windows ("early results") are sent, so that a restart notices if this setting
@@ -58,31 +49,21 @@ class TableChangelog:
 
     def put(self, rows: pl.DataFrame) -> None:
         """Write rows to the changelog, preceded by the state schema if that has not been written yet."""
-        write, topic, partition = self._write, self._topic, self._partition
         if not self._has_shape:
-            write(topic, SHAPE_KEY, self._aggregator.shape.encode(), None, partition)
+            self._write([SHAPE_KEY], [self._aggregator.shape.encode()], None)
             self._has_shape = True
-        keys, values = list(self._format.closed(rows)), list(self._format.values(rows))
-        if keys:
-            self._write_all(keys[:-1], values[:-1])
-            write(topic, keys[-1], values[-1], None, partition, None, self._reached)
-
-    def _write_all(self, keys: Sequence[bytes], values: Sequence[bytes | None]) -> None:
-        """Write as many records as possible in bulk, and the rest one by one."""
-        topic, partition = self._topic, self._partition
-        written = self._write_many(topic, keys, values, None, partition) if keys and self._write_many else 0
-        for key, value in zip(keys[written:], values[written:], strict=True):
-            self._write(topic, key, value, None, partition)
+        self._write(list(self._format.closed(rows)), list(self._format.values(rows)), self._reached)
 
     def _reached(self, offset: int) -> None:
         """Note that the changelog record at `offset` has been written."""
         self.offset = offset + 1
 
     def delete(self, rows: pl.DataFrame) -> None:
-        self._write_all(list(self._format.closed(rows)), [None] * rows.height)
+        self._write(list(self._format.closed(rows)), [None] * rows.height, None)
 
     def save_closing(self, window: int, closing: ClosedWindow | None) -> None:
-        self._write(self._topic, *closing_record(window, closing), None, self._partition)
+        key, value = closing_record(window, closing)
+        self._write([key], [value], None)
 
     def checkpoint(self, times: SourceTimes, closings: ClosedWindows) -> TableCheckpoint:
         """Return an aggregation's event-time progress and closed windows, to be saved in its changelog."""
@@ -96,7 +77,7 @@ class TableChangelog:
         checkpoint = msgspec.msgpack.encode(self.checkpoint(times, closings))
         if checkpoint != self._last_checkpoint and (self._has_shape or times.expected or has_time):
             self._last_checkpoint = checkpoint
-            self._write(self._topic, TIMES_KEY, checkpoint, None, self._partition)
+            self._write([TIMES_KEY], [checkpoint], None)
 
     def restore(self, log: Changelog, store: AggregateStore) -> TableCheckpoint:
         """Restore `store` and return the last checkpoint. Raise StateMismatch if the state does not fit the program."""

@@ -20,6 +20,7 @@ from moldau.streams.aggregation.partial.table_changelog import TableChangelog
 from moldau.streams.aggregation.partial.table_rows import ResultWriter, TableRows
 from moldau.streams.aggregation.partial.table_windows import TableWindows
 from moldau.streams.aggregation.partial.window_view import window_view
+from moldau.streams.engine.changelog_writer import ChangelogWriter
 from moldau.streams.engine.error_handling import BulkWriter, ErrorPolicy, RecordWriter
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
 from moldau.streams.engine.work_budget import WorkBudget
@@ -73,7 +74,7 @@ class TablePartition:
         self._once = once
         self._budget = budget
         self._new: list[pl.DataFrame] = []
-        self._log = TableChangelog(aggregator, place, write, inputs, retracts=retracts, write_many=write_many)
+        self._log = TableChangelog(aggregator, ChangelogWriter(*place, write, write_many), inputs, retracts=retracts)
         self._rows = TableRows(aggregator, self.state, results, policy, self.partition, emits_old_values=old_values)
         self._expiry = None if group.ttl_ms is None else RowExpiry(self.state, group.ttl_ms)
         self._closings = ClosedWindows(group)
