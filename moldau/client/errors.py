@@ -143,6 +143,25 @@ def kafka_error(error: BaseException) -> tuple[int, str] | None:
     return inner.code(), text
 
 
+class suppress_codes:  # noqa: N801 - named like `contextlib.suppress`
+    """A context manager that suppresses an exception of type `kind` if it has one of these error codes.
+
+    `kind` is Moldau's KafkaError or confluent-kafka's KafkaException.
+    """
+
+    def __init__(self, kind: type[Exception], *codes: int) -> None:
+        self._kind = kind
+        self._codes = codes
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> bool:
+        if not isinstance(error, self._kind):
+            return False
+        return (error.code if isinstance(error, KafkaError) else error.args[0].code()) in self._codes
+
+
 def error_text(error: BaseException) -> str:
     """Return an exception's message. For a confluent-kafka exception, leave out the error code."""
     known = kafka_error(error)

@@ -6,6 +6,7 @@ import asyncio
 import logging
 from collections.abc import AsyncGenerator, AsyncIterator, Collection
 
+from moldau.client.errors import suppress_codes
 from moldau.client.pipeline.model import RecordPosition
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.event_records import RECEIPT_PREFIX
@@ -38,12 +39,9 @@ class EventFeed:
         """
         log, end = self._parts.log, await self.end()
         for partition, offset in enumerate(end.offsets):
-            try:
+            with suppress_codes(KafkaError, ErrorCode.TOPIC_AUTHORIZATION_FAILED):
                 if offset and await log.end(partition) >= offset:
                     end = end.behind(partition, offset, await anchor_before(log, partition, offset))
-            except KafkaError as error:
-                if error.code is not ErrorCode.TOPIC_AUTHORIZATION_FAILED:
-                    raise
         return end
 
     async def require_reachable(self, position: Position, end: Position) -> None:
@@ -157,9 +155,6 @@ async def _acknowledged_end(log: EventLog, partition: int) -> int:
     The last stable offset is not enough, because an open transaction or a late commit marker holds it back.
     """
     stable = await log.end(partition)
-    try:
+    with suppress_codes(KafkaError, ErrorCode.TOPIC_AUTHORIZATION_FAILED):
         return max(stable, (await log.fetch(partition, stable)).end_offset)
-    except KafkaError as error:
-        if error.code is not ErrorCode.TOPIC_AUTHORIZATION_FAILED:
-            raise
-        return stable  # Without read permission, only the last stable offset is available.
+    return stable  # Without read permission, only the last stable offset is available.

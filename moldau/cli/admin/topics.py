@@ -26,7 +26,7 @@ from moldau.client.admin.log_dirs import partition_sizes
 from moldau.client.config import Connection
 from moldau.client.consumer.record_counts import total_count
 from moldau.client.consumer.start_offset import StartKind, StartOffset, parse_start
-from moldau.client.errors import NotFound, error_text
+from moldau.client.errors import NotFound, error_text, suppress_codes
 from moldau.client.groups.lag import unread_records
 from moldau.client.groups.offset_reset import parse_topics, partitions_of
 from moldau.client.model import ConfigDescription, PartitionKey, TopicDescription
@@ -358,12 +358,9 @@ def _last_records(
     If the user may not read the records, print a warning and return {}.
     """
     settings = {"group.id": "moldau-consume", "enable.auto.commit": False, "enable.partition.eof": True}
-    with closing(connection.consumer(settings | {"fetch.wait.max.ms": 50})) as consumer:
-        try:
-            return last_offsets(consumer, bounds, count, connection.timeout_s)
-        except KafkaException as error:
-            if error.args[0].code() != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
-                raise
+    consumer = connection.consumer(settings | {"fetch.wait.max.ms": 50})
+    with closing(consumer), suppress_codes(KafkaException, ErrorCode.TOPIC_AUTHORIZATION_FAILED):
+        return last_offsets(consumer, bounds, count, connection.timeout_s)
     message(f"warning: counting records needs READ; {count} offsets are kept, and may hold fewer records")
     return {}
 

@@ -41,7 +41,7 @@ from moldau.client.admin.quorum import (
     unregister_broker,
 )
 from moldau.client.config import Connection
-from moldau.client.errors import Unreachable, error_text
+from moldau.client.errors import Unreachable, error_text, suppress_codes
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError, MoldauError
 from moldau.core.base.options import INT_MAX
@@ -356,14 +356,11 @@ def _record_departure(connection: Connection, node: int) -> bool:
 
     Return False if the cluster does not support that config, or if the user may not set it.
     """
-    try:
+    with suppress_codes(KafkaError, ErrorCode.INVALID_CONFIG, ErrorCode.CLUSTER_AUTHORIZATION_FAILED):
         with BrokerPool(connection) as brokers:
             _despite_election(lambda: alter_default_list(brokers, DEPARTED, str(node), is_listed=True), ErrorCode.NONE)
-    except KafkaError as error:
-        if error.code not in (ErrorCode.INVALID_CONFIG, ErrorCode.CLUSTER_AUTHORIZATION_FAILED):
-            raise
-        return False
-    return True
+        return True
+    return False
 
 
 def _rejects_return(connection: Connection, node: int) -> bool:

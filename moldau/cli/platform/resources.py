@@ -19,7 +19,7 @@ from moldau.client.declarative.applier import Applier
 from moldau.client.declarative.current_state import current_state, group_settings
 from moldau.client.declarative.items import SETTING, TOPIC, DeclaredState, PlanRejected
 from moldau.client.declarative.planner import plan
-from moldau.client.errors import NotListening
+from moldau.client.errors import NotListening, suppress_codes
 from moldau.client.model import LATEST, PartitionKey
 from moldau.core.base.errors import ErrorCode
 
@@ -61,13 +61,10 @@ def apply_resources(connection: Connection, wanted: DeclaredState, links: Collec
     done = [f"skipped: {difference}" for difference in planned.skipped] + [f"note: {note}" for note in planned.notes]
     applier.apply(planned.changes, lambda change: done.append(f"{change.sign} {change.text}"))
     for topic in sorted(set(links) - named):
-        try:
+        with suppress_codes(KafkaException, *_TOLERATED):
             if not cluster.has_topic(topic):
                 cluster.create_topic(topic, _DEFAULT, _DEFAULT, {})
                 done.append(f"+ topic {topic} (with the broker's defaults)")
-        except KafkaException as error:
-            if error.args[0].code() not in _TOLERATED:
-                raise
     return done
 
 

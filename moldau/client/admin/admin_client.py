@@ -52,6 +52,7 @@ from moldau.client.errors import (
     raise_for_error,
     require_offsets,
     require_time_offsets,
+    suppress_codes,
 )
 from moldau.client.groups import group_admin
 from moldau.client.groups.coordinator_client import CoordinatorClient
@@ -148,11 +149,8 @@ class Admin:
         counts = {}
         futures = self._admin.describe_topics(TopicCollection(list(names)), request_timeout=self._timeout_s)
         for name, future in futures.items():
-            try:
+            with suppress_codes(KafkaException, *unusable):
                 counts[name] = len(self._result(future).partitions)
-            except KafkaException as error:
-                if error.args[0].code() not in unusable:
-                    raise
         return counts
 
     def has_topic(self, name: str) -> bool:
@@ -203,13 +201,10 @@ class Admin:
         self, name: str, partitions: int, replication_factor: int, configs: Mapping[str, str]
     ) -> bool:
         """Call `create_replicated_topic`. Return True if it created the topic, and False if the topic exists."""
-        try:
+        with suppress_codes(KafkaException, ErrorCode.TOPIC_ALREADY_EXISTS):
             self.create_replicated_topic(name, partitions, replication_factor, configs)
-        except KafkaException as error:
-            if error.args[0].code() != ErrorCode.TOPIC_ALREADY_EXISTS:
-                raise
-            return False
-        return True
+            return True
+        return False
 
     def _create_with_best_factor(
         self, name: str, partitions: int, replication_factor: int, configs: Mapping[str, str]
@@ -277,12 +272,9 @@ class Admin:
                 return mirrored_among(brokers, topics)
         mirrored = set()
         for topic in topics:
-            try:
+            with suppress_codes(KafkaException, ErrorCode.TOPIC_AUTHORIZATION_FAILED, *UNKNOWN_TOPIC):
                 if any(config.name == MIRROR and config.value for config in self.topic_configs(topic)):
                     mirrored.add(topic)
-            except KafkaException as error:
-                if error.args[0].code() not in (ErrorCode.TOPIC_AUTHORIZATION_FAILED, *UNKNOWN_TOPIC):
-                    raise
         return mirrored
 
     def require_compacted(self, name: str, consequence: str) -> None:

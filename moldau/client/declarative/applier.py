@@ -51,6 +51,7 @@ from moldau.client.declarative.tenant_changes import (
 )
 from moldau.client.declarative.tenant_owners import TenantOwners
 from moldau.client.declarative.tenant_plan_limits import reached_limit
+from moldau.client.errors import suppress_codes
 from moldau.client.grouping import grouped
 from moldau.core.base.batching import batched
 from moldau.core.base.errors import ErrorCode, KafkaError
@@ -153,13 +154,10 @@ class Applier:
                     done(change)
 
     def _has_authorizer(self) -> bool:
-        try:
+        with suppress_codes(KafkaError, ErrorCode.SECURITY_DISABLED):
             acls(self._connection)
-        except KafkaError as error:
-            if error.code != ErrorCode.SECURITY_DISABLED:
-                raise
-            return False
-        return True
+            return True
+        return False
 
     def _record(self, changes: Sequence[PlannedChange]) -> None:
         """Record created and deleted items in the ledger, so that a later `--prune` knows what it may delete."""

@@ -35,6 +35,7 @@ from moldau.client.declarative.ledger import NAME
 from moldau.client.declarative.mirror_changes import mirror_items
 from moldau.client.declarative.native_format import DEFAULT_ENTITY, ENTITIES, entity_text
 from moldau.client.declarative.tenant_section import tenant_items
+from moldau.client.errors import suppress_codes
 from moldau.client.groups.group_configs import configured_groups, describe_group_configs
 from moldau.client.model import TopicDescription
 from moldau.client.net.broker_pool import BrokerPool
@@ -143,9 +144,6 @@ def is_internal(topic: TopicDescription) -> bool:
 
 def _entries(connection: Connection) -> list[ItemKey]:
     """Return the cluster's ACLs as item keys. The list is empty if the cluster has no authorizer."""
-    try:
+    with suppress_codes(KafkaError, *_NOT_THERE):
         return [ItemKey(ACL, acl_text.format_acl(acl)) for acl in acls(connection)]
-    except KafkaError as error:
-        if error.code not in _NOT_THERE:
-            raise
-        return []  # if the files declare ACLs, `Applier.check` reports the error
+    return []  # if the files declare ACLs, `Applier.check` reports the error

@@ -34,7 +34,7 @@ from moldau.client.diagnostics.permission_check import (
     missing_permissions,
     require_permissions,
 )
-from moldau.client.errors import NotFound, Unreachable
+from moldau.client.errors import NotFound, Unreachable, suppress_codes
 
 NAME = "_moldau-applied"
 DEFAULT_SET = "default"
@@ -106,12 +106,9 @@ class Ledger:
         return not missing_permissions(self._connection, [RequiredAcl(operations, TOPIC, topic)])
 
     def _is_visible(self, topic: str) -> bool:
-        try:
+        with suppress_codes(KafkaException, CODES[TOPIC]):
             return self._cluster.has_topic(topic)
-        except KafkaException as error:
-            if error.args[0].code() != CODES[TOPIC]:
-                raise
-            return False
+        return False
 
     def load(self) -> None:
         """Load the created items from the ledger topic, if it exists.

@@ -8,7 +8,7 @@ from contextlib import suppress
 from moldau.client.config import Connection
 from moldau.client.declarative.items import MIRROR, ItemKey, ItemValue, MirrorItem
 from moldau.client.declarative.planner import CREATE, PlannedChange
-from moldau.client.errors import DENIED_RESOURCES, UnsupportedApi
+from moldau.client.errors import DENIED_RESOURCES, UnsupportedApi, suppress_codes
 from moldau.client.mirrors.lifecycle import start_mirror
 from moldau.client.mirrors.mirror_admin import (
     alter_mirror,
@@ -28,12 +28,8 @@ def mirror_items(connection: Connection, topics: Mapping[str, list[str]]) -> dic
     If the user may not describe mirrors, the result has only the mirrors in `topics`, without their settings.
     """
     stored: dict[str, dict[str, str]] = {name: {} for name in topics}
-    try:
-        with BrokerPool(connection) as brokers, suppress(UnsupportedApi):
-            stored |= {name: mirror_settings(brokers, name) for name in mirror_names(brokers)}
-    except KafkaError as error:
-        if error.code not in DENIED_RESOURCES:
-            raise
+    with suppress_codes(KafkaError, *DENIED_RESOURCES), BrokerPool(connection) as brokers, suppress(UnsupportedApi):
+        stored |= {name: mirror_settings(brokers, name) for name in mirror_names(brokers)}
     return {
         ItemKey(MIRROR, name): MirrorItem(
             public_settings(settings), state=settings.get("state", ""), topics=topics.get(name, ())

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from moldau.client.admin.transactions import fence, transactions
 from moldau.client.config import Connection
 from moldau.client.diagnostics.permission_check import TRANSACTIONAL_ID, RequiredAcl, missing_permissions
-from moldau.client.errors import NotFound, UnsupportedApi
+from moldau.client.errors import NotFound, UnsupportedApi, suppress_codes
 from moldau.client.producer.bulk_producer import BulkProducer
 from moldau.connect.connector import SourceConnector, stop_unstarted
 from moldau.connect.runtime.config import ConnectorConfig
@@ -98,10 +98,7 @@ def fence_tasks(name: str, worker: WorkerSettings, connection: Connection, count
 
 def _take_id(connection: Connection, name: str) -> None:
     """Fence the holder of a transactional id by opening a producer with that id."""
-    with closing(BulkProducer(connection, name, TRANSACTION_TIMEOUT_MS)) as producer:
-        try:
-            producer.open()
-        except KafkaError as error:
-            # Ignore a denied id, because no task can have used it.
-            if error.code != ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED:
-                raise
+    producer = BulkProducer(connection, name, TRANSACTION_TIMEOUT_MS)
+    # Ignore a denied id, because no task can have used it.
+    with closing(producer), suppress_codes(KafkaError, ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED):
+        producer.open()

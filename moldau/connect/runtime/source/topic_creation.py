@@ -16,6 +16,7 @@ from confluent_kafka import KafkaException
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
+from moldau.client.errors import suppress_codes
 from moldau.connect.settings import BadSettings, under
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.java_regex import compile_java
@@ -59,11 +60,8 @@ class TopicCreation:
             self._known.add(topic)
 
     def _create(self, topic: str, group: _Group) -> None:
-        try:
+        with suppress_codes(KafkaException, ErrorCode.TOPIC_ALREADY_EXISTS):
             self._cluster.create_topic(topic, group.partitions, group.replicas, group.configs)
-        except KafkaException as error:
-            if error.args[0].code() != ErrorCode.TOPIC_ALREADY_EXISTS:
-                raise
 
 
 def parse_groups(settings: Mapping[str, str]) -> list[_Group]:

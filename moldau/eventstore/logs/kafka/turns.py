@@ -16,6 +16,7 @@ import time
 from contextlib import closing, suppress
 
 from moldau.client.config import Connection
+from moldau.client.errors import suppress_codes
 from moldau.client.events.async_topic import AsyncTopic
 from moldau.client.events.transactional import TransactionalProducer
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
@@ -85,12 +86,9 @@ class TurnQueue(AsyncTopic):
 
     async def _is_stable(self, offset: int) -> bool:
         """Poll once, and return whether all transactions up to `offset` have ended."""
-        try:
+        with suppress_codes(KafkaError, ErrorCode.OFFSET_OUT_OF_RANGE):
             return (await self.fetch(0, offset, POLL_MS)).next_offset > offset
-        except KafkaError as error:
-            if error.code is not ErrorCode.OFFSET_OUT_OF_RANGE:
-                raise
-            return True  # retention has deleted the earlier tickets
+        return True  # retention has deleted the earlier tickets
 
     async def evict(self, ticket: int | None = None) -> None:
         """Abort the transaction at the queue offset `ticket` by fencing its producer.
