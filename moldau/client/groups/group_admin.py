@@ -166,7 +166,7 @@ def _from_listing(group: ListedGroup, node_id: int) -> GroupDescription:
 
 def find_share_group(brokers: BrokerPool, name: str) -> GroupDescription | None:
     """Return a share group with its members and offsets, or None if no share group has that name."""
-    for _ in range(COORDINATOR_TRIES):
+    for _ in coordinator_attempts():
         try:
             link, node_id = coordinator_of(brokers, name)
             ((group, code, message),) = _describe_share(link, node_id, [name], True)
@@ -174,7 +174,6 @@ def find_share_group(brokers: BrokerPool, name: str) -> GroupDescription | None:
             return None
         if code not in COORDINATOR_NOT_READY:
             break
-        time.sleep(COORDINATOR_WAIT_S)
     if code == ErrorCode.UNSUPPORTED_VERSION:
         return _disabled_share_group(link, node_id, name)
     if code in (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.INVALID_GROUP_ID):
@@ -194,13 +193,20 @@ def _disabled_share_group(link: BrokerConnection, node_id: int, name: str) -> Gr
     return None
 
 
+def coordinator_attempts() -> Iterator[None]:
+    """Yield once for each attempt to reach a coordinator, and pause before the next attempt."""
+    for _ in range(COORDINATOR_TRIES):
+        yield
+        time.sleep(COORDINATOR_WAIT_S)
+
+
 def coordinator_of(brokers: BrokerPool, group: str) -> tuple[BrokerConnection, int]:
     """Return the connection to a group's coordinator, and the coordinator's node id."""
-    for _ in range(COORDINATOR_TRIES):
+    for _ in coordinator_attempts():
         coordinator = find_coordinator(brokers, GROUP_KEY, group)
+        # A new cluster has no coordinator until it has created its offsets topic.
         if coordinator.error_code != ErrorCode.COORDINATOR_NOT_AVAILABLE:
             break
-        time.sleep(COORDINATOR_WAIT_S)  # a new cluster must first create its offsets topic
     raise_for_error(coordinator.error_code, coordinator.error_message)
     return brokers.node(coordinator.node_id), coordinator.node_id
 
@@ -356,11 +362,10 @@ def commit(brokers: BrokerPool, group: str, offsets: Mapping[PartitionKey, int])
 
     If some are rejected, the rest are still committed and the first error is raised.
     """
-    for _ in range(COORDINATOR_TRIES):
+    for _ in coordinator_attempts():
         codes = send_commit(coordinator_of(brokers, group)[0], group, offsets, {})
         if _COORDINATOR_NOT_READY.isdisjoint(codes.values()):
             break
-        time.sleep(COORDINATOR_WAIT_S)
     why = f"group {group} has members: stop them first, or their commits would overwrite these offsets"
     for (topic, partition), code in codes.items():
         raise_for_error(code, why if code in _HAS_MEMBERS else f"{topic}-{partition}")

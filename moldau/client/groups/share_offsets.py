@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import TypeVar
@@ -11,12 +10,7 @@ from moldau.client.admin.features import describe_features
 from moldau.client.admin.metadata import cluster_state
 from moldau.client.admin.offsets import list_offsets
 from moldau.client.errors import COORDINATOR_NOT_READY, NotFound, UnsupportedApi, raise_for_error, require_offsets
-from moldau.client.groups.group_admin import (
-    COORDINATOR_TRIES,
-    COORDINATOR_WAIT_S,
-    SHARE_GROUPS_DISABLED,
-    coordinator_of,
-)
+from moldau.client.groups.group_admin import SHARE_GROUPS_DISABLED, coordinator_attempts, coordinator_of
 from moldau.client.groups.group_configs import ISOLATION_LEVEL, describe_group_configs
 from moldau.client.model import LATEST, PartitionKey
 from moldau.client.net.broker_pool import BrokerPool
@@ -94,11 +88,10 @@ def _change(
 ) -> Response:
     """Send a change of share offsets to the group's coordinator. Raise if the whole request is rejected."""
     group = request.group_id
-    for _ in range(COORDINATOR_TRIES):
+    for _ in coordinator_attempts():
         response = coordinator_of(brokers, group)[0].ask(request, kind)
         if response.error_code not in COORDINATOR_NOT_READY:
             break
-        time.sleep(COORDINATOR_WAIT_S)
     if response.error_code == ErrorCode.GROUP_ID_NOT_FOUND:
         raise NotFound(f"there is no share group {group}")
     if response.error_code == ErrorCode.NON_EMPTY_GROUP:
