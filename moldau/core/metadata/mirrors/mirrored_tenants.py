@@ -8,9 +8,9 @@ from dataclasses import replace
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType, TopicImage
 from moldau.core.metadata.mirrors.acl_sync import copied_acl_id
-from moldau.core.metadata.mirrors.mirrored_topics import active_mirrors, mirror_of
+from moldau.core.metadata.mirrors.mirrored_topics import active_mirrors, all_mirrors, mirror_of
 from moldau.core.metadata.tenants import tenant_resources
-from moldau.core.protocol.mirrors import AWAITS_TENANT, MIRROR_RESOURCE, PROMOTED, MirrorConfig, mirror_config
+from moldau.core.protocol.mirrors import AWAITS_TENANT, MIRROR_RESOURCE, PROMOTED, MirrorConfig
 from moldau.security.tenants.settings import SCHEMAS_ID
 from moldau.security.tenants.tenant import NAME_SEPARATOR
 
@@ -31,8 +31,7 @@ def without_copies(image: MetadataImage, tenant: str, *, was_deleted: bool) -> M
     These copies already belong to the tenant at the source, so they do not prevent creating the tenant here.
     `was_deleted` says that an earlier tenant had this name here. Promoted copies may then hold that tenant's data.
     """
-    mirrors = {name: mirror_config(stored) for (kind, name), stored in image.configs.items() if kind == MIRROR_RESOURCE}
-    for mirror, config in mirrors.items():
+    for mirror, config in all_mirrors(image).items():
         if tenant in config.source_tenants and not (was_deleted and config.state == PROMOTED):
             stored = image.config(MIRROR_RESOURCE, mirror)
             topics = {
@@ -51,8 +50,7 @@ def inherited_settings(image: MetadataImage, tenant: str) -> dict[str, str]:
 
     The result is empty if no mirror has copied the tenant's schemas.
     """
-    mirrors = [mirror_config(stored) for (kind, _), stored in image.configs.items() if kind == MIRROR_RESOURCE]
-    mirrors.sort(key=lambda config: -config.created_ms)  # the newest mirror decides
+    mirrors = sorted(all_mirrors(image).values(), key=lambda config: -config.created_ms)  # the newest mirror decides
     pairs = (pair.partition(":") for config in mirrors for pair in config.schemas_ids)
     return next(({SCHEMAS_ID: id} for name, _, id in pairs if name == tenant), {})
 

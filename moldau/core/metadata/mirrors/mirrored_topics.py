@@ -19,13 +19,14 @@ from moldau.core.protocol.mirrors import (
 from moldau.security.tenants.tenant import NAME_SEPARATOR
 
 
+def all_mirrors(image: MetadataImage) -> dict[str, MirrorConfig]:
+    """Return the settings of all mirrors, by name."""
+    return {name: mirror_config(stored) for (kind, name), stored in image.configs.items() if kind == MIRROR_RESOURCE}
+
+
 def active_mirrors(image: MetadataImage) -> dict[str, MirrorConfig]:
     """Return the settings of all mirrors that are not promoted, by name."""
-    return {
-        name: mirror_config(settings)
-        for (kind, name), settings in image.configs.items()
-        if kind == MIRROR_RESOURCE and settings.get("state") != PROMOTED
-    }
+    return {name: config for name, config in all_mirrors(image).items() if config.state != PROMOTED}
 
 
 def mirror_of(image: MetadataImage, topic: str) -> str:
