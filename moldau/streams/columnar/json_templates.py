@@ -19,7 +19,7 @@ import numpy as np
 from moldau.serialization.changes.cell_rules import CellRule
 from moldau.serialization.changes.column_values import dump_json, load_json
 from moldau.serialization.changes.payloads import UNREADABLE, PayloadReader
-from moldau.streams.columnar.binary import binary, lines_of, spans_of
+from moldau.streams.columnar.binary import binary, lines_of, spans_of, zipped
 from moldau.streams.columnar.records import Numbers, ValueSpans, load_kernels
 from moldau.streams.columnar.serde import may_have_nan
 
@@ -96,11 +96,13 @@ class Matches:
             return function(load_json(text) if self._originals is None else reduce(getitem, path, self._originals[row]))
 
         refused = self.spans(steps["cell"][columns], rows).to_column().to_list()
-        fills = spans_of(binary(attempted(encode, columns.tolist(), self.at[rows].tolist(), refused)))
-        added, sizes = np.maximum(fills.sizes, 0), np.diff(ends)
-        np.add.at(sizes, rows, added)
-        filled = ValueSpans(np.insert(out[: ends[-1]], places.repeat(added), fills.data), sizes.cumsum() - sizes, sizes)
-        sizes[rows[fills.sizes < 0]] = -1
+        fills = spans_of(binary([*attempted(encode, columns.tolist(), self.at[rows].tolist(), refused), b""]))
+        cuts, sizes = np.concatenate([[0], places, ends[-1:]]), np.diff(ends)
+        np.add.at(sizes, rows, np.maximum(fills.sizes[:-1], 0))
+        filled = ValueSpans(
+            zipped(ValueSpans(out, cuts[:-1], np.diff(cuts)), fills).data, sizes.cumsum() - sizes, sizes
+        )
+        sizes[rows[fills.sizes[:-1] < 0]] = -1
         return filled, False
 
 
