@@ -70,12 +70,12 @@ class Matches:
             self._kernels.integers(self._data, self.spans(self.cells[path]).begins, numbers)
         return numbers
 
-    def array(self, outputs: Sequence[Output]) -> ValueSpans:
+    def arrays(self, outputs: Sequence[Output]) -> ValueSpans:
         """Write a JSON array for each matching record. It is null if a value is invalid."""
         return self._write([b"[", *[b","] * (len(outputs) - 1), b"]"], outputs)[0]
 
-    def object(self, outputs: Mapping[str, Output | None]) -> tuple[ValueSpans, bool]:
-        """Write a JSON object like `array`. Also return whether the rules have proved that all values are valid."""
+    def objects(self, outputs: Mapping[str, Output | None]) -> tuple[ValueSpans, bool]:
+        """Write JSON objects like `arrays`. Also return whether the rules have proved that all values are valid."""
         members = (dump_json(name) + (b":\0" if output else b":null") for name, output in outputs.items())
         return self._write((b"{%s}" % b",".join(members)).split(b"\0"), list(filter(None, outputs.values())))
 

@@ -52,7 +52,7 @@ def test_the_kernel_converts_values_like_python(seed: int) -> None:
         wanted = rows.captured_types()["a"]
         rule, convert = cell_rule(column, wanted), conversion(column, wanted)
         plain, typed = (
-            matches.object({"a": Output(("a",), own)})[0].to_list() for own in (rule, rows.narrowed("a", rule))
+            matches.objects({"a": Output(("a",), own)})[0].to_list() for own in (rule, rows.narrowed("a", rule))
         )
         assert any(typed)
         for value, for_class, for_sql in zip(inputs, plain, typed, strict=True):

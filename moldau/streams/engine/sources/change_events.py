@@ -57,7 +57,7 @@ from moldau.streams.state.formats.captured_format import (
 
 logger = logging.getLogger("moldau.streams")
 
-BATCH_MIN = 40  # Fewer events than this are faster to decode one by one.
+BATCH_MIN = 128  # Fewer events than this are faster to decode one by one.
 _PIECE_EVENTS = 8192  # Decode only this many events at once, to limit the temporary memory.
 _OF_EVENT = ("moldau.", "__debezium.")  # prefixes of headers that describe the event; results do not inherit them
 _MISSING_FIELD = re.compile("missing required field|Field required")  # as worded by msgspec and pydantic
@@ -315,10 +315,10 @@ class TableChanges:
     def _changes(self, batch: _Batch, events: EventColumns, times: Numbers) -> pl.Series:
         """Return the messages for events that were decoded by column. Mark the rows that do not fit as invalid."""
         if self._has_user_class and len(at := (events.is_valid & ~are_null(events.rows)).nonzero()[0]):
-            try:  # If all values fit their fields, one row shows whether a required field is missing.
-                self._serde.decode(
-                    taken(events.rows, at[:1] if events.is_proved and not self._has_hooks else at).to_list()
-                )
+            # If all values fit their fields, one row shows whether a required field is missing.
+            checked = at[:1] if events.is_proved and not self._has_hooks else at
+            try:
+                self._serde.decode(taken(events.rows, checked).to_list())
             except Broken:
                 errors = self._serde.decode_valid(taken(events.rows, at).to_list())[1]
                 events.is_valid[at[[error.index for error in errors]]] = False

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
-from functools import partial
+from functools import partial, reduce
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -27,7 +27,8 @@ from moldau.streams.columnar.records import Numbers, RecordColumns, ValueSpans
 from moldau.streams.dsl.values.row_formats import RowFormat
 
 _SAMPLES_MAX = 6  # Each sample costs a pass over the events that have not matched an earlier sample.
-_EVENTS_MIN = 8  # Fewer remaining events than this are not worth another sample.
+EVENTS_MIN = 24  # Fewer remaining events than this are not worth another sample.
+# An event matches a sample only if these values are the same.
 _FIXED = [("source", "db"), ("source", "schema"), ("source", "table"), ("__deleted",)]
 
 
@@ -64,35 +65,27 @@ def read_events(
     is_json = ord("{") in values.data[values.begins[is_left][:_SAMPLES_MAX]]
     values, originals = (values, None) if is_json else as_json(reader.read, values)
     for _ in range(_SAMPLES_MAX):
-        if len(at := (is_left & (values.sizes > 0)).nonzero()[0]) < _EVENTS_MIN:
+        if len(at := (is_left & (values.sizes > 0)).nonzero()[0]) < EVENTS_MIN:
             return
         is_left[at[0]] = False
         with suppress(*UNREADABLE):
             sample, types = reader.read(records.values_at([places[at[0]]])[0])
-            types, is_wrapped = effective_type(types, headers.value_type), is_envelope(sample, is_expected=True)
-            is_marked = not is_wrapped and sample.pop("__deleted", None) in ("true", True)
-            is_delete = is_marked or sample.get("op" if is_wrapped else "__op") == "d"
-            path, row, types = (
-                (("after",), sample.get("after"), types.of("after")) if is_wrapped else ((), sample, types)
-            )
-            opened = [("source",), () if is_delete else path] if is_wrapped else []
-            # A delete must not match the events that have a row.
-            fixed = [*_FIXED, path if is_wrapped else ("__op",)] if is_delete else _FIXED
-            matches = Matches(values.taken(at), opened, fixed, None if is_json else originals[at])
-            is_left[at[matches.at]] = False
-            events = _events(
-                matches, at, table_name(sample["source"]) if is_wrapped else "", b"d" if is_delete else b"cru"
-            )
+            table = table_name(sample["source"]) if is_envelope(sample, is_expected=True) else ""
+            is_marked = not table and sample.pop("__deleted", None) in ("true", True)
+            is_delete = is_marked or sample.get("op" if table else "__op") == "d"
+            path, row = (("after",), sample.get("after")) if table else ((), sample)
             if {"op", "source"} <= set(row or ()):  # Such a row might be taken for an envelope.
                 return
-            if not is_delete:
-                outputs = {
-                    field: Output((*path, name), cell_rule(types.of(name), wanted), partial(_encoded, convert))
-                    for field, name, convert in reader.conversions(tuple(row), types, headers, renamed)
-                    for wanted in [reader.fields.get(field, mi.AnyType())]
-                }
-                events = _with_rows(events, matches, outputs, form)
-            yield events
+            opened = [("source",), () if is_delete else path] if table else []
+            fixed = [*_FIXED, path or ("__op",)] if is_delete else _FIXED  # A delete must not match an insert.
+            matches = Matches(values.taken(at), opened, fixed, None if is_json else originals[at])
+            is_left[at[matches.at]] = False
+            events, outputs = _events(matches, at, table, b"d" if is_delete else b"cru"), {}
+            types = reduce(ColumnType.of, path, effective_type(types, headers.value_type))
+            for field, name, convert in () if is_delete else reader.conversions(tuple(row), types, headers, renamed):
+                rule = cell_rule(types.of(name), reader.fields.get(field, mi.AnyType()))
+                outputs[field] = Output((*path, name), rule, partial(_encoded, convert))
+            yield events if is_delete else _with_rows(events, matches, outputs, form)
 
 
 def _events(matches: Matches, at: Numbers, table: str, operations: bytes) -> EventColumns:
@@ -102,7 +95,8 @@ def _events(matches: Matches, at: Numbers, table: str, operations: bytes) -> Eve
         data, begins, sizes = matches.spans(cell)
         letters = data[begins + 1]
         is_valid, is_read = (sizes == len('"c"')) & np.isin(letters, list(operations)), letters == ord("r")
-    changed, time, within = matches.integers("__source_ts_ms"), 0, np.zeros(len(is_valid), np.int64)
+    changed = matches.integers("__source_ts_ms")
+    time = within = np.zeros(len(is_valid), np.int64)
     if table:
         changed, time = matches.integers("source", "ts_ms"), matches.integers("ts_ms")
         for path in ("source", "lsn"), ("ts_ns",), ("source", "pos"):
@@ -116,11 +110,11 @@ def _with_rows(
 ) -> EventColumns:
     """Add the JSON rows to inserts and updates. `outputs` says how to write each field."""
     fields, key = (outputs, []) if form is None else form.captured_outputs(outputs)
-    rows, is_proved = matches.object(fields)
+    rows, is_proved = matches.objects(fields)
     # Leave the first event to `ChangeEventReader.event`, which warns about missing columns.
     events.is_valid[events.is_valid.argmax()] = False
     events.is_valid[rows.sizes < 0] = False
-    arrays = matches.array(key).to_column() if key else None
+    arrays = matches.arrays(key).to_column() if key else None
     return events._replace(rows=rows.to_column(), is_proved=is_proved, key_arrays=arrays)
 
 
@@ -139,17 +133,12 @@ def read_keys(read: PayloadReader, form: RowFormat | None, keys: pl.Series, decl
     with suppress(*UNREADABLE):
         (sample, types), matches = read(keys[0]), Matches(lines_of(keys))
         names, rule = form.key_columns if form else list(sample), CellRule(INT | TEXT | UUID)
-        if (
-            sample.keys()
-            == set(names)
-            == {name for name in names if effective_type(types, declared).of(name).name in PLAIN_TYPES}
-        ):
-            data, begins, sizes = arrays = matches.array(
-                [Output((name,), form.narrowed(name, rule) if form else rule) for name in names]
-            )
+        is_plain = all(effective_type(types, declared).of(name).name in PLAIN_TYPES for name in names)
+        if is_plain and sample.keys() == set(names):
+            outputs = [Output((name,), form.narrowed(name, rule) if form else rule) for name in names]
+            data, begins, sizes = arrays = matches.arrays(outputs)
             edge = (len(names) == 1) * (1 + (data[begins + 1] == ord('"')))  # A single value has no brackets or quotes.
             columns = [spans.to_column() for spans in (ValueSpans(data, begins + edge, sizes - 2 * edge), arrays)]
-            return [
-                cells if len(cells) == len(keys) else replaced(nulls(len(keys)), matches.at, cells) for cells in columns
-            ]
+            is_complete = len(sizes) == len(keys)
+            return columns if is_complete else [replaced(nulls(len(keys)), matches.at, column) for column in columns]
     return [nulls(len(keys))] * 2

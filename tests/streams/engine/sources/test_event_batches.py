@@ -28,7 +28,7 @@ from moldau.streams.columnar.binary import binary, lines_of
 from moldau.streams.columnar.records import RecordColumns, from_lists
 from moldau.streams.dsl.topology import SourceNode
 from moldau.streams.dsl.values.schema import value_type
-from moldau.streams.engine.sources import change_events
+from moldau.streams.engine.sources import change_events, event_batches
 from moldau.streams.engine.sources.change_events import StreamChanges, TableChanges
 from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.operators import captured_table
@@ -245,11 +245,15 @@ def test_a_batch_is_decoded_like_single_events(
             *zip(result.pairs(), result.timestamps, result.offsets, strict=True),
         )
 
-    with patch.object(ChangeEventReader, "event", autospec=True, side_effect=ChangeEventReader.event) as single:
+    with (
+        patch.object(change_events, "BATCH_MIN", 20),
+        patch.object(event_batches, "EVENTS_MIN", 2),
+        patch.object(ChangeEventReader, "event", autospec=True, side_effect=ChangeEventReader.event) as single,
+    ):
         by_column = convert()
     with patch.object(change_events, "BATCH_MIN", EVENTS + 1):
         assert by_column == convert()
-    assert producer.odds or single.call_count <= 10
+    assert producer.odds or single.call_count <= 5
 
 
 @pytest.mark.parametrize("seed", seed_range("event_batches", test=3, prove=300))
