@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from collections.abc import Callable
+from typing import Any, NamedTuple
 
 from msgspec import inspect as mi
 
@@ -38,6 +39,14 @@ class CellRule(NamedTuple):
     unit_us: int = 1
     scale: int = -1
     base64_scale: int = -1
+
+
+class Output(NamedTuple):
+    """Says how to write the value at `path`. If the rule rejects the value, `encode` returns its JSON or raises."""
+
+    path: tuple[str, ...]
+    rule: CellRule
+    encode: Callable[[Any], bytes | None] = lambda _: None
 
 
 def cell_rule(column: ColumnType, field: mi.Type) -> CellRule:

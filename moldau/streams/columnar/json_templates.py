@@ -11,12 +11,12 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import reduce
 from operator import getitem
-from typing import Any, NamedTuple
+from typing import Any
 
 import msgspec
 import numpy as np
 
-from moldau.serialization.changes.cell_rules import CellRule
+from moldau.serialization.changes.cell_rules import CellRule, Output
 from moldau.serialization.changes.column_values import dump_json, load_json
 from moldau.serialization.changes.payloads import UNREADABLE, PayloadReader
 from moldau.streams.columnar.binary import binary, lines_of, spans_of, zipped
@@ -26,17 +26,9 @@ from moldau.streams.columnar.serde import may_have_nan
 Path = tuple[str, ...]
 
 _GROWTH_BYTES = 32  # The kernel makes a value at most this much longer.
-_NAME, _END = re.compile(rb'\s*[{,]\s*"(?:[^"\\]+|\\.)*+"\s*:\s*'), re.compile(rb"\s*}")
+_NAME, _END = re.compile(rb'\s*[{,]\s*"[^"\\]*(?:\\.[^"\\]*)*"\s*:\s*'), re.compile(rb"\s*}")
 _STEP = np.dtype([(name, np.int64) for name in ("text_size", "cell", "skip", *CellRule._fields)])
 _members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
-
-
-class Output(NamedTuple):
-    """Says how to write a cell. `encode` returns the JSON of a value that the rule does not accept, or raises."""
-
-    path: Path
-    rule: CellRule
-    encode: Callable[[Any], bytes | None] = lambda _: None
 
 
 class Matches:

@@ -11,11 +11,11 @@ import msgspec
 import pytest
 from duckdb.sqltypes import DuckDBPyType
 
-from moldau.serialization.changes.cell_rules import cell_rule
+from moldau.serialization.changes.cell_rules import Output, cell_rule
 from moldau.serialization.changes.column_types import UNKNOWN_TYPE, ColumnType
 from moldau.serialization.changes.column_values import conversion, dump_json, load_json
 from moldau.streams.columnar.binary import binary, lines_of
-from moldau.streams.columnar.json_templates import Matches, Output
+from moldau.streams.columnar.json_templates import Matches
 from moldau.streams.sql.topics.rows import SqlRows
 from tests.support.scale import seed_range
 

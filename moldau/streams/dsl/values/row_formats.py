@@ -14,10 +14,9 @@ if TYPE_CHECKING:
     import polars as pl
     from msgspec import inspect as mi
 
-    from moldau.serialization.changes.cell_rules import CellRule
+    from moldau.serialization.changes.cell_rules import CellRule, Output
     from moldau.serialization.changes.payloads import Payload, PayloadReader
     from moldau.serialization.schema_cache import CachedSchema
-    from moldau.streams.columnar.json_templates import Output
     from moldau.streams.columnar.records import RecordColumns
 
 

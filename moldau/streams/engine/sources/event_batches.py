@@ -15,14 +15,14 @@ import numpy as np
 import polars as pl
 from msgspec import inspect as mi
 
-from moldau.serialization.changes.cell_rules import INT, PLAIN_TYPES, TEXT, UUID, CellRule, cell_rule
+from moldau.serialization.changes.cell_rules import INT, PLAIN_TYPES, TEXT, UUID, CellRule, Output, cell_rule
 from moldau.serialization.changes.column_types import ColumnType, effective_type
 from moldau.serialization.changes.column_values import Conversion, dump_json
 from moldau.serialization.changes.events import ChangeEventReader, RowHeaders, is_omitted, table_name
 from moldau.serialization.changes.payloads import UNREADABLE, PayloadReader
 from moldau.serialization.changes.wrappers import is_envelope
 from moldau.streams.columnar.binary import Flags, lines_of, nulls, replaced
-from moldau.streams.columnar.json_templates import Matches, Output, as_json
+from moldau.streams.columnar.json_templates import Matches, as_json
 from moldau.streams.columnar.records import Numbers, RecordColumns, ValueSpans
 from moldau.streams.dsl.values.row_formats import RowFormat
 

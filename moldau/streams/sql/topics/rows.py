@@ -15,12 +15,11 @@ from duckdb.sqltypes import DuckDBPyType
 from msgspec import inspect as mi
 from msgspec.structs import astuple
 
-from moldau.serialization.changes.cell_rules import NULL, CellRule
+from moldau.serialization.changes.cell_rules import NULL, CellRule, Output
 from moldau.serialization.changes.column_types import UNKNOWN_TYPE
 from moldau.serialization.changes.column_values import dump_json, load_json
 from moldau.serialization.changes.payloads import Payload, PayloadReader, json_payload
 from moldau.serialization.json_strings import path_of
-from moldau.streams.columnar.json_templates import Output
 from moldau.streams.columnar.keys import plain_key
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import to_json
