@@ -10,15 +10,16 @@ The sizes are i32 and the integers are i64, both little-endian. The first byte i
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from itertools import count
+from itertools import chain, count
 from typing import Any, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
 import polars as pl
 
+from moldau.streams.columnar.decompression import Octets
 from moldau.streams.columnar.frames import frame_of, take_columns
-from moldau.streams.columnar.records import SPANS_MIN, Numbers, ValueSpans
+from moldau.streams.columnar.records import SPANS_MIN, Numbers, ValueSpans, arrow_column, load_kernels
 
 Flags = npt.NDArray[np.bool_]
 _NULL = pl.Series([None], dtype=pl.Binary)
@@ -52,13 +53,11 @@ def taken(column: pl.Series, at: Numbers) -> pl.Series:
     return take_columns([column], at)[0]
 
 
-def replaced(column: pl.Series, at: Numbers, values: pl.Series) -> pl.Series:
-    """Return a column with other values at the given indexes. If an index is repeated, its last value is used."""
-    if not len(at):
-        return column
-    sources = np.arange(len(column))
-    np.maximum.at(sources, at, np.arange(len(column), len(column) + len(at)))
-    return taken(pl.concat([column, values]), sources)
+def replaced(spans: ValueSpans, at: Numbers, values: ValueSpans) -> ValueSpans:
+    """Return a copy of `spans` that has other values at the given indexes."""
+    begins, sizes = spans.begins.copy(), spans.sizes.copy()
+    begins[at], sizes[at] = values.begins + len(spans.data), values.sizes
+    return ValueSpans(np.concatenate([spans.data, values.data]), begins, sizes)
 
 
 def are_null(column: pl.Series) -> Flags:
@@ -114,8 +113,8 @@ def spans_of(column: pl.Series) -> ValueSpans:
 
 def lines_of(column: pl.Series) -> ValueSpans:
     """Copy the values of a binary column into a buffer for the JSON kernels, with a line feed after each value."""
-    data, begins, sizes = spans_of(column + binary([b"\n"]))
-    return ValueSpans(data.copy(), begins, sizes - (sizes > 0))  # The kernels are compiled for writable data only.
+    data, begins, _ = zipped(spans := spans_of(column), fixed_size(np.full(len(column), ord("\n"), np.uint8)))
+    return ValueSpans(data, begins, spans.sizes)
 
 
 def _adjacent(data: npt.NDArray[Any], sizes: Numbers) -> ValueSpans:
@@ -129,15 +128,31 @@ def fixed_size(numbers: npt.NDArray[Any]) -> ValueSpans:
     return _adjacent(numbers, np.full(len(numbers), numbers.itemsize))
 
 
-def zipped(*parts: ValueSpans) -> ValueSpans:
-    """Concatenate the values that have the same index. Null counts as empty."""
-    begins, sizes = np.empty((2, len(parts[0].sizes), len(parts)), np.int64)
-    shift = 0
-    for at, part in enumerate(parts):
-        begins[:, at], sizes[:, at], shift = part.begins + shift, part.sizes, shift + len(part.data)
-    data, ends = ValueSpans(np.concatenate([part.data for part in parts]), begins.ravel(), sizes.ravel()).concatenated()
-    ends = ends[:: len(parts)].copy()
-    return ValueSpans(data, ends[:-1], ends[1:] - ends[:-1])
+def zipped(*parts: ValueSpans, target: Octets | None = None) -> ValueSpans:
+    """Concatenate the values that have the same index, into a new buffer or into `target`. Null counts as empty."""
+    used = np.maximum([part.sizes for part in parts], 0)
+    result = _adjacent(np.empty(used.sum(), np.uint8) if target is None else target, used.sum(axis=0))
+    if len(result.sizes) < SPANS_MIN or (kernels := load_kernels()) is None:
+        rows = zip(*(part.to_list() for part in parts), strict=True)
+        result.data.data[:] = b"".join(filter(None, chain.from_iterable(rows)))
+    else:
+        for part, places in zip(parts, result.begins + used.cumsum(axis=0) - used, strict=True):
+            kernels.scatter(*part, result.data, places)
+    return result
+
+
+def column_of(spans: ValueSpans) -> pl.Series:
+    """Return the values as a binary column. If they are in order, it shares their buffer, which must not change."""
+    data, begins, sizes = spans
+    if len(sizes) < SPANS_MIN:
+        return spans.to_column()
+    is_present, bounds = sizes >= 0, np.array([begins, begins + sizes]).T[sizes >= 0].ravel()
+    if not len(bounds) or (bounds[1:] < bounds[:-1]).any():
+        return spans.to_column()
+    import pyarrow as pa
+
+    with_gaps = arrow_column(pa.large_binary(), np.ones(len(bounds) - 1, np.bool_), bounds, data)
+    return taken(with_gaps, np.where(is_present, 2 * is_present.cumsum() - 2, -1))
 
 
 def pack(lengths: Numbers, items: pl.Series, *numbers: Numbers) -> ValueSpans:
@@ -163,17 +178,21 @@ def unpack(packed: ValueSpans, width: int = 0) -> Lists:
     sizes = heads["size"].astype(np.int64)
     bounds = np.concatenate([[0], np.maximum(sizes, 0).cumsum()])
     shifts = begins + 4 + lengths * head.itemsize - bounds[lengths.cumsum() - lengths]
-    return Lists(lengths, ValueSpans(data, bounds[:-1] + shifts.repeat(lengths), sizes).to_column(), heads["numbers"])
+    return Lists(lengths, column_of(ValueSpans(data, bounds[:-1] + shifts.repeat(lengths), sizes)), heads["numbers"])
 
 
-def unpack_any(values: pl.Series, convert: Callable[[bytes], Sequence[bytes | None]]) -> Lists:
+def first_bytes(spans: ValueSpans) -> Numbers:
+    """Return the first byte of each value. A null or empty value gives 0."""
+    firsts = np.zeros(len(spans.sizes), np.int64)
+    firsts[spans.sizes > 0] = spans.data[spans.begins[spans.sizes > 0]]
+    return firsts
+
+
+def unpack_any(spans: ValueSpans, convert: Callable[[Any], Sequence[bytes | None]]) -> Lists:
     """Decode the output of `pack`. `convert` turns a value in another format into its list."""
-    spans = spans_of(values)
-    present = (spans.sizes > 0).nonzero()[0]
-    if len(others := present[spans.data[spans.begins[present]] != 0]):
-        lists = list(map(convert, taken(values, others).to_list()))
-        packed = pack(np.array(list(map(len, lists))), binary([item for items in lists for item in items]))
-        spans = spans_of(replaced(values, others, packed.to_column()))
+    if len(others := first_bytes(spans).nonzero()[0]):
+        lists = list(map(convert, spans.taken(others).to_list()))
+        spans = replaced(spans, others, pack(np.array(list(map(len, lists))), binary(list(chain(*lists)))))
     return unpack(spans)
 
 

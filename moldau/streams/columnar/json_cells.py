@@ -32,7 +32,7 @@ def cell_class(kind: FieldType) -> type | None:
 
 def cells_of(values: Sequence[Any], kind: FieldType) -> pl.Series:
     """Convert the Python values of a field to JSON cells."""
-    return pl.Series(msgspec.to_builtins(values), dtype=cell_class(kind))
+    return pl.Series(msgspec.to_builtins(values), dtype=cell_class(kind))  # type: ignore[arg-type]
 
 
 def canonical_cells(cells: pl.Series, kind: FieldType, annotation: Any) -> pl.Series | None:

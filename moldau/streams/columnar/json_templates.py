@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import reduce
 from operator import getitem
-from typing import Any
+from typing import Any, cast
 
 import msgspec
 import numpy as np
@@ -41,7 +41,7 @@ class Matches:
     def __init__(
         self, records: ValueSpans, opened: Sequence[Path] = (), fixed: Sequence[Path] = (), originals: Any = None
     ) -> None:
-        self._kernels: Any = load_kernels("template_kernels")
+        self._kernels = cast(Any, load_kernels("template_kernels"))
         self._data, self._originals, sample = records.data, originals, records.taken(slice(1)).to_list()[0] or b""
         cells = {path: span for path, span in _cells(sample, 0, (), opened, originals is None) if path not in fixed}
         edges = np.array([0, *(edge for span in cells.values() for edge in span), len(sample)]) + records.begins[0]

@@ -86,6 +86,14 @@ def read_records(data: Any, batches: Any, begins: Any, sizes: Any, timestamps: A
 
 
 @scanner
+def scatter(data: Any, begins: Any, sizes: Any, target: Any, places: Any) -> None:
+    """Copy slices of `data` to the given places in `target`."""
+    for piece in range(len(begins)):
+        if sizes[piece] > 0:
+            copy_bytes(data, begins[piece], target, places[piece], sizes[piece])
+
+
+@scanner
 def concatenate(data: Any, begins: Any, sizes: Any, target: Any, ends: Any) -> None:
     """Copy slices of `data` one after another into `target`. Fill `ends` with 0 and the end of each slice."""
     to = ends[0] = 0

@@ -112,7 +112,7 @@ def _put_decimal(out: Any, to: int, number: int, scale: int, wanted: int, high: 
         width += 1
     out[to] = _QUOTE
     to = _put(out, to + (number < 0), _MINUS if number < 0 else _QUOTE, unscaled // _POWERS[wanted], width - wanted)
-    to = _put(out, to, np.int64(_POINT), unscaled, wanted) - (wanted == 0)
+    to = _put(out, to, np.int64(_POINT), unscaled, wanted) - (wanted == 0)  # type: ignore[arg-type]
     out[to] = _QUOTE
     return to + 1
 

@@ -9,9 +9,10 @@ from typing import Any
 import polars as pl
 
 from moldau.streams.columnar.batch import HEADERS, KEY, TIME, concat_rows
-from moldau.streams.columnar.binary import binary, nulls
+from moldau.streams.columnar.binary import binary, column_of, nulls, spans_of
 from moldau.streams.columnar.encoded_rows import EncodedRows
 from moldau.streams.columnar.frames import drop_columns, frame_of
+from moldau.streams.columnar.records import ValueSpans
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.engine.stream_time import TimeProgress
@@ -23,15 +24,15 @@ from moldau.streams.operators.versions.topic_versions import SNAPSHOT
 from moldau.streams.state.captured_rows import CapturedRows, IncompleteRow
 from moldau.streams.state.formats.captured_format import (
     ROW_PREFIX,
-    are_msgpack,
     decode_columns,
     decode_message,
     decode_row,
+    msgpack_indexes,
 )
 from moldau.streams.state.formats.metadata_format import metadata_prefixes, plain_value
 
 RUN_MIN = 64  # Shorter runs of ordinary events are faster one by one.
-_BATCH_ROWS = 1 << 14
+_BATCH_ROWS = 1 << 13
 
 
 class CapturedTable(StoredTable):
@@ -88,12 +89,12 @@ class CapturedTable(StoredTable):
 
     def _apply(self, frame: pl.DataFrame) -> None:
         """Apply a frame of change events, and emit the changes. Long runs of ordinary events are applied by column."""
-        done = 0
-        unusual = are_msgpack(frame[VALUE]).nonzero()[0].tolist()
-        for before, stop in pairwise([-1, *unusual, frame.height]):
+        done, values = 0, spans_of(frame[VALUE])
+        for before, stop in pairwise([-1, *msgpack_indexes(values).tolist(), frame.height]):
             if stop - before > RUN_MIN:
-                self._apply_singly(frame[done : before + 1])
-                done = stop if self._replace(frame[before + 1 : stop]) else before + 1
+                run = slice(before + 1, stop)
+                self._apply_singly(frame[done : run.start])
+                done = stop if self._replace(frame[run], values.taken(run)) else run.start
         self._apply_singly(frame[done:])
         self._emit()
 
@@ -111,16 +112,18 @@ class CapturedTable(StoredTable):
                 self._context.fail(0, frame.row(index, named=True) | {VALUE: message.row}, error)
         self._headers = None
 
-    def _replace(self, frame: pl.DataFrame) -> bool:
+    def _replace(self, frame: pl.DataFrame, values: ValueSpans) -> bool:
         """Apply ordinary events by column and buffer the changes, if that is possible. Return whether it was."""
-        keys, (heads, rows) = frame[GROUP_KEY], decode_columns(frame[VALUE])
+        keys, (heads, rows) = frame[GROUP_KEY], decode_columns(values)
         if parts := self._results.metadata_parts:
-            rows = binary(metadata_prefixes(frame, parts)) + rows
+            rows = spans_of(binary(metadata_prefixes(frame, parts)) + column_of(rows))
         if (olds := self._rows.replace(keys, heads, rows)) is None:
             return False
         times, marks = pl.Series(TIME, heads["timestamp"].copy()), pl.Series(SNAPSHOT, heads["is_initial"].copy())
         headers = frame[HEADERS] if HEADERS in frame.columns else nulls(frame.height).alias(HEADERS)
-        self._buffered().append(frame_of([keys.alias(KEY), times, olds.alias(OLD), rows.alias(NEW), headers, marks]))
+        self._buffered().append(
+            frame_of([keys.alias(KEY), times, olds.alias(OLD), column_of(rows).alias(NEW), headers, marks])
+        )
         return True
 
     def _complete_snapshots(self, progress: InputProgress, now_ms: int) -> None:

@@ -12,7 +12,7 @@ from typing import Any
 import polars as pl
 
 from moldau.streams.columnar.batch import HEADERS, KEY, TIME, concat_rows
-from moldau.streams.columnar.binary import are_null, are_true, last_indexes, spans_of, taken
+from moldau.streams.columnar.binary import are_null, are_true, column_of, last_indexes, spans_of, taken
 from moldau.streams.columnar.encoded_rows import EncodedRows
 from moldau.streams.columnar.frames import frame_of, take_columns
 from moldau.streams.dsl.tables import LatestRowsNode
@@ -44,7 +44,7 @@ class LatestRows(StoredTable):
             frame = concat_rows(new)
             columns = (frame[name] for name in (GROUP_KEY, VALUE, TIME, HEADERS) if name in frame)
             keys, values, *rest = take_columns(columns, last_indexes(frame[GROUP_KEY]))
-            olds = self._store.get_column(keys)
+            olds = column_of(self._store.get_column(keys))
             (at,) = (~are_true(olds == values) & ~(are_null(olds) & are_null(values))).nonzero()
             self._store.put_column(taken(keys, at), spans_of(taken(values, at)))
             self._results.emit_stored(

@@ -19,8 +19,9 @@ import numpy as np
 import numpy.typing as npt
 import polars as pl
 
-from moldau.streams.columnar.binary import are_null, binary, fixed_size, numbered, replaced, spans_of, taken, zipped
+from moldau.streams.columnar.binary import binary, column_of, fixed_size, numbered, replaced, spans_of, taken, zipped
 from moldau.streams.columnar.grouping import sort_order
+from moldau.streams.columnar.records import ValueSpans
 from moldau.streams.state.formats import captured_format
 from moldau.streams.state.formats.captured_format import (
     REMOVALS_KEY,
@@ -34,7 +35,7 @@ from moldau.streams.state.formats.captured_format import (
     SnapshotProgress,
     StoredRow,
     Truncate,
-    are_msgpack,
+    msgpack_indexes,
 )
 from moldau.streams.state.formats.metadata_format import plain_value
 from moldau.streams.state.keyed_store import KeyedStore
@@ -75,7 +76,7 @@ class CapturedRows:
         else:
             self._count(message)
 
-    def replace(self, keys: pl.Series, heads: npt.NDArray[Any], rows: pl.Series) -> pl.Series | None:
+    def replace(self, keys: pl.Series, heads: npt.NDArray[Any], rows: ValueSpans) -> pl.Series | None:
         """Apply ordinary changes by column, without calling `on_version`. Return the row that each has replaced.
 
         Change nothing and return None if an event may be late, or if a truncate or snapshot may affect a row.
@@ -84,27 +85,25 @@ class CapturedRows:
             return None
         firsts, numbers = numbered(keys)
         stored = self._store.get_column(distinct := taken(keys, firsts), ROW_PREFIX)
-        if len(at := are_msgpack(stored).nonzero()[0]):
-            decoded = map(captured_format.decode_row, taken(stored, at).to_list())
-            stored = replaced(
-                stored, at, binary([captured_format.encode(StoredRow(row.origin, row.row)) for row in decoded])
-            )
-            if are_msgpack(stored).any():
+        if len(at := msgpack_indexes(stored)):
+            decoded = map(captured_format.decode_row, stored.taken(at).to_column())
+            converted = [captured_format.encode(StoredRow(row.origin, row.row)) for row in decoded]
+            if len(msgpack_indexes(stored := replaced(stored, at, spans_of(binary(converted))))):
                 return None
         # A change replaces the stored row, or the previous change of its key. Those come after the stored rows.
         order, earlier = sort_order(numbers), numbers.copy()
         is_repeat = numbers[order[1:]] == numbers[order[:-1]]
-        earlier[order[1:][is_repeat]] = len(stored) + order[:-1][is_repeat]
+        earlier[order[1:][is_repeat]] = len(firsts) + order[:-1][is_repeat]
         old_heads, old_rows = captured_format.decode_columns(stored)
         partitions, orders = (
             np.concatenate([old_heads[name], heads[name]])[earlier] for name in ("partition", "order")
         )
         if ((partitions != heads["partition"]) & (orders >= heads["order"])).any():
             return None
-        values = zipped(fixed_size(heads), spans_of(rows))
-        values.sizes[are_null(rows)] = -1
+        values = zipped(fixed_size(heads), rows)
+        values.sizes[rows.sizes < 0] = -1
         self._store.put_column(distinct, values.taken(order[np.append(~is_repeat, True)]), ROW_PREFIX)
-        return taken(pl.concat([old_rows, rows]), earlier)
+        return taken(pl.concat([column_of(old_rows), column_of(rows)]), earlier)
 
     def is_new_cutoff(self, message: ChangeMessage) -> bool:
         """Return whether a message starts a new removal of rows.

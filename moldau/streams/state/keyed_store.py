@@ -20,7 +20,7 @@ from operator import add
 
 import polars as pl
 
-from moldau.streams.columnar.binary import binary
+from moldau.streams.columnar.binary import binary, spans_of
 from moldau.streams.columnar.records import ValueSpans
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.ordered_map import SNAPSHOT_ROWS, Changes, OrderedMap
@@ -95,11 +95,11 @@ class KeyedStore:
                     values.append(value)
         self._map.put_many(keys, values)
 
-    def get_column(self, keys: pl.Series, prefix: bytes = b"") -> pl.Series:
+    def get_column(self, keys: pl.Series, prefix: bytes = b"") -> ValueSpans:
         """Do the same as `get_many` for a binary column."""
         if isinstance(self._map, PackedMap) and self._is_plain and len(keys) >= COLUMN_MIN:
             return self._map.get_column(binary([_VALUE + prefix]) + keys)
-        return binary(self.get_many(keys.to_list(), prefix))
+        return spans_of(binary(self.get_many(keys.to_list(), prefix)))
 
     def put_column(self, keys: pl.Series, values: ValueSpans, prefix: bytes = b"") -> None:
         """Do the same as `put_many` for a binary column."""

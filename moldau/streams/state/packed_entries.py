@@ -17,6 +17,7 @@ import polars as pl
 from moldau.streams.columnar.binary import spans_of, zipped
 from moldau.streams.columnar.records import Numbers, ValueSpans
 
+_LOAD_MAX = 0.65  # the share of the slots that may be in use
 _LOW = (1 << 31) - 1
 _MOVED_ENTRIES = 1 << 14
 # The key is at `begin`, and the value follows it. A deletion has the value size -1. `previous` is the replaced entry.
@@ -77,9 +78,10 @@ class PackedEntries:
         rows = self.entries.take(entries)
         return ValueSpans(self._data, rows["begin"].copy(), rows["key"].astype(np.int64)).to_column()
 
-    def values(self, entries: Numbers) -> pl.Series:
+    def values(self, entries: Numbers) -> ValueSpans:
+        """Return the values of entries. The result is valid only until the next change."""
         rows = self.entries.take(entries)
-        return ValueSpans(self._data, rows["begin"] + rows["key"], rows["value"].astype(np.int64)).to_column()
+        return ValueSpans(self._data, rows["begin"] + rows["key"], rows["value"].astype(np.int64))
 
     def latest(self, start: int, stop: int) -> Numbers:
         """Return the entries in a range that no other entry of that range has replaced."""
@@ -89,7 +91,8 @@ class PackedEntries:
 
     def append(self, key: bytes, value: bytes | None) -> None:
         """Add an entry. None marks its key as deleted."""
-        entry, begin = self._grow(1, np.frombuffer(key + (value or b""), np.uint8))
+        entry, begin = self._grow(1, len(data := key + (value or b"")))
+        self._data[begin : self.size] = np.frombuffer(data, np.uint8)
         place, previous = self.find(key)
         self.entries[entry] = begin, len(key), -1 if value is None else len(value), previous
         self._slots[place] = (hash(key) & _LOW) << 31 | entry
@@ -97,8 +100,9 @@ class PackedEntries:
 
     def append_many(self, keys: pl.Series, values: ValueSpans) -> None:
         """Add an entry for each of the distinct keys."""
-        data, begins, _ = zipped(names := spans_of(keys), values)
-        first, begin = self._grow(len(keys), data)
+        names = spans_of(keys)
+        first, begin = self._grow(len(keys), int(names.sizes.sum() + np.maximum(values.sizes, 0).sum()))
+        begins = zipped(names, values, target=self._data[begin : self.size]).begins
         (codes, places, previous), rows = self.find_many(keys), self.entries[first : self.count]
         rows["begin"], rows["key"], rows["value"], rows["previous"] = (
             begin + begins,
@@ -110,16 +114,15 @@ class PackedEntries:
         self._slots[places[~is_new]] = slots[~is_new]
         self._place(slots[is_new], places[is_new])
 
-    def _grow(self, count: int, data: npt.NDArray[np.uint8]) -> tuple[int, int]:
-        """Append the data of `count` entries, and make room for them. Return the first entry and its position."""
-        if 2 * (self._keys + count) > len(self._slots):
+    def _grow(self, count: int, size: int) -> tuple[int, int]:
+        """Make room for `count` entries with `size` bytes in all. Return the first entry and its position."""
+        if self._keys + count > _LOAD_MAX * len(self._slots):
             self._rebuild(self._slots[self._slots != 0], count)
         first, begin = self.count, self.size
-        self.count, self.size = first + count, begin + len(data)
-        for array, size in (self.entries, self.count), (self._data, self.size):
-            if size > len(array):  # Resizing in place needs no second copy, but makes all views of the array invalid.
-                array.resize(size + size // 16, refcheck=False)
-        self._data[begin : self.size] = data
+        self.count, self.size = first + count, begin + size
+        for array, used in (self.entries, self.count), (self._data, self.size):
+            if used > len(array):  # Resizing in place needs no second copy, but makes all views of the array invalid.
+                array.resize(used + used // 32, refcheck=False)
         return first, begin
 
     def _place(self, slots: Numbers, places: Numbers) -> None:
@@ -133,8 +136,9 @@ class PackedEntries:
 
     def _rebuild(self, slots: Numbers, room: int) -> None:
         """Replace the slots, and leave room for `room` more keys."""
-        self._slots, self._keys = np.zeros(2 << (len(slots) + room).bit_length(), np.int64), 0
-        self._place(slots, slots >> 31 & len(self._slots) - 1)
+        self._slots, self._keys = np.zeros(1 << int((len(slots) + room + 1) / _LOAD_MAX).bit_length(), np.int64), 0
+        for part in np.array_split(slots, 1 + len(slots) // _MOVED_ENTRIES):
+            self._place(part, part >> 31 & len(self._slots) - 1)
 
     def garbage_bytes(self, start: int, stop: int) -> int:
         """Return the memory of the deletions in a range of entries, and of the entries that the range has replaced."""

@@ -15,7 +15,7 @@ from weakref import WeakSet
 import numpy as np
 import polars as pl
 
-from moldau.streams.columnar.binary import binary, replaced, spans_of, taken
+from moldau.streams.columnar.binary import binary, column_of, replaced, spans_of, taken
 from moldau.streams.columnar.records import Numbers, ValueSpans
 from moldau.streams.state.disk_store import DiskStore
 from moldau.streams.state.memory_budget import MemoryBudget
@@ -23,7 +23,7 @@ from moldau.streams.state.ordered_map import Changes, Entry, Frames
 from moldau.streams.state.packed_entries import PackedEntries
 
 COLUMN_MIN = 32  # Fewer keys than this are faster one by one.
-GARBAGE_MIN = 1 << 16  # Replaced entries are removed when they take this many bytes, and a third of the memory.
+GARBAGE_MIN = 1 << 16  # Replaced entries are removed when they take this many bytes, and a quarter of the memory.
 _PAGE_KEYS = 256
 _FRAME_BYTES = 1 << 20
 
@@ -61,12 +61,13 @@ class PackedMap:
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
         return list(map(self.get, keys)) if len(keys) < COLUMN_MIN else self.get_column(binary(keys)).to_list()
 
-    def get_column(self, keys: pl.Series) -> pl.Series:
+    def get_column(self, keys: pl.Series) -> ValueSpans:
         entries = self._table.find_many(keys)[2]
-        values, absent = self._table.values(entries), np.flatnonzero(entries == 0)
+        data, ends = (stored := self._table.values(entries)).concatenated()
+        values, absent = ValueSpans(data, ends[:-1], stored.sizes), np.flatnonzero(entries == 0)
         if self._disk is None:
             return values
-        return replaced(values, absent, binary(self._disk.get_many(taken(keys, absent).to_list())))
+        return replaced(values, absent, spans_of(binary(self._disk.get_many(taken(keys, absent).to_list()))))
 
     def put(self, key: bytes, value: bytes | None = None) -> None:
         if self.get(key) != value:
@@ -123,7 +124,7 @@ class PackedMap:
         if self._taken == self._table.count:
             return [], []
         entries, self._taken = self._table.latest(self._taken, self._table.count), self._table.count
-        return self._table.keys(entries).to_list(), self._table.values(entries).to_list()
+        return self._table.keys(entries).to_list(), column_of(self._table.values(entries)).to_list()
 
     def committed(self) -> None:
         """Make the changes from the last `take_changes` visible to queries, and free the memory of old values."""
@@ -132,7 +133,7 @@ class PackedMap:
             if self._committed < self._taken:
                 self._garbage += table.garbage_bytes(self._committed, self._taken)
                 self._committed = self._taken
-            is_due = self._garbage > max(GARBAGE_MIN, table.memory_bytes // 3)
+            is_due = self._garbage > max(GARBAGE_MIN, table.memory_bytes // 4)
             if is_due and self._committed == table.count and not self._snapshots:
                 table.compact(keeps_deletions=self._disk is not None)
                 self._renumbered()
@@ -186,7 +187,7 @@ class PackedMap:
         for start in range(0, len(entries), step):
             with self.lock:
                 part = entries[start : start + step]
-                frame = pl.DataFrame({"key": table.keys(part), "value": table.values(part)})
+                frame = pl.DataFrame({"key": table.keys(part), "value": table.values(part).to_column()})
             yield frame
 
     def close(self) -> None:

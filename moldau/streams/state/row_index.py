@@ -19,12 +19,10 @@ import polars as pl
 
 from moldau.streams.columnar.binary import (
     Flags,
-    are_null,
     first_indexes,
     fixed_size,
     numbered,
     pack,
-    spans_of,
     taken,
     unpack,
 )
@@ -60,7 +58,7 @@ class RowIndex:
         self._prefixes = [name + bytes([depth]) for depth in range(_DEPTH_MAX + 1)]
 
     def has_rows(self, keys: pl.Series) -> Flags:
-        return ~are_null(self._store.get_column(keys, self._prefixes[0]))
+        return self._store.get_column(keys, self._prefixes[0]).sizes >= 0
 
     def rows(self, keys: pl.Series) -> Iterator[tuple[Numbers, pl.Series, Numbers]]:
         """Yield the rows of the keys in batches: for each row the index of its key, the row and its count.
@@ -87,7 +85,7 @@ class RowIndex:
     def _pages(self, names: pl.Series, depth: int) -> tuple[Numbers, Numbers, ValueSpans]:
         """Return `numbered(names)`, followed by the stored page of each distinct name."""
         firsts, numbers = numbered(names)
-        return firsts, numbers, spans_of(self._store.get_column(taken(names, firsts), self._prefixes[depth]))
+        return firsts, numbers, self._store.get_column(taken(names, firsts), self._prefixes[depth])
 
     def apply(self, changes: Changes) -> Numbers:
         """Apply changes of distinct rows, and return each row's earlier count."""
@@ -107,7 +105,7 @@ class RowIndex:
         old, is_split = unpack(stored, 1), stored.sizes == 0
         owners, rows = np.concatenate([old.owners, numbers]), pl.concat([old.items, changes.rows])
         counts = np.concatenate([old.numbers[:, 0], np.zeros(len(numbers), np.int64)])
-        places = first_indexes(owners, rows)[len(old.items) :]
+        places = _places(owners, rows, len(numbers))
         before, is_changed = counts[places], np.zeros(len(firsts), np.bool_)
         counts[places] = np.where(is_split[numbers], 0, (before + changes.counts).clip(0, self.most))
         is_changed[numbers[counts[places] != before]] = True
@@ -119,7 +117,7 @@ class RowIndex:
             # Delete a split page when the last of its parts is gone.
             if len(parents := firsts[np.unique(numbers[deeper[is_emptied]])]):
                 parts = _names(taken(changes.keys, parents.repeat(_PARTS)), _parts(bits[parents], depth), depth + 1)
-                is_gone = are_null(self._store.get_column(parts, self._prefixes[depth + 1]))
+                is_gone = self._store.get_column(parts, self._prefixes[depth + 1]).sizes < 0
                 is_changed[numbers[parents]] = is_gone.reshape(-1, _PARTS).all(axis=1)
         if not is_changed.any():
             return before, is_changed[numbers]
@@ -135,6 +133,16 @@ class RowIndex:
         at = is_changed.nonzero()[0]
         self._store.put_column(taken(names, firsts[at]), pages.taken(at), self._prefixes[depth])
         return before, (is_changed & (lengths == 0))[numbers]
+
+
+def _places(pages: Numbers, rows: pl.Series, count: int) -> Numbers:
+    """Return, for each of the last `count` rows, the index of the first equal row of the same page."""
+    # Most rows equal none of these. A table of hashes excludes them at a tenth of the cost of grouping.
+    is_wanted = np.zeros(16 << count.bit_length(), np.bool_)
+    codes = (rows.to_frame().hash_rows().to_numpy().view(np.int64) ^ pages) & len(is_wanted) - 1
+    is_wanted[codes[-count:]] = True
+    (at,) = is_wanted[codes].nonzero()
+    return at[first_indexes(pages[at], taken(rows, at))[-count:]]
 
 
 def _hashes(rows: pl.Series) -> Numbers:

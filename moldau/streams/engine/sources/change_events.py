@@ -29,7 +29,7 @@ from moldau.serialization.changes.payloads import CACHED_SCHEMAS, UNREADABLE
 from moldau.serialization.changes.renames import ColumnReplaced
 from moldau.serialization.changes.snapshot_marks import SnapshotMark, SnapshotState, find_mark
 from moldau.serialization.repeated_records import CARRIER
-from moldau.streams.columnar.binary import Flags, are_null, are_true, binary, replaced, taken
+from moldau.streams.columnar.binary import Flags, are_null, are_true, binary, taken
 from moldau.streams.columnar.headers import headers_column, pack_headers, unpack_headers
 from moldau.streams.columnar.json_cells import ROWS_MIN
 from moldau.streams.columnar.json_templates import attempted
@@ -213,8 +213,8 @@ class _EventDecoder:
         if len(at := ((are_null(plain) | bool(self.source.key_types)) & ~are_null(keys)).nonzero()[0]):
             read = self._rows.captured_key if self._rows else lambda *key: (self._key(*key), None)
             pairs = attempted(read, taken(keys, at).to_list(), repeat(headers))
-            plain = replaced(plain, at, binary([pair and pair[0] for pair in pairs]))
-            arrays = replaced(arrays, at, binary([pair and pair[1] for pair in pairs]))
+            plain = plain.clone().scatter(at, binary([pair and pair[0] for pair in pairs]))
+            arrays = arrays.clone().scatter(at, binary([pair and pair[1] for pair in pairs]))
         return plain, arrays, ~are_null(plain) | are_null(keys) & is_optional
 
     def _key(self, data: bytes | None, headers: RowHeaders) -> bytes | None:

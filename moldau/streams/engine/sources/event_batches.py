@@ -21,7 +21,7 @@ from moldau.serialization.changes.column_values import Conversion, dump_json
 from moldau.serialization.changes.events import ChangeEventReader, RowHeaders, is_omitted, table_name
 from moldau.serialization.changes.payloads import UNREADABLE, PayloadReader
 from moldau.serialization.changes.wrappers import is_envelope
-from moldau.streams.columnar.binary import Flags, lines_of, nulls, replaced
+from moldau.streams.columnar.binary import Flags, column_of, lines_of, nulls, taken
 from moldau.streams.columnar.json_templates import Matches, as_json
 from moldau.streams.columnar.records import Numbers, RecordColumns, ValueSpans
 from moldau.streams.dsl.values.row_formats import RowFormat
@@ -78,7 +78,7 @@ def read_events(
                 return
             opened = [("source",), () if is_delete else path] if table else []
             fixed = [*_FIXED, path or ("__op",)] if is_delete else _FIXED  # A delete must not match an insert.
-            matches = Matches(values.taken(at), opened, fixed, None if is_json else originals[at])
+            matches = Matches(values.taken(at), opened, fixed, None if originals is None else originals[at])
             is_left[at[matches.at]] = False
             events, outputs = _events(matches, at, table, b"d" if is_delete else b"cru"), {}
             types = reduce(ColumnType.of, path, effective_type(types, headers.value_type))
@@ -115,7 +115,7 @@ def _with_rows(
     events.is_valid[events.is_valid.argmax()] = False
     events.is_valid[rows.sizes < 0] = False
     arrays = matches.arrays(key).to_column() if key else None
-    return events._replace(rows=rows.to_column(), is_proved=is_proved, key_arrays=arrays)
+    return events._replace(rows=column_of(rows), is_proved=is_proved, key_arrays=arrays)
 
 
 def _encoded(convert: Conversion | None, value: Any) -> bytes:
@@ -138,7 +138,9 @@ def read_keys(read: PayloadReader, form: RowFormat | None, keys: pl.Series, decl
             outputs = [Output((name,), form.narrowed(name, rule) if form else rule) for name in names]
             data, begins, sizes = arrays = matches.arrays(outputs)
             edge = (len(names) == 1) * (1 + (data[begins + 1] == ord('"')))  # A single value has no brackets or quotes.
-            columns = [spans.to_column() for spans in (ValueSpans(data, begins + edge, sizes - 2 * edge), arrays)]
-            is_complete = len(sizes) == len(keys)
-            return columns if is_complete else [replaced(nulls(len(keys)), matches.at, column) for column in columns]
+            places = np.full(len(keys), -1)
+            places[matches.at] = np.arange(len(sizes))
+            return [
+                taken(column_of(spans), places) for spans in (ValueSpans(data, begins + edge, sizes - 2 * edge), arrays)
+            ]
     return [nulls(len(keys))] * 2

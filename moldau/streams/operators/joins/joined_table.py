@@ -28,13 +28,14 @@ from moldau.streams.columnar.binary import (
     last_indexes,
     numbered,
     pack,
+    spans_of,
     taken,
     unpack_any,
 )
 from moldau.streams.columnar.column_reader import ColumnReader
 from moldau.streams.columnar.frames import frame_of, take_rows
 from moldau.streams.columnar.keys import group_keys
-from moldau.streams.columnar.records import Numbers
+from moldau.streams.columnar.records import Numbers, ValueSpans
 from moldau.streams.dsl.join_results import LEFT
 from moldau.streams.dsl.tables import Match, TableJoinNode
 from moldau.streams.dsl.values.expressions import fields_of
@@ -62,7 +63,7 @@ class _Entries(NamedTuple):
     matches: Numbers
 
 
-def _entries(stored: pl.Series) -> _Entries:
+def _entries(stored: ValueSpans) -> _Entries:
     lists = unpack_any(stored, joined_entry)
     starts, owners, is_usual = lists.lengths.cumsum() - lists.lengths, lists.owners, lists.lengths == _USUAL
     item = np.concatenate([np.where(are_null(lists.items), -1, np.arange(len(owners))), [-1]])
@@ -95,7 +96,9 @@ class JoinedTable(StoredTable):
         elif sender.input == LEFT:
             keys = self._foreign_keys(frame)
         else:
-            items = unpack_any(rows, lambda text: msgspec.structs.astuple(msgspec.json.decode(text, type=Match))).items
+            items = unpack_any(
+                spans_of(rows), lambda text: msgspec.structs.astuple(msgspec.json.decode(text, type=Match))
+            ).items
             keys, rows = (taken(items, np.arange(at, 2 * size, 2)) for at in (0, 1))
         flags = pl.Series(_SIDE, np.full(size, sender.input)), pl.Series(_IS_NEW, signs(frame) > 0)
         self._new.append(frame_of([frame[GROUP_KEY], rows.alias(VALUE), keys.alias(_FOREIGN_KEY), *flags]))
@@ -174,7 +177,7 @@ class JoinedTable(StoredTable):
         return np.asarray(np.where(has_left, has_right | no_right, has_right & no_left))
 
     def _decoded(self, stored: Sequence[bytes]) -> list[Any]:
-        items, rows, _ = _entries(binary(stored))
+        items, rows, _ = _entries(spans_of(binary(stored)))
         values = self._output.combined(taken(items, rows[2]), taken(items, rows[3]))
         pairs = zip(values, self._are_results(rows[2:]), strict=True)
         return [value if is_result and not isinstance(value, TypeError) else None for value, is_result in pairs]

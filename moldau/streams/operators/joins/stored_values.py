@@ -18,7 +18,7 @@ from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.operators.joins.changing_rows import Joined, summed
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, OperatorContext
 
-BATCH_ROWS = 1 << 14
+BATCH_ROWS = 1 << 13
 _SCHEMA: dict[str, Any] = dict.fromkeys(("left", "right", KEY), pl.Binary)
 _SCHEMA |= {TIME: pl.Int64, STREAM_TIME: pl.Int64, HEADERS: pl.Binary, "count": pl.Int64}
 

@@ -23,8 +23,8 @@ import numpy as np
 import numpy.typing as npt
 import polars as pl
 
-from moldau.streams.columnar.binary import Flags, are_true, fixed_size, spans_of, zipped
-from moldau.streams.columnar.records import ValueSpans
+from moldau.streams.columnar.binary import column_of, first_bytes, fixed_size, spans_of, zipped
+from moldau.streams.columnar.records import Numbers, ValueSpans
 
 ROW_PREFIX, REMOVALS_KEY = b"r", b"s"
 _HEAD = struct.Struct("<?IIqiqqqQ")  # The first byte is 0 or 1, unlike in a MessagePack array.
@@ -153,19 +153,17 @@ def encode_changes(origins: Sequence[Any], rows: pl.Series, is_initial: Any) -> 
     heads = np.empty(len(rows), HEAD)
     for name, column in zip(_FIELDS, (is_initial, *origins), strict=True):
         heads[name] = column
-    return zipped(fixed_size(heads), spans_of(rows)).to_column()
+    return column_of(zipped(fixed_size(heads), spans_of(rows)))
 
 
-def are_msgpack(values: pl.Series) -> Flags:
-    """Return for each message or stored row whether it is in MessagePack. Null is not."""
-    return are_true(values >= pl.Series([b"\2"]))
+def msgpack_indexes(values: ValueSpans) -> Numbers:
+    """Return the indexes of the messages or stored rows that are in MessagePack."""
+    return (first_bytes(values) > 1).nonzero()[0]
 
 
-def decode_columns(values: pl.Series) -> tuple[npt.NDArray[Any], pl.Series]:
+def decode_columns(values: ValueSpans) -> tuple[npt.NDArray[Any], ValueSpans]:
     """Return the heads and the rows of values that are not in MessagePack. A delete or a null gives a null row."""
-    data, begins, sizes = spans_of(values)
+    data, begins, sizes = values
     heads = np.zeros(len(sizes), f"V{_HEAD.size}")
     heads[sizes > 0] = ValueSpans(data, begins, np.minimum(sizes, _HEAD.size)).concatenated()[0].view(heads.dtype)
-    return heads.view(HEAD), ValueSpans(
-        data, begins + _HEAD.size, np.where(sizes > _HEAD.size, sizes - _HEAD.size, -1)
-    ).to_column()
+    return heads.view(HEAD), ValueSpans(data, begins + _HEAD.size, np.where(sizes > _HEAD.size, sizes - _HEAD.size, -1))
