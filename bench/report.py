@@ -64,7 +64,7 @@ def ratio_chart(results: Sequence[Result]) -> str:
 def page_figures(results: Sequence[Result]) -> str:
     """Return the chart of all ratios, and compact tables of the figures that have a target."""
     targeted = [result for result in results if result["target"] is not None or result["limit"] is not None]
-    head = ("figure", "Moldau", "peer", "ratio", "target", "spread")
+    head = ("figure", "Moldau", "ratio (spread)", "target")
     image = f"![All ratios, by peer, including figures without a target.](../images/{CHART.name})"
     return "\n\n".join([image, "## Targets", tables_by_peer(targeted, head, compact_cells)])
 
@@ -122,10 +122,8 @@ def compact_cells(result: Result) -> tuple[str, ...]:
     return (
         f"`{row}`: {figure}",
         value(result, "moldau"),
-        value(result, "peer"),
-        ratio,
+        f"{ratio} ({result['spread']:.0%})".lstrip(),
         f"{target} **missed**" if result["met"] is False else target,
-        f"{result['spread']:.0%}",
     )
 
 

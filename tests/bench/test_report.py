@@ -23,8 +23,8 @@ def test_a_missed_target_is_shown_and_counted():
 
 def test_the_page_shows_only_figures_with_a_target_and_marks_misses():
     text = report.page_figures([result("a", 1, 2, target=1.5), result("b", 3, 1, limit=4), result("c", 1, 1)])
-    assert "| `a`: rate | 1 MB/s | 2 MB/s | 0.50 | ≥ 1.5 **missed** | 0% |" in text
-    assert "| `b`: rate | 3 MB/s | 1 MB/s | 3.00 | Moldau < 4 MB/s | 0% |" in text
+    assert "| `a`: rate | 1 MB/s | 0.50 (0%) | ≥ 1.5 **missed** |" in text
+    assert "| `b`: rate | 3 MB/s | 3.00 (0%) | Moldau < 4 MB/s |" in text
     assert "`c`" not in text
 
 
