@@ -244,3 +244,4 @@ nav:
           - internals/decisions/018-duckdb-evaluates-scalar-functions.md
           - internals/decisions/019-rebuild-in-rounds.md
           - internals/decisions/020-mirrors-keep-epochs.md
+          - internals/decisions/021-changes-stay-columns.md
