@@ -20,6 +20,7 @@ import msgspec
 import sqlalchemy as sa
 from sqlalchemy.types import TypeEngine
 
+from moldau.connect.converters.inference import TYPE_OF_CLASS
 from moldau.connect.json_numbers import NON_FINITE, non_finite_text, with_non_finite_as_text
 from moldau.connect.records import Schema
 
@@ -373,7 +374,7 @@ def column_type(schema: Schema | None, values: Sequence[Any]) -> TypeEngine[Any]
         return sa.Double()
     if len(types) > 1:
         return sa.Text()
-    return next((column for type_, column in _BY_VALUE if issubclass(next(iter(types)), type_)), sa.Text())
+    return next((_BY_SCHEMA[name] for kind, name in _TYPE_OF_CLASS.items() if isinstance(present[0], kind)), sa.Text())
 
 
 def _is_non_finite(value: Any) -> bool:
@@ -381,19 +382,7 @@ def _is_non_finite(value: Any) -> bool:
 
 
 # The order matters, because bool is a subclass of int, and datetime is a subclass of date.
-_BY_VALUE: tuple[tuple[type, TypeEngine[Any]], ...] = (
-    (bool, sa.Boolean()),
-    (int, sa.BigInteger()),
-    (float, sa.Double()),
-    (str, sa.Text()),
-    (bytes, sa.LargeBinary()),
-    (Decimal, sa.Numeric()),
-    (datetime, sa.DateTime(timezone=True)),
-    (date, sa.Date()),
-    (time, sa.Time()),
-    (dict, sa.JSON()),
-    (list, sa.JSON()),
-)
+_TYPE_OF_CLASS: dict[type, str] = {**TYPE_OF_CLASS, Decimal: "decimal", dict: "map", list: "array"}
 
 _BY_SCHEMA: dict[str, TypeEngine[Any]] = {
     "int8": sa.SmallInteger(),
