@@ -119,7 +119,7 @@ def fixed_sqlite_field(column: TypeEngine[Any], values: Sequence[Any]) -> tuple[
     """
     kind = kind_of(column)
     type_: SchemaType = {**_PLAIN, **_SQLITE_NUMBERS}[kind]
-    wanted = _WRITTEN_AS_TEXT.get(kind) or _SQLITE_KINDS[type_]
+    wanted = ColumnKind.TEXT if type_ == "string" else _SQLITE_KINDS.get(kind, kind)
 
     def fitted(value: Any) -> Any:
         # Only text is converted to a time, because a number could mean seconds, milliseconds or days. Text is never
@@ -166,10 +166,4 @@ _WRITTEN_AS_TEXT = {
 _STORED: dict[type, SchemaType] = {int: "int64", float: "double", str: "string", bytes: "bytes"}
 _SQLITE_NUMBERS: dict[ColumnKind, SchemaType] = {ColumnKind.INTEGER: "int64", ColumnKind.DECIMAL: "double"}
 _STORED_BY_KIND = _SQLITE_NUMBERS | {kind: _PLAIN[kind] for kind in (ColumnKind.FLOAT, ColumnKind.BYTES)}
-_SQLITE_KINDS = {
-    "boolean": ColumnKind.BOOLEAN,
-    "int64": ColumnKind.INTEGER,
-    "double": ColumnKind.FLOAT,
-    "string": ColumnKind.TEXT,
-    "bytes": ColumnKind.BYTES,
-}
+_SQLITE_KINDS = {**_WRITTEN_AS_TEXT, ColumnKind.DECIMAL: ColumnKind.FLOAT}
