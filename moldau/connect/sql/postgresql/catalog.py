@@ -246,6 +246,19 @@ def describe(connection: Connection, table: str) -> tuple[TableTraits, dict[str,
     return traits, types
 
 
+def result_type(column: psycopg.Column) -> TypeEngine[Any]:
+    """Return the SQLAlchemy type for a column of a query's result."""
+    if (known := psycopg.postgres.types.get(column.type_code)) is None:
+        return sa.types.NullType()
+    base = _BASE_TYPES.get("text" if known.name == "bpchar" else known.name, sa.types.NullType())
+    if known.name == "numeric":
+        base = sa.Numeric(column.precision, column.scale)
+    elif isinstance(base, sa.DateTime | sa.Time):
+        kind = postgresql.TIMESTAMP if isinstance(base, sa.DateTime) else postgresql.TIME
+        base = kind(timezone=base.timezone, precision=column.precision)
+    return sa.ARRAY(base) if column.type_code == known.array_oid else base
+
+
 def underlying(type_: BaseType) -> TypeEngine[Any] | None:
     """Return the SQLAlchemy type for a domain's base type, or None if values cannot be converted for it."""
     base = _BASE_TYPES.get(type_.name)

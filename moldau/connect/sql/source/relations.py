@@ -9,7 +9,6 @@ from collections.abc import Mapping
 from typing import Any
 
 import sqlalchemy as sa
-from sqlalchemy.dialects import postgresql
 from sqlalchemy.types import TypeEngine
 
 from moldau.connect.records import Partition
@@ -26,7 +25,6 @@ SELECT DISTINCT nspname, relname FROM pg_locks JOIN pg_class ON relation = pg_cl
 JOIN pg_namespace ON relnamespace = pg_namespace.oid
 WHERE pid = pg_backend_pid() AND relkind IN ('r', 'p') AND nspname <> 'pg_catalog'
 """
-_TYPE_NAMES = "SELECT oid::int8, format_type(oid, NULL) FROM pg_type WHERE oid = ANY(%s::oid[])"
 
 Columns = list[tuple[str, TypeEngine[Any]]]
 
@@ -165,33 +163,8 @@ def _of_sqlite(database: Database, query: QueryText) -> Columns:
 
 def _of_postgresql(database: Database, select: sa.Select[Any]) -> Columns:
     """Return the names and types of a PostgreSQL query's columns."""
+    from moldau.connect.sql.postgresql.catalog import result_type  # imported here, because it needs psycopg
+
     with database.connection.execute(select.limit(0)) as result:
         described: list[Any] = list(result.cursor.description or ())
-    names = dict(database.driver.execute(_TYPE_NAMES, [[column.type_code for column in described]]).fetchall())
-    return [
-        (column.name, _postgresql_type(names[column.type_code], column.precision, column.scale)) for column in described
-    ]
-
-
-def _postgresql_type(name: str, precision: int | None, scale: int | None) -> TypeEngine[Any]:
-    if name.endswith("[]"):
-        return sa.ARRAY(_postgresql_type(name.removesuffix("[]"), precision, scale))
-    if name == "numeric":
-        return sa.Numeric(precision, scale)
-    if name.startswith("time") and name.endswith(" time zone"):
-        kind = postgresql.TIMESTAMP if name.startswith("timestamp") else postgresql.TIME
-        return kind(timezone=" with " in name, precision=precision)
-    return _POSTGRESQL_TYPES.get(name, sa.types.NullType())
-
-
-_POSTGRESQL_TYPES: dict[str, TypeEngine[Any]] = {
-    "boolean": sa.Boolean(),
-    "smallint": sa.SmallInteger(),
-    "integer": sa.Integer(),
-    "bigint": sa.BigInteger(),
-    "real": sa.REAL(),
-    "double precision": sa.Double(),
-    "bytea": sa.LargeBinary(),
-    "date": sa.Date(),
-    **dict.fromkeys(("text", "character", "character varying"), sa.Text()),
-}
+    return [(column.name, result_type(column)) for column in described]
