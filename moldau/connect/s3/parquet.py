@@ -32,18 +32,7 @@ _SLICE_BYTES = 1 << 20
 _SLICE_CELLS = 1 << 20
 _ROW_GROUP_BYTES = 32 << 20
 
-_SCALARS = {
-    "int8": pa.int8(),
-    "int16": pa.int16(),
-    "int32": pa.int32(),
-    "int64": pa.int64(),
-    "float": pa.float32(),
-    "double": pa.float64(),
-    "boolean": pa.bool_(),
-    "string": pa.string(),
-    "bytes": pa.binary(),
-    "date": pa.date32(),
-}
+_ARROW_NAMES = {"bytes": "binary", "date": "date32"}  # The other simple types have the same name in Arrow.
 _INFIXES = {"none": "", "gzip": ".gz", "brotli": ".br"}
 
 
@@ -179,7 +168,7 @@ def _arrow_type(schema: Schema | None) -> pa.DataType:
             return pa.time64("us") if schema.micros else pa.time32("ms")
         case "decimal":
             return _decimal_type(schema)
-    return _SCALARS[schema.type]
+    return pa.type_for_alias(_ARROW_NAMES.get(schema.type, schema.type))
 
 
 def _decimal_type(schema: Schema) -> pa.DataType:
