@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import chain, repeat
 from typing import Annotated, Any, NamedTuple
 
@@ -12,13 +12,14 @@ import msgspec
 
 from moldau.connect.converters.base import ConversionFailed, Converted, Converter
 from moldau.connect.converters.bit_strings import BITS, bit_lengths
-from moldau.connect.converters.defaults import Filler, default_filler
+from moldau.connect.converters.defaults import default_filler
 from moldau.connect.converters.inference import infer_schema
 from moldau.connect.converters.json_envelope import schema_from_json, schema_to_json
 from moldau.connect.converters.json_payloads import PLAIN, payload_reader, to_json
 from moldau.connect.json_numbers import exact_number, has_few_fractions, may_need_decimals
 from moldau.connect.records import Rows, Schema, Texts, TypedTuples
 from moldau.connect.settings import Setting, declared, parse_settings
+from moldau.connect.transforms.schemas import SchemaCache
 from moldau.core.base.decoding import prepared
 
 _DECODER = msgspec.json.Decoder()
@@ -70,7 +71,7 @@ class JsonConverter(Converter):
         self._written: dict[Any, tuple[Schema, bytes]] = {}
         self._reader = lru_cache(self.cache)(self._new_reader)
         self._rows = _RowReader()
-        self._fillers: dict[int, tuple[Schema, Filler | None]] = {}
+        self._filler = SchemaCache(partial(default_filler, optionals=self.replaces_nulls), self.cache).get
 
     def encode(self, value: Any, schema: Schema | None) -> bytes | None:
         if value is None and schema is None:
@@ -106,15 +107,6 @@ class JsonConverter(Converter):
                 with suppress(TypeError, ValueError):  # on failure, the slow path below reports the error
                     return list(map(msgspec.json.encode, values))
         return super().encode_all(values)
-
-    def _filler(self, schema: Schema) -> Filler | None:
-        """Return the cached function that fills in the schema's defaults, or None if no default applies."""
-        known = self._fillers.get(id(schema))
-        if known is None:
-            if len(self._fillers) >= self._known_max:
-                self._fillers.clear()
-            known = self._fillers[id(schema)] = (schema, default_filler(schema, optionals=self.replaces_nulls))
-        return known[1]
 
     def _schema_of(self, value: Any, schema: Schema | None) -> bytes:
         """Return the schema as JSON, from the cache if possible. If `schema` is None, infer it from `value`."""

@@ -26,7 +26,8 @@ class SchemaCache(Generic[T]):
     Returning the same object each time matters, because converters and sinks key their own caches by `id(schema)`.
     """
 
-    def __init__(self, derive: Callable[..., T]) -> None:
+    def __init__(self, derive: Callable[..., T], size: int = _CACHE_SIZE) -> None:
+        self._size = size
         self._derive = derive
         self._known: dict[Hashable, tuple[Schema | None, T]] = {}  # holds the schema, so that its id is not reused
 
@@ -35,7 +36,7 @@ class SchemaCache(Generic[T]):
         key = (id(schema), more) if more else id(schema)
         known = self._known.get(key)
         if known is None:
-            if len(self._known) >= _CACHE_SIZE:
+            if len(self._known) >= self._size:
                 self._known.clear()
             known = self._known[key] = (schema, self._derive(schema, *more))
         return known[1]
