@@ -88,9 +88,10 @@ class TableMap:
         self._signs = (bool(byte << bit & 0x80) for byte in tags.get(_SIGNS, b"") for bit in range(8))
         self._text_charsets = self._charsets_in(tags, _CHARSETS)
         self._member_charsets = self._charsets_in(tags, _MEMBER_CHARSETS)
-        self._members = {_SET: _lists(tags.get(_SETS, b"")), _ENUM: _lists(tags.get(_ENUMS, b""))}
+        member_tags = {_SET: _SETS, _ENUM: _ENUMS}
+        self._members = {kind: _read_all(_string_list, tags.get(tag, b"")) for kind, tag in member_tags.items()}
         self._shapes = iter(_numbers(tags.get(_SHAPES, b"")))
-        names = [name.decode() for name in _strings(tags[_NAMES])]
+        names = [name.decode() for name in _read_all(_counted, tags[_NAMES])]
         known = {column.name: column for column in current.columns} if current else {}
         declared = _declared_types(names, current, earlier) if is_mariadb else {}
         columns, at = [], 0
@@ -244,30 +245,24 @@ def _counted(data: bytes, at: int) -> tuple[bytes, int]:
     return data[at : at + length], at + length
 
 
+def _string_list(data: bytes, at: int) -> tuple[list[bytes], int]:
+    """Read a count and that many length-prefixed byte strings. Return the strings with the offset after them."""
+    length, at = packed_integer(data, at)
+    strings = []
+    for _ in range(length):
+        string, at = _counted(data, at)
+        strings.append(string)
+    return strings, at
+
+
 def _numbers(data: bytes) -> list[int]:
     """Decode a sequence of length-encoded integers."""
-    numbers, at = [], 0
-    while at < len(data):
-        number, at = packed_integer(data, at)
-        numbers.append(number)
-    return numbers
+    return list(_read_all(packed_integer, data))
 
 
-def _strings(data: bytes) -> Iterator[bytes]:
-    """Yield the length-prefixed byte strings in `data`."""
+def _read_all(read: Reader, data: bytes) -> Iterator[Any]:
+    """Yield the consecutive values in `data`."""
     at = 0
     while at < len(data):
-        string, at = _counted(data, at)
-        yield string
-
-
-def _lists(data: bytes) -> Iterator[list[bytes]]:
-    """Yield lists of length-prefixed byte strings. Each list begins with its number of strings."""
-    at = 0
-    while at < len(data):
-        length, at = packed_integer(data, at)
-        strings = []
-        for _ in range(length):
-            string, at = _counted(data, at)
-            strings.append(string)
-        yield strings
+        value, at = read(data, at)
+        yield value
