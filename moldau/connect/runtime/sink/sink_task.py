@@ -288,7 +288,8 @@ class SinkTask:
 
     def _subscribe(self, topics: list[str]) -> None:
         if topics:
-            self._consumer.subscribe(topics, on_assign=self._assign, on_revoke=self._revoke, on_lost=self._lose)
+            lose = partial(self._revoke, are_lost=True)
+            self._consumer.subscribe(topics, on_assign=self._assign, on_revoke=self._revoke, on_lost=lose)
 
     def _work(self) -> None:
         """Subscribe, write records until the task stops, and make a final commit."""
@@ -687,19 +688,13 @@ class SinkTask:
         except Exception as error:  # noqa: BLE001 - raised again outside of the callback
             self._failure = error
 
-    def _revoke(self, consumer: Consumer, partitions: list[KafkaPartition]) -> None:
+    def _revoke(self, consumer: Consumer, partitions: list[KafkaPartition], *, are_lost: bool = False) -> None:
+        """Give up partitions. Lost partitions are not committed, because they may already have a new owner."""
         try:
-            if self._failure is None:
+            if are_lost:
+                self._delivery.await_in_flight()
+            elif self._failure is None:
                 self._commit(draining=True)
-            self._leave(partitions)
-        except Exception as error:  # noqa: BLE001 - raised again outside of the callback
-            self._failure = error
-        consumer.unassign()
-
-    def _lose(self, consumer: Consumer, partitions: list[KafkaPartition]) -> None:
-        """Give up lost partitions without committing, because they may already have a new owner."""
-        try:
-            self._delivery.await_in_flight()
             self._leave(partitions)
         except Exception as error:  # noqa: BLE001 - raised again outside of the callback
             self._failure = error
