@@ -14,7 +14,7 @@ import time
 import zlib
 from collections.abc import Callable
 from contextlib import closing
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any
 
 from confluent_kafka import Consumer, KafkaError, KafkaException
@@ -46,6 +46,7 @@ def worker_of(member: str) -> str:
     return member.partition("@")[2]
 
 
+@dataclass(eq=False, repr=False)
 class Membership:
     """Keeps this worker in the cluster's group, and tracks the other members.
 
@@ -54,30 +55,25 @@ class Membership:
     `topic_group` returns the id of the group that wrote the latest task assignment to the config topic.
     """
 
-    def __init__(
-        self,
-        connection: Connection,
-        settings: WorkerSettings,
-        worker_id: str,
-        on_change: Callable[[], None],
-        topic_group: Callable[[], str],
-    ) -> None:
+    connection: Connection
+    settings: WorkerSettings
+    worker_id: str
+    on_change: Callable[[], None]
+    topic_group: Callable[[], str]
+
+    def __post_init__(self) -> None:
         # Only members with this prefix count. Other consumers in the group, and workers that use another config topic,
         # would not run the tasks assigned to them.
-        self._prefix = f"{CONNECT_WORKER}{zlib.crc32(settings.config_topic.encode()):08x}-"
-        self.name = f"{self._prefix}{time.time_ns() // 1_000_000:012x}{secrets.token_hex(3)}@{worker_id}"
+        self._prefix = f"{CONNECT_WORKER}{zlib.crc32(self.settings.config_topic.encode()):08x}-"
+        self.name = f"{self._prefix}{time.time_ns() // 1_000_000:012x}{secrets.token_hex(3)}@{self.worker_id}"
         self.members: frozenset[str] = frozenset()  # from the last DescribeGroups response
         self.problem = "it has not joined yet"  # the reason to report while `is_member` is false
-        self._connection = connection
-        self._settings = settings
-        self._on_change = on_change
-        self._topic_group = topic_group
         # After a DescribeGroups response lists this worker, its membership is certain for this long. One heartbeat
         # interval is subtracted, because the last heartbeat may be that much older than the response.
-        self._lease_s = (settings.session_ms - settings.heartbeat_ms) / 1000
+        self._lease_s = (self.settings.session_ms - self.settings.heartbeat_ms) / 1000
         self._member_until_s = -math.inf
         self._describing = threading.Lock()
-        self._brokers = BrokerPool(connection)
+        self._brokers = BrokerPool(self.connection)
         self._coordinators: dict[str, BrokerConnection] = {}  # by group
         self._stops = threading.Event()
         self._thread = threading.Thread(target=self._run, name="membership", daemon=True)
@@ -106,7 +102,7 @@ class Membership:
         """Leave the group, so that the others take over at once."""
         self._stops.set()
         if self._thread.is_alive():
-            self._thread.join(self._connection.timeout_s)
+            self._thread.join(self.connection.timeout_s)
         if not self._thread.is_alive():
             with self._describing:
                 self._member_until_s = -math.inf
@@ -124,17 +120,17 @@ class Membership:
             asked_s, before = time.monotonic(), (self.members, self.is_member)
             try:
                 self._check_topic_group()
-                members = self.members = self._ask(self._settings.group)
+                members = self.members = self._ask(self.settings.group)
             except MoldauError as error:
                 self._brokers.close()
-                self._brokers, self._coordinators = BrokerPool(self._connection), {}
+                self._brokers, self._coordinators = BrokerPool(self.connection), {}
                 self.problem = str(error)
                 raise
             self._member_until_s = asked_s + self._lease_s if self.name in members else -math.inf
             if self.name in members:
                 self.problem = "its session has expired"
         if before != (members, self.is_member):
-            self._on_change()
+            self.on_change()
         return members
 
     def _check_topic_group(self) -> None:
@@ -143,8 +139,8 @@ class Membership:
         Each group has its own leader. Two leaders would keep reassigning each other's tasks, and would fence the wrong
         producers.
         """
-        other = self._topic_group()
-        if other in ("", self._settings.group):
+        other = self.topic_group()
+        if other in ("", self.settings.group):
             return
         try:
             workers = sorted(map(worker_of, self._ask(other)))
@@ -157,7 +153,7 @@ class Membership:
         if workers:
             self._member_until_s = -math.inf
             raise ConfigError(
-                f"topic {self._settings.config_topic} belongs to the cluster with group.id={other}, which runs on "
+                f"topic {self.settings.config_topic} belongs to the cluster with group.id={other}, which runs on "
                 f"{', '.join(workers)}: join with that group.id, or choose other config, status and offset topics"
             )
 
@@ -185,17 +181,17 @@ class Membership:
             try:
                 self._stay_in_group()
             except (KafkaException, MoldauError) as error:
-                problem = with_limit_note(self._connection, summary(error))
+                problem = with_limit_note(self.connection, summary(error))
                 if problem != self.problem:
-                    logger.warning("cannot join group %s: %s", self._settings.group, problem)
+                    logger.warning("cannot join group %s: %s", self.settings.group, problem)
                 self.problem = problem
             except Exception:
-                logger.exception("unexpected error; rejoining group %s", self._settings.group)
+                logger.exception("unexpected error; rejoining group %s", self.settings.group)
             self._stops.wait(_RETRY_S)
 
     def _stay_in_group(self) -> None:
         """Join the group and keep refreshing its members, until the worker stops or its certificates change."""
-        certificates = TlsWatch(self._connection.settings)
+        certificates = TlsWatch(self.connection.settings)
         with closing(self._join()) as consumer:
             while not self._stops.is_set() and not certificates.is_outdated():
                 message = consumer.poll(0)
@@ -207,14 +203,14 @@ class Membership:
                 try:
                     is_joining = self.name not in self.describe()
                 except MoldauError as failure:  # the consumer reconnects by itself, and keeps its membership
-                    logger.debug("group %s cannot be described: %s", self._settings.group, failure)
+                    logger.debug("group %s cannot be described: %s", self.settings.group, failure)
                     is_joining = False
                 self._stops.wait(_JOINING_DESCRIBE_S if is_joining else _DESCRIBE_S)
 
     def _join(self) -> Consumer:
         """Return a consumer that joins the group but reads no partitions."""
-        settings = self._settings
-        named = replace(self._connection, settings={**self._connection.settings, "client.id": self.name})
+        settings = self.settings
+        named = replace(self.connection, settings={**self.connection.settings, "client.id": self.name})
         consumer = named.consumer(
             {
                 "group.id": settings.group,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import threading
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from typing import Generic, Protocol, TypeVar
 
 from confluent_kafka import KafkaException
@@ -45,32 +46,27 @@ def ensure_topic(cluster: Admin, setting: str, name: str, partitions: int, repli
     return len(cluster.new_topics([name])[0].partitions)
 
 
+@dataclass(eq=False, repr=False)
 class TopicLog(Generic[S]):
     """Follows a compacted topic on a background thread, and replays its records into `state`.
 
     `state` is empty until the topic has been read to its end once. The callbacks run on the reading thread.
     """
 
-    def __init__(
-        self,
-        connection: Connection,
-        name: str,
-        new_state: Callable[[], S],
-        on_change: Callable[[], None],
-        on_missing: Callable[[], None],
-    ) -> None:
-        self.name = name
+    connection: Connection
+    name: str
+    new_state: Callable[[], S]
+    on_change: Callable[[], None]
+    on_missing: Callable[[], None]
+
+    def __post_init__(self) -> None:
         self.is_missing = False
-        self._on_missing = on_missing
-        self.state = new_state()
-        self._connection = connection
-        self._new_state = new_state
-        self._on_change = on_change
+        self.state = self.new_state()
         self._problem = ""
         self._positions: Mapping[PartitionKey, int] = {}
         self._moved = threading.Condition()
         self._asking = threading.Lock()
-        self._ends_reader = BulkReader(connection)
+        self._ends_reader = BulkReader(self.connection)
         self._partitions: list[PartitionKey] = []  # empty until `_ends_reader` has looked up the partitions' leaders
         self._stops = threading.Event()
 
@@ -95,7 +91,7 @@ class TopicLog(Generic[S]):
             return all(self._positions.get(key, -1) >= end for key, end in ends.items())
 
         with self._moved:
-            if not self._moved.wait_for(has_arrived, timeout_s or self._connection.timeout_s):
+            if not self._moved.wait_for(has_arrived, timeout_s or self.connection.timeout_s):
                 raise Unreachable(
                     f"topic {self.name} was not read to its end in time: {self._problem or 'large topic'}"
                 )
@@ -103,7 +99,7 @@ class TopicLog(Generic[S]):
 
     def _ends(self, *, with_open: bool) -> dict[PartitionKey, int]:
         """Fetch the end offsets of the topic, reconnecting once if an existing connection fails."""
-        if not self._asking.acquire(timeout=self._connection.timeout_s):
+        if not self._asking.acquire(timeout=self.connection.timeout_s):
             raise Unreachable(f"the leader of topic {self.name} does not respond")
         try:
             while True:
@@ -113,7 +109,7 @@ class TopicLog(Generic[S]):
                     return self._ends_reader.offsets(self._partitions, LATEST, with_open=with_open, refresh=False)
                 except MoldauError:
                     self._ends_reader.close()
-                    self._ends_reader, self._partitions = BulkReader(self._connection), []
+                    self._ends_reader, self._partitions = BulkReader(self.connection), []
                     # Retry only after an existing connection failed: the leader may have changed, or closed an idle
                     # connection.
                     if not was_connected:
@@ -143,7 +139,7 @@ class TopicLog(Generic[S]):
         self._report(str(error))
         if isinstance(error, KafkaError) and error.code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
             try:
-                self._on_missing()
+                self.on_missing()
             except (MoldauError, KafkaException) as failure:
                 logger.debug("topic %s is still missing: %s", self.name, failure)
             self.is_missing = True
@@ -156,8 +152,8 @@ class TopicLog(Generic[S]):
 
     def _read(self) -> None:
         """Replay the topic from its beginning and keep following it, until an error occurs or the log is closed."""
-        state = self._new_state()
-        with BulkReader(self._connection, max_wait_ms=_FETCH_WAIT_MS) as reader:
+        state = self.new_state()
+        with BulkReader(self.connection, max_wait_ms=_FETCH_WAIT_MS) as reader:
             partitions = self._partitions_of(reader)
             self.is_missing = False
             ends = reader.offsets(partitions, LATEST)
@@ -176,4 +172,4 @@ class TopicLog(Generic[S]):
             with self._moved:
                 self.state, self._positions = state, positions
                 self._moved.notify_all()
-            self._on_change()
+            self.on_change()

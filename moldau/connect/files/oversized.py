@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import KW_ONLY, InitVar, dataclass
 from typing import Any
 
 import msgspec
@@ -43,6 +44,7 @@ def pieces(text: str, most: int) -> Iterator[str]:
     yield from pieces(text[middle:], most)
 
 
+@dataclass(eq=False, repr=False)
 class SplitValues(list[Any]):
     """The values of a batch in which oversized values were split into pieces.
 
@@ -56,29 +58,16 @@ class SplitValues(list[Any]):
             Filters use the id to decide once for all pieces of the line.
     """
 
-    def __init__(
-        self,
-        values: Iterable[Any],
-        whole: Sequence[Any],
-        most: int,
-        measure: Callable[[Any], int] = size_of,
-        *,
-        own: Collection[str] = (),
-        text_field: str = "message",
-        as_json: bool = False,
-        are_lines: bool = False,
-    ) -> None:
-        """Hold a batch's values after the oversized values were split into pieces.
+    values: InitVar[Iterable[Any]]
+    whole: Sequence[Any]
+    most: int
+    measure: Callable[[Any], int] = size_of
+    _: KW_ONLY
+    own: Collection[str] = ()
+    text_field: str = "message"
+    as_json: bool = False
+    are_lines: bool = False
 
-        `whole` has the values before the split. `most` is the size limit in bytes. `own` names the fields that the
-        source connector adds.
-        """
-        super().__init__(values)
-        self.whole = whole
+    def __post_init__(self, values: Iterable[Any]) -> None:
+        self.extend(values)
         self.long_lines: Mapping[int, Hashable] = {}
-        self.most = most
-        self.measure = measure
-        self.own = own
-        self.text_field = text_field
-        self.as_json = as_json
-        self.are_lines = are_lines

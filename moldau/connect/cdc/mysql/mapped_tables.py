@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from moldau.connect.cdc.mysql.binlog_event import Event
@@ -36,25 +37,19 @@ class Mapped(NamedTuple):
 _Roles = tuple[Mapped | None, Parent | None]
 
 
+@dataclass(eq=False, repr=False)
 class MappedTables:
     """Handles TABLE_MAP events. Each transaction repeats them, so the results are cached by the event's content."""
 
-    def __init__(
-        self,
-        settings: BinlogSettings,
-        server: Server,
-        charsets: Charsets,
-        migrations: Migrations,
-        metadata: TransactionMetadata | None,
-        snapshot: Snapshot | None,
-    ) -> None:
-        self._settings = settings
-        self._server = server
-        self._catalog = Catalog(settings, server)
-        self._charsets = charsets
-        self._migrations = migrations
-        self._metadata = metadata
-        self._snapshot = snapshot
+    settings: BinlogSettings
+    server: Server
+    charsets: Charsets
+    migrations: Migrations
+    metadata: TransactionMetadata | None
+    snapshot: Snapshot | None
+
+    def __post_init__(self) -> None:
+        self._catalog = Catalog(self.settings, self.server)
         self._by_content: dict[bytes, _Roles] = {}
         self.by_number: dict[bytes, _Roles] = {}  # the tables of the current transaction, by table number
 
@@ -80,7 +75,7 @@ class MappedTables:
         The first is for decoding its rows, and is None if the rows are not needed. The second is for detecting
         cascades, and is None if no known foreign key refers to the table.
         """
-        name, keys = table_id(event.body)[0], self._migrations.cascades.keys
+        name, keys = table_id(event.body)[0], self.migrations.cascades.keys
         mapped = self._mapped(event, name, place)
         if not keys.referring_to(name):
             return mapped, None
@@ -89,14 +84,14 @@ class MappedTables:
         current = self._catalog.describe(name)
         is_versioned = current is not None and current.kind == "SYSTEM VERSIONED"
         try:
-            logged = TableMap(event.body, self._charsets, None, None, is_mariadb=self._server.is_mariadb)
+            logged = TableMap(event.body, self.charsets, None, None, is_mariadb=self.server.is_mariadb)
         except Unreadable:  # Continue without decoders, because a table that is not captured must not stop the task.
             return None, Parent(keys, name, None, (), is_versioned=is_versioned)
         return None, Parent(keys, name, logged.table, logged.readers, is_versioned=is_versioned)
 
     def _mapped(self, event: Event, table: TableId, place: str) -> Mapped | None:
         """Check the table of a TABLE_MAP event and build its decoders. Return None if its rows are not needed."""
-        settings = self._settings
+        settings = self.settings
         is_captured, is_signal = settings.captures(table), settings.is_signal_table(table)
         if not (is_captured or is_signal):
             return None
@@ -105,13 +100,13 @@ class MappedTables:
             require_plain(table, current.kind)
             if current.kind == "SEQUENCE":
                 return None
-        earlier = self._migrations.known.get(table)
-        logged = TableMap(event.body, self._charsets, current, earlier, is_mariadb=self._server.is_mariadb)
+        earlier = self.migrations.known.get(table)
+        logged = TableMap(event.body, self.charsets, current, earlier, is_mariadb=self.server.is_mariadb)
         if is_captured:
             visible = {column.name for column in current.columns} if current else set()
             hidden = (column.name for column in logged.table.columns if column.name not in visible)
-            require_readable(settings, self._server, table, hidden)
-            self._migrations.observe(logged.table, place)
-        is_read = self._snapshot.filter(logged.table) if self._snapshot else None
-        captured = CapturedTable(settings, logged.table, self._metadata)
+            require_readable(settings, self.server, table, hidden)
+            self.migrations.observe(logged.table, place)
+        is_read = self.snapshot.filter(logged.table) if self.snapshot else None
+        captured = CapturedTable(settings, logged.table, self.metadata)
         return Mapped(captured, logged.readers, is_captured, is_signal, is_read)
