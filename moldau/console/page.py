@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 from urllib.parse import urlencode
 
 from starlette.responses import HTMLResponse, RedirectResponse, Response
@@ -20,12 +20,14 @@ from starlette.responses import HTMLResponse, RedirectResponse, Response
 from moldau.client.admin.tenancy import visible_tenants
 from moldau.client.model import is_authorized
 from moldau.client.pipeline.model import PipelineNode
+from moldau.console.auth.cache import CachedValue
 from moldau.console.auth.sessions import BrowserSession, ClusterLogin
 from moldau.console.monitoring.cluster_monitor import is_allowed_on_cluster, latest_snapshot
 from moldau.console.site import ConsoleOptions, Site
 from moldau.security.acl import AclOperation
 from moldau.security.tenants.tenant import NAME_SEPARATOR
 
+T = TypeVar("T")
 PROBLEMS = "problems"  # the key of `PageContext.problems` in a login's store
 PageHandler = Callable[["PageContext"], Response]
 
@@ -88,6 +90,7 @@ class PageContext:
     address: str  # the URL that the browser requested
     section: str  # the path of the current page
     is_part: bool = False  # an htmx request, which uses only a fragment of the response
+    _shown: list[CachedValue[Any]] = field(default_factory=list, init=False)
 
     @property
     def options(self) -> ConsoleOptions:
@@ -149,8 +152,24 @@ class PageContext:
         query = {name: value for name, value in {**self.query, **changed}.items() if value not in (None, "")}
         return f"{path}?{urlencode(query)}" if query else path
 
-    def page(self, template: str, *, status: int = 200, age_s: float | None = None, **values: Any) -> Response:
-        """Render a template as the response. `age_s` is shown as the age of the page's data."""
+    def showing(self, cached: CachedValue[T]) -> T:
+        """Return a cached value, and make the page report the value's age and any failure to refresh it."""
+        self._shown.append(cached)
+        return cached.value
+
+    @property
+    def refresh_problem(self) -> str:
+        """The reason why a value that was passed to `showing` could not be refreshed, or an empty string."""
+        return next((cached.problem for cached in self._shown if cached.problem), "")
+
+    def page(self, template: str, *, status: int = 200, **values: Any) -> Response:
+        """Render a template as the response.
+
+        The template also gets `age_s`, which is the age of the oldest value that was passed to `showing`. Its variable
+        `problem` defaults to `refresh_problem`.
+        """
+        age_s = max((cached.age_s for cached in self._shown), default=None)
+        values.setdefault("problem", self.refresh_problem)
         notices: list[tuple[str, str]] = []
         if not self.is_part:  # leave the notices for a full page, because an htmx fragment does not show them
             notices, self.session.notices = self.session.notices, []

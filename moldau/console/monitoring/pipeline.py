@@ -36,15 +36,6 @@ class PipelineView(NamedTuple):
     sample: PipelineSample
 
 
-def pipeline_graph(context: PageContext) -> CachedValue[PipelineGraph]:
-    """Return the user's pipeline graph with its age. Raise if the cluster has never responded.
-
-    Rates appear only from the second sample on.
-    """
-    view, age_s, problem = pipeline_view(context)
-    return CachedValue(view.graph, age_s, problem)
-
-
 def pipeline_view(context: PageContext) -> CachedValue[PipelineView]:
     return login_pipeline(context.site, context.login)
 

@@ -23,9 +23,9 @@ def show(context: PageContext) -> Response:
     """Show the balancer's status. While the balancer is off, show what it would do."""
     if context.login.tenant or not context.may(AclOperation.DESCRIBE):
         return context.page("balancer.html", balancer=None, is_allowed=False)
-    status, age_s, problem = context.login.cached_with_brokers("balancer", balancer_status)
+    status = context.showing(context.login.cached_with_brokers("balancer", balancer_status))
     limit = None if context.query.get("all") == "1" else MOVES_SHOWN
-    return context.page("balancer.html", age_s=age_s, problem=problem, balancer=status, is_allowed=True, limit=limit)
+    return context.page("balancer.html", balancer=status, is_allowed=True, limit=limit)
 
 
 def status_while_on(context: PageContext) -> BalancerStatus | None:

@@ -61,17 +61,17 @@ def _copies(context: PageContext, snapshot: ClusterSnapshot) -> Copies:
 @PAGE.get("/brokers")
 def show(context: PageContext) -> Response:
     """Show the brokers, their disks and the controllers."""
-    snapshot, age_s, problem = latest_snapshot(context.login)
+    snapshot = context.showing(latest_snapshot(context.login))
     page = paginate(rows_of(snapshot, _copies(context, snapshot)), context.query, "id", COLUMNS)
     may_move = context.may_change_cluster(snapshot.state.operations, AclOperation.ALTER)
-    return context.page("brokers.html", age_s=age_s, problem=problem, page=page, seen=snapshot, may_move=may_move)
+    return context.page("brokers.html", page=page, seen=snapshot, may_move=may_move)
 
 
 @PAGE.get("/brokers/show")
 def show_one(context: PageContext) -> Response:
     """Show one broker's log directories and configs."""
     node = parse_id(context.query.get("id", ""), "broker id")
-    snapshot, age_s, problem = latest_snapshot(context.login)
+    snapshot = context.showing(latest_snapshot(context.login))
     rows = {row["id"]: row for row in rows_of(snapshot, _copies(context, snapshot))}
     if node not in rows:
         raise NotFound(f"Broker {node} is not in the cluster.")
@@ -84,8 +84,7 @@ def show_one(context: PageContext) -> Response:
         )
     return context.page(
         "broker.html",
-        age_s=age_s,
-        problem=problem or refused,
+        problem=context.refresh_problem or refused,
         row=rows[node],
         directories=[log_dir for log_dir in snapshot.directories or () if log_dir.broker == node],
         settings=[row for row in settings if (everything or q or not row.is_default) and q.lower() in row.name],

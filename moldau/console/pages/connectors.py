@@ -51,7 +51,7 @@ def show(context: PageContext) -> Response:
             example=context.service_option("connect", "http://localhost:8083"),
         )
     client = connect(context)
-    connectors, age_s, problem = cached_connectors(context)
+    connectors = context.showing(cached_connectors(context))
     q = context.query.get("q", "")
     rows = [
         {
@@ -69,9 +69,7 @@ def show(context: PageContext) -> Response:
     ]
     page = paginate(rows, context.query, "-failed", COLUMNS)
     may_alter = context.may(AclOperation.ALTER)
-    return context.page(
-        "connectors.html", age_s=age_s, problem=problem, page=page, q=q, where=client.url, may_alter=may_alter
-    )
+    return context.page("connectors.html", page=page, q=q, where=client.url, may_alter=may_alter)
 
 
 @PAGE.get("/connectors/show")

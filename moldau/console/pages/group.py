@@ -57,25 +57,26 @@ class DeadLetters(NamedTuple):
     partitions: Sequence[PartitionKey] = ()
 
 
-def _find(context: PageContext) -> tuple[GroupLag, ClusterSnapshot, float, str]:
+def _find(context: PageContext) -> tuple[GroupLag, ClusterSnapshot]:
     """Look up the group that the query string names, or raise NotFound.
 
     Return the group's lag, the cluster snapshot, the snapshot's age in seconds, and the error of its last refresh.
     """
     name = context.query.get("group", "")
-    snapshot, age_s, problem = latest_snapshot(context.login)
-    if name not in snapshot.groups:  # poll again, in case the group was just created
+    cached = latest_snapshot(context.login)
+    if name not in cached.value.groups:  # poll again, in case the group was just created
         context.login.forget()
-        snapshot, age_s, problem = latest_snapshot(context.login)
+        cached = latest_snapshot(context.login)
+    snapshot = context.showing(cached)
     if name not in snapshot.groups:
         raise NotFound(f"Group {name} does not exist, or you may not see it.")
-    return snapshot.groups[name], snapshot, age_s, problem
+    return snapshot.groups[name], snapshot
 
 
 @PAGE.get("/groups/show")
 def show(context: PageContext) -> Response:
     """Show one group with its lag, partitions, members and dead letters."""
-    lag, snapshot, age_s, problem = _find(context)
+    lag, snapshot = _find(context)
     owners, in_flight = lag.group.owners, snapshot.in_flight.get(lag.group.name)
     members = Counter(key for member in lag.group.members for key in member.assignment)
     rows = [
@@ -97,14 +98,14 @@ def show(context: PageContext) -> Response:
     ]
     return context.page(
         "group.html",
-        age_s=age_s,
-        problem=problem,
         group=lag.group,
         lag=lag,
         row=group_row(monitor_of(context.login), snapshot, lag),
         page=paginate(rows, context.query, "-records", COLUMNS),
         topics=sorted({topic for topic, _ in (*lag.group.committed, *lag.group.share_lag)}),
-        dead_letters=_dead_letters(context, lag.group) if lag.group.kind == SHARE and not problem else None,
+        dead_letters=_dead_letters(context, lag.group)
+        if lag.group.kind == SHARE and not context.refresh_problem
+        else None,
         retry_lag=snapshot.groups.get(lag.group.name + PROGRESS_SUFFIX),
         expired_hint=EXPIRED_LOCKS_HINT,
         is_program=lag.group.name in _program_groups(context, snapshot),

@@ -48,7 +48,7 @@ def _sortable_row(snapshot: ClusterSnapshot, lag: GroupLag) -> dict[str, Any]:
 @PAGE.get("/groups")
 def show(context: PageContext) -> Response:
     """Show the groups that match the filters, by default with the largest lag first."""
-    snapshot, age_s, problem = latest_snapshot(context.login)
+    snapshot = context.showing(latest_snapshot(context.login))
     q, state = context.query.get("q", ""), context.query.get("state", "")
     matching = (lag for name, lag in snapshot.groups.items() if q.lower() in name.lower())
     lags = [lag for lag in matching if not state or lag.group.state == state]
@@ -57,8 +57,6 @@ def show(context: PageContext) -> Response:
     page = paginate([_sortable_row(snapshot, lag) for lag in lags], context.query, "-records", COLUMNS)
     return context.page(
         "groups.html",
-        age_s=age_s,
-        problem=problem,
         page=page,
         rows=[group_row(watch, snapshot, snapshot.groups[row["name"]]) for row in page.rows],
         q=q,

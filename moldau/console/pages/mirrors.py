@@ -16,7 +16,7 @@ COLUMNS = ("topic", "mirror", "state", "partitions", "lag", "lag_seconds")
 @PAGE.get("/mirrors")
 def show(context: PageContext) -> Response:
     """Show each mirror, and one table with the topics of all mirrors."""
-    snapshot, age_s, problem = latest_snapshot(context.login)
+    snapshot = context.showing(latest_snapshot(context.login))
     rows = [{**row, "mirror": mirror["name"]} for mirror in snapshot.mirrors for row in mirror["topics"]]
     page = paginate(rows, context.query, "-lag_seconds", COLUMNS)
-    return context.page("mirrors.html", age_s=age_s, problem=problem, mirrors=snapshot.mirrors, page=page)
+    return context.page("mirrors.html", mirrors=snapshot.mirrors, page=page)

@@ -14,7 +14,7 @@ from moldau.console.monitoring.findings import (
     health_findings,
     service_findings,
 )
-from moldau.console.monitoring.pipeline import pipeline_graph
+from moldau.console.monitoring.pipeline import pipeline_view
 from moldau.console.page import ConsolePage, PageContext
 from moldau.console.pages.balancer import status_while_on
 from moldau.console.pages.groups import group_row
@@ -31,9 +31,9 @@ TOPICS_SHOWN = 8
 @PAGE.get("/overview")
 def show(context: PageContext) -> Response:
     """Show the health findings, the groups that are furthest behind, and the busiest topics."""
-    snapshot, age_s, problem = latest_snapshot(context.login)
+    snapshot = context.showing(latest_snapshot(context.login))
     watch = monitor_of(context.login)
-    nodes = () if problem else pipeline_graph(context).value.nodes
+    nodes = () if context.refresh_problem else pipeline_view(context).value.graph.nodes
     issues = all_findings(context, {node.group for node in nodes if node.group and node.shown_state == "blocked"})
     # Leave out a connector's general health findings if it already has a specific one. The finding that a connector is
     # blocked is always kept.
@@ -45,8 +45,6 @@ def show(context: PageContext) -> Response:
     own_topics = [topic for topic in snapshot.state.topics if topic.name not in snapshot.internal]
     return context.page(
         "overview.html",
-        age_s=age_s,
-        problem=problem,
         seen=snapshot,
         findings=issues,
         worst=max((finding.severity for finding in issues), default=Severity.NOTE),

@@ -11,7 +11,7 @@ from moldau.client.pipeline.model import NodeKind, PipelineNode, node_id
 from moldau.console.events.subscription_summaries import parked_by_group, stores_with_subscriptions
 from moldau.console.monitoring.cluster_monitor import latest_snapshot
 from moldau.console.monitoring.findings import Severity
-from moldau.console.monitoring.pipeline import pipeline_graph
+from moldau.console.monitoring.pipeline import pipeline_view
 from moldau.console.page import ConsolePage, PageContext
 from moldau.console.pages.overview import all_findings
 from moldau.console.pipeline_map.labels import compact
@@ -30,7 +30,7 @@ def show(context: PageContext) -> Response:
     wanted = MapFilter(
         query.get("q", "").strip(), query.get("focus", ""), query.get("problems") == "1", query.get("internal") == "1"
     )
-    graph, age_s, problem = pipeline_graph(context)
+    graph = context.showing(pipeline_view(context)).graph
     snapshot = latest_snapshot(context.login).value
     topics = snapshot.state.topics
     if wanted.internal:
@@ -39,7 +39,7 @@ def show(context: PageContext) -> Response:
     lagging = {finding.query["group"] for finding in findings if "group" in finding.query}
     options = context.options
     stores = stores_with_subscriptions(topics)
-    parked = {} if problem else parked_by_group(context.login, stores)
+    parked = {} if context.refresh_problem else parked_by_group(context.login, stores)
 
     def card_of(node: PipelineNode) -> NodeCard:
         is_lagging = node.group in lagging and node.lag != 0  # check the current lag, as findings may be outdated
@@ -49,8 +49,6 @@ def show(context: PageContext) -> Response:
     shown = PipelineMap(graph, wanted, card_of, internal=internal, nodes_max=options.map_nodes_max)
     return context.page(
         "map.html",
-        age_s=age_s,
-        problem=problem,
         gaps=graph.problems,
         # Findings about connectors are left out, because the map shows them on the connectors' nodes.
         findings=[item for item in findings if "connector" not in item.query],

@@ -46,7 +46,7 @@ class DropReason(NamedTuple):
 
 @PAGE.get("/programs")
 def show_list(context: PageContext) -> Response:
-    view, age_s, problem = pipeline_view(context)
+    view = context.showing(pipeline_view(context))
     wanted = context.query.get("q", "").strip()
     rows = [
         {"node": node, "errors": node.error_count, **{column: getattr(node, column) for column in COLUMNS[:-1]}}
@@ -54,7 +54,7 @@ def show_list(context: PageContext) -> Response:
         if node.kind in (NodeKind.PROGRAM, NodeKind.PROJECTION) and wanted.lower() in node.name.lower()
     ]
     page = paginate(rows, context.query, "name", COLUMNS)
-    return context.page("programs.html", age_s=age_s, problem=problem, q=wanted, page=page)
+    return context.page("programs.html", q=wanted, page=page)
 
 
 @PAGE.get("/programs/show")
@@ -63,7 +63,7 @@ def show_program(context: PageContext) -> Response:
 
     If the program's URL is not configured, only what its consumer group reveals is shown.
     """
-    view, age_s, problem = pipeline_view(context)
+    view = context.showing(pipeline_view(context))
     node = _find(context, view, NodeKind.PROGRAM)
     parts = [part for part in view.sample.programs if part.name == node.name]
     reports = [part.report for part in parts if part.report is not None]
@@ -72,8 +72,6 @@ def show_program(context: PageContext) -> Response:
     topics = plan.inputs if plan else topics_of(group) if group else []
     return context.page(
         "program.html",
-        age_s=age_s,
-        problem=problem,
         node=node,
         parts=parts,
         plan=plan,
@@ -112,7 +110,7 @@ def show_table(context: PageContext) -> Response:
 
 @PAGE.get("/projections/show")
 def show_projection(context: PageContext) -> Response:
-    view, age_s, problem = pipeline_view(context)
+    view = context.showing(pipeline_view(context))
     node = _find(context, view, NodeKind.PROJECTION)
     parts = [part for part in view.sample.projections if part.name == node.name]
     reports = [part.report for part in parts if part.report is not None and part.report.topic]
@@ -125,9 +123,7 @@ def show_projection(context: PageContext) -> Response:
         for key, offset in position.items()
     ]
     page = paginate(rows, context.query, "topic", ("topic", "partition", "committed", "end", "lag"))
-    return context.page(
-        "projection.html", age_s=age_s, problem=problem, node=node, parts=parts, report=report, page=page
-    )
+    return context.page("projection.html", node=node, parts=parts, report=report, page=page)
 
 
 def _find(context: PageContext, view: PipelineView, kind: NodeKind) -> PipelineNode:

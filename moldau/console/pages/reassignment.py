@@ -27,7 +27,7 @@ SHOWN = 500
 def show(context: PageContext) -> Response:
     """Show the running reassignments, and a proposed plan if the query asks for one. Nothing is changed."""
     snapshot, _, _ = latest_snapshot(context.login)
-    moving, age_s, problem = context.login.cached("moves", list_reassignments)
+    moving = context.showing(context.login.cached("moves", list_reassignments))
     plan, wrong = Plan(), ""
     if context.query.get("plan"):
         try:
@@ -37,8 +37,6 @@ def show(context: PageContext) -> Response:
     moves = plan.moves
     return context.page(
         "moves.html",
-        age_s=age_s,
-        problem=problem,
         moving=moving,
         brokers=snapshot.state.brokers,
         asked=context.query,

@@ -61,14 +61,12 @@ def show(context: PageContext) -> Response:
             step="Start the console with its address:",
             example="--registry http://localhost:8081",
         )
-    listing, age_s, problem = subjects(context)
+    listing = context.showing(subjects(context))
     q = context.query.get("q", "")
     topics = _topics(context)
     rows = [{"name": name, **_topic_link(name, topics)} for name in listing.subjects if q.lower() in name.lower()]
     page = paginate(rows, context.query, "name", ("name",))
-    return context.page(
-        "schemas.html", age_s=age_s, problem=problem, page=page, q=q, kinds=KINDS, levels=LEVELS, level=listing.level
-    )
+    return context.page("schemas.html", page=page, q=q, kinds=KINDS, levels=LEVELS, level=listing.level)
 
 
 def _topics(context: PageContext) -> Mapping[str, TopicDescription]:

@@ -40,7 +40,7 @@ LOCAL = "127.0.0.1"
 def show(context: PageContext) -> Response:
     """Show the ACLs, and the result of an access check if the query asks for one."""
     try:
-        bindings, age_s, problem = context.login.cached("acls", acls)
+        bindings = context.showing(context.login.cached("acls", acls))
     except KafkaError as error:
         if error.code != ErrorCode.SECURITY_DISABLED:
             raise
@@ -61,8 +61,6 @@ def show(context: PageContext) -> Response:
             wrong = str(error)
     return context.page(
         "acls.html",
-        age_s=age_s,
-        problem=problem,
         page=paginate(rows, context.query, "principal", COLUMNS),
         q=context.query.get("q", ""),
         kinds=[word(kind) for kind in RESOURCE_TYPES],

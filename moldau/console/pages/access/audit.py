@@ -37,12 +37,12 @@ def show(context: PageContext) -> Response:
     refused = context.query.get("refused") == "1"
     if before and not (before.isascii() and before.isdigit() and len(before) < 19):
         raise PageError(f"{before[:40]!r} is not an offset.")
-    page, age_s, problem = AuditPage([], 0, 0), None, ""
+    page = AuditPage([], 0, 0)
     if topic and before:
         page = newest(context.login.connection, topic, COUNT, int(before))
     elif topic:
         name = topic
-        page, age_s, problem = context.login.cached("audit", lambda connection: newest(connection, name, COUNT))
+        page = context.showing(context.login.cached("audit", lambda connection: newest(connection, name, COUNT)))
     events = [
         event
         for event in page.events
@@ -50,8 +50,6 @@ def show(context: PageContext) -> Response:
     ]
     return context.page(
         "audit.html",
-        age_s=age_s,
-        problem=problem,
         topic=topic,
         setting=SETTING,
         events=events,

@@ -28,7 +28,7 @@ COLUMNS = ("user", "client-id", "ip", "key", "value")
 @PAGE.get("/quotas")
 def show(context: PageContext) -> Response:
     """Show the client quotas, with a form for adding one."""
-    existing, age_s, problem = context.login.cached("quotas", quotas)
+    existing = context.showing(context.login.cached("quotas", quotas))
     rows = [
         {
             **{kind: (quota.entity[kind] or DEFAULT) if kind in quota.entity else None for kind in KINDS},
@@ -39,8 +39,6 @@ def show(context: PageContext) -> Response:
     ]
     return context.page(
         "quotas.html",
-        age_s=age_s,
-        problem=problem,
         page=paginate(rows, context.query, "user", COLUMNS),
         kinds=KINDS,
         keys=KEYS,

@@ -104,14 +104,12 @@ def show(context: PageContext) -> Response:
     """Show every tenant with its state and the limit that it is closest to."""
     if context.login.tenant:
         return show_own(context)
-    tenants, age_s, problem = context.login.cached("tenants", _all)
+    tenants = context.showing(context.login.cached("tenants", _all))
     q = context.query.get("q", "")
     owners = Counter(name.partition(NAME_SEPARATOR)[0] for row in tenants or () for name in row.tenant.shares.values())
     rows = [_row(tenant, owners[tenant.name]) for tenant in tenants or () if q.lower() in tenant.name]
     return context.page(
         "tenants.html",
-        age_s=age_s,
-        problem=problem,
         supported=tenants is not None,
         page=paginate(rows, context.query, "name", COLUMNS),
         listed={setting: TITLES[setting] for setting in LISTED},
@@ -126,7 +124,7 @@ def show_one(context: PageContext) -> Response:
     if context.login.tenant:
         return show_own(context)
     name = context.params["tenant"]
-    tenants, age_s, problem = context.login.cached("tenants", _all)
+    tenants = context.showing(context.login.cached("tenants", _all))
     selected = next((tenant for tenant in tenants or () if tenant.name == name), None)
     if selected is None:
         raise PageError(f"There is no tenant named {name[:100]!r}.", 404)
@@ -136,7 +134,7 @@ def show_one(context: PageContext) -> Response:
         for alias, stored in reader.tenant.shares.items()
         if stored.partition(NAME_SEPARATOR)[0] == name
     ]
-    return _details(context, selected, sorted(readers), age_s, problem)
+    return _details(context, selected, sorted(readers))
 
 
 @OWN_PAGE.get("/limits")
@@ -145,22 +143,14 @@ def show_own(context: PageContext) -> Response:
     name = context.login.tenant
     if not name:
         return show(context)
-    tenant, age_s, problem = context.login.cached("own tenant", lambda connection: describe_tenant(connection, name))
-    return _details(context, tenant, (), age_s, problem)
+    tenant = context.showing(context.login.cached("own tenant", lambda connection: describe_tenant(connection, name)))
+    return _details(context, tenant, ())
 
 
-def _details(
-    context: PageContext,
-    described: TenantDescription,
-    readers: Sequence[tuple[str, str, str]],
-    age_s: float,
-    problem: str,
-) -> Response:
+def _details(context: PageContext, described: TenantDescription, readers: Sequence[tuple[str, str, str]]) -> Response:
     """Render a tenant's page. `readers` has (topic, reading tenant, alias) for each topic that it shares."""
     return context.page(
         "tenant.html",
-        age_s=age_s,
-        problem=problem,
         found=described,
         tenant=described.tenant,
         usage=limit_usage(described).values(),

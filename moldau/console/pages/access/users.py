@@ -21,14 +21,12 @@ GENERATED_BYTES = 18
 @PAGE.get("/users")
 def show(context: PageContext) -> Response:
     """Show the SCRAM users, with a form for adding one."""
-    accounts, age_s, problem = context.login.cached("users", users)
+    accounts = context.showing(context.login.cached("users", users))
     q = context.query.get("q", "")
     rows = [{"name": user.name, "mechanisms": user.mechanisms} for user in accounts if q.lower() in user.name.lower()]
     page = paginate(rows, context.query, "name", ("name",))
     may_alter = context.may(AclOperation.ALTER)
-    return context.page(
-        "users.html", age_s=age_s, problem=problem, page=page, q=q, mechanisms=list(MECHANISMS), may_alter=may_alter
-    )
+    return context.page("users.html", page=page, q=q, mechanisms=list(MECHANISMS), may_alter=may_alter)
 
 
 @PAGE.post("/users")

@@ -17,7 +17,7 @@ COLUMNS = ("name", "partitions", "records")
 @PAGE.get("/event-stores")
 def show(context: PageContext) -> Response:
     """Show the event stores, each with its companion topics for snapshots, keys and so on."""
-    listing, age_s, problem = context.login.cached_with_brokers("topics", load_topics)
+    listing = context.showing(context.login.cached_with_brokers("topics", load_topics))
     empty = {
         name
         for name, topic in listing.topics.items()
@@ -39,7 +39,6 @@ def show(context: PageContext) -> Response:
         if name in stores and not owner_of(name, stores) and wanted.lower() in name.lower()
     ]
     page = paginate(rows, context.query, "name", COLUMNS)
-    counts = counted_records(context, "event-stores", listing, [row["name"] for row in page.rows], fetch=not problem)
-    return context.page(
-        "event_stores.html", page=page, counts=counts, q=wanted, unchecked=unchecked, age_s=age_s, problem=problem
-    )
+    names = [row["name"] for row in page.rows]
+    counts = counted_records(context, "event-stores", listing, names, fetch=not context.refresh_problem)
+    return context.page("event_stores.html", page=page, counts=counts, q=wanted, unchecked=unchecked)

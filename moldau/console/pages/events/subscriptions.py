@@ -57,7 +57,7 @@ def _subscription_lag(offsets: int | None, group: PipelineNode | None, *, is_who
 def show(context: PageContext) -> Response:
     """Show the subscriptions and projections of an event topic, with their lag and parked events."""
     topic, _ = event_topic(context)
-    view, age_s, problem = pipeline_view(context)
+    view = context.showing(pipeline_view(context))
     names = {part.name for part in view.sample.projections if part.report and part.report.topic == topic.name}
     rows: list[dict[str, Any]] = [
         {"name": node.name, "kind": "projection", "state": node.state, "parked": None, "group": "", **_lag(node)}
@@ -72,8 +72,7 @@ def show(context: PageContext) -> Response:
             raise
         denied = f"{topic.name}-{PARKED_SUFFIX}"
     else:
-        age_s, problem = max(age_s, cached.age_s), problem or cached.problem
-        for summary in cached.value:
+        for summary in context.showing(cached):
             row = {**summary._asdict(), "state": "running" if summary.members else "stopped"}
             group, node = view.sample.groups.get(summary.group), view.graph.node(NodeKind.GROUP, summary.group)
             written = [key for key in topic.keys if view.sample.extents.ends.get(key)]
@@ -88,8 +87,6 @@ def show(context: PageContext) -> Response:
         page=page,
         names=[row["group"] or row["name"] for row in rows],
         denied=denied,
-        age_s=age_s,
-        problem=problem,
     )
 
 

@@ -19,8 +19,8 @@ COLUMNS = ("name", "members", "records", "seconds")
 @PAGE.get("/topics/{topic}/consumers")
 def show(context: PageContext) -> Response:
     """Show the groups that consume a topic, with their lag in that topic."""
-    topic, _, _, _ = find(context)
-    snapshot, age_s, problem = latest_snapshot(context.login)
+    topic, _ = find(context)
+    snapshot = context.showing(latest_snapshot(context.login))
     rows = []
     for name, lag in snapshot.groups.items():
         here = replace(lag, partitions=tuple(part for part in lag.partitions if part.topic == topic.name))
@@ -42,6 +42,4 @@ def show(context: PageContext) -> Response:
                 }
             )
     page = paginate(rows, context.query, "-records", COLUMNS)
-    return topic_page(
-        context, "topic_consumers.html", "consumers", topic=topic, page=page, age_s=age_s, problem=problem
-    )
+    return topic_page(context, "topic_consumers.html", "consumers", topic=topic, page=page)

@@ -110,7 +110,7 @@ def internal_names(context: PageContext, listing: TopicListing) -> set[str]:
 @PAGE.get("/topics")
 def show(context: PageContext) -> Response:
     """Show the list of topics, filtered and sorted by the query."""
-    listing, age_s, problem = context.login.cached_with_brokers("topics", load_topics)
+    listing = context.showing(context.login.cached_with_brokers("topics", load_topics))
     q, internal = context.query.get("q", ""), context.query.get("internal") == "1"
     internal_topics = internal_names(context, listing)
     copies = new_replicas(context.login, (part for topic in listing.topics.values() for part in topic.partitions))
@@ -120,7 +120,8 @@ def show(context: PageContext) -> Response:
         if q.lower() in topic.name.lower() and (internal or topic.name not in internal_topics)
     ]
     page = paginate(rows, context.query, "name", COLUMNS)
-    counts = counted_records(context, "topics", listing, [row["name"] for row in page.rows], fetch=not problem)
+    names = [row["name"] for row in page.rows]
+    counts = counted_records(context, "topics", listing, names, fetch=not context.refresh_problem)
     hidden = 0 if internal else sum(q.lower() in name.lower() for name in internal_topics)
     return context.page(
         "topics.html",
@@ -128,8 +129,6 @@ def show(context: PageContext) -> Response:
         counts=counts,
         may=listing.may,
         has_tiered=bool(listing.tiered),
-        age_s=age_s,
-        problem=problem,
         internal=internal,
         hidden=hidden,
         q=q,

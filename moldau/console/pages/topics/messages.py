@@ -48,7 +48,7 @@ def show(context: PageContext) -> Response:
 
     The query parameter `and` adds a condition to the filter, and redirects to the resulting URL.
     """
-    topic, _, _, _ = find(context)
+    topic, _ = find(context)
     query = {name: context.query.get(name, "") for name in ("from", "at", "partition", "limit", "q", "filter")}
     view, problem = RecordView(), ""
     try:

@@ -43,7 +43,7 @@ def show(context: PageContext) -> Response:
 
     It is prefilled with the record selected in the URL, or with an example from the schemas.
     """
-    topic, _, _, _ = find(context)
+    topic, _ = find(context)
     if "offset" in context.query:
         record = _given(context, topic.name)
         headers = produce_form.headers_text([(name, _bytes(content)) for name, content in record.headers])
@@ -152,7 +152,7 @@ def _bytes(content: DisplayContent) -> bytes | None:
 @PAGE.post("/topics/{topic}/produce")
 def produce(context: PageContext) -> Response:
     """Produce the form's record. After an error, the form is shown again with its input."""
-    topic, _, _, _ = find(context)
+    topic, _ = find(context)
     form = context.form
     key, value = (
         RecordField(

@@ -26,7 +26,7 @@ _PRINTABLE = bytes(code if 0x20 <= code < 0x7F else ord(".") for code in range(2
 @PAGE.get("/topics/{topic}/record")
 def show(context: PageContext) -> Response:
     """Show one record, or a page with the nearest offsets if the record no longer exists."""
-    topic, _, _, _ = find(context)
+    topic, _ = find(context)
     partition, offset = requested_place(context)
     view = parse_view(context.lists)
     place: dict[str, Any] = {"topic": topic, "partition": partition, "offset": offset, "view": view}

@@ -8,6 +8,7 @@ from starlette.responses import Response
 
 from moldau.client.errors import NotFound
 from moldau.client.model import TopicDescription
+from moldau.console.auth.cache import CachedValue
 from moldau.console.events.event_topics import is_event_topic
 from moldau.console.monitoring.new_replicas import new_replicas
 from moldau.console.monitoring.topic_counts import count_records
@@ -20,19 +21,19 @@ PAGE = ConsolePage("/topics")
 COLUMNS = ("id", "leader", "start", "end", "records", "local_start", "local_bytes", "remote_bytes")
 
 
-def find(context: PageContext) -> tuple[TopicDescription, TopicListing, float, str]:
+def find(context: PageContext) -> tuple[TopicDescription, CachedValue[TopicListing]]:
     """Look up the topic that the URL names, or raise NotFound.
 
     Return the topic, the listing of all topics, the listing's age in seconds, and the error of its last refresh.
     """
     name = context.params["topic"]
-    listing, age_s, problem = context.login.cached_with_brokers("topics", load_topics)
-    if name not in listing.topics:  # reload the topics, in case this one was just created
+    listing = context.login.cached_with_brokers("topics", load_topics)
+    if name not in listing.value.topics:  # reload the topics, in case this one was just created
         context.login.forget()
-        listing, age_s, problem = context.login.cached_with_brokers("topics", load_topics)
-    if name not in listing.topics:
+        listing = context.login.cached_with_brokers("topics", load_topics)
+    if name not in listing.value.topics:
         raise NotFound(f"Topic {name} does not exist, or you may not see it.")
-    return listing.topics[name], listing, age_s, problem
+    return listing.value.topics[name], listing
 
 
 # The tabs of a topic's page, as (key, title, path suffix, required permission).
@@ -91,9 +92,10 @@ def _has_events(context: PageContext, topic: TopicDescription) -> bool:
 @PAGE.get("/topics/{topic}/partitions")
 def show_partitions(context: PageContext) -> Response:
     """Show the leader, replicas, offsets and size of each partition of a topic."""
-    topic, listing, age_s, problem = find(context)
+    topic, cached = find(context)
+    listing = context.showing(cached)
     counts = count_records(
-        context.login, f"topic:{topic.name}", [topic], listing.starts, listing.ends, fetch=not problem
+        context.login, f"topic:{topic.name}", [topic], listing.starts, listing.ends, fetch=not cached.problem
     )
     copies = new_replicas(context.login, topic.partitions)
     rows = []
@@ -109,6 +111,4 @@ def show_partitions(context: PageContext) -> Response:
         }
         rows.append({"id": part.id, "leader": part.leader, "part": part, "adding": adding, **offsets, **sizes})
     page = paginate(rows, context.query, "id", COLUMNS)
-    return topic_page(
-        context, "topic_partitions.html", "partitions", topic=topic, page=page, age_s=age_s, problem=problem
-    )
+    return topic_page(context, "topic_partitions.html", "partitions", topic=topic, page=page)

@@ -25,8 +25,8 @@ SUBJECTS_MAX = 50  # the most subjects that are shown, because each needs a requ
 @PAGE.get("/topics/{topic}/schemas")
 def show(context: PageContext) -> Response:
     """Show the subjects that are named after a topic or used by its newest records."""
-    topic, _, _, _ = find(context)
-    listing, age_s, problem = subjects(context)
+    topic, _ = find(context)
+    listing = context.showing(subjects(context))
     parts = {name: named.part for name in listing.subjects if (named := topic_of(name)) and named.topic == topic.name}
     of_other_tenant = not context.login.tenant and context.login.other_name(topic.name) != topic.name
     if of_other_tenant:
@@ -49,8 +49,6 @@ def show(context: PageContext) -> Response:
         of_other_tenant=of_other_tenant,
         total=len(names) if len(names) > SUBJECTS_MAX else 0,
         examined=RECORDS,
-        age_s=age_s,
-        problem=problem,
     )
 
 

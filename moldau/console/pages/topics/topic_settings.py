@@ -20,7 +20,7 @@ PREFIX = "set."
 @PAGE.get("/topics/{topic}/settings")
 def show(context: PageContext) -> Response:
     """Show a topic's configs, with the topic's own overrides first."""
-    topic, _, _, _ = find(context)
+    topic, _ = find(context)
     configs = _settings(context, topic.name)
     term = context.query.get("q", "").lower()
     rows = [config for config in configs if term in config.name or term in config.documentation.lower()]
@@ -38,7 +38,7 @@ def _settings(context: PageContext, name: str) -> list[ConfigDescription]:
 @PAGE.post("/topics/{topic}/settings/review")
 def review(context: PageContext) -> Response:
     """Validate the form's changes and show them for confirmation."""
-    topic, _, _, _ = find(context)
+    topic, _ = find(context)
     current = _settings(context, topic.name)
     setting, removing = _changes(context, current)
     if not setting and not removing:

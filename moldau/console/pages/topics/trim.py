@@ -27,7 +27,7 @@ MAYBE_EVENTS = "You may not read this topic's settings, so it may be an event to
 @PAGE.post("/topics/{topic}/trim")
 def trim(context: PageContext) -> Response:
     """Delete a topic's records before an offset, or all of them. An event topic needs a confirmation first."""
-    topic, _, _, _ = find(context)
+    topic, _ = find(context)
     chosen = _chosen(context, topic)
     with context.login.brokers() as brokers:
         starts, ends = topic_offsets(brokers, [topic], EARLIEST), topic_offsets(brokers, [topic], LATEST)
