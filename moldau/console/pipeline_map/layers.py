@@ -7,7 +7,7 @@ the same graph always gives the same result.
 from __future__ import annotations
 
 from bisect import bisect_right, insort
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 from statistics import fmean
@@ -75,6 +75,17 @@ def neighbours_of(edges: Iterable[tuple[N, N]]) -> dict[N, list[N]]:
     return grouped(pair for source, target in edges for pair in ((source, target), (target, source)))
 
 
+def breadth_first(starts: Iterable[N], successors: Mapping[N, Iterable[N]]) -> list[N]:
+    """Return `starts` and all nodes that can be reached from them, nearest first."""
+    order = list(starts)
+    seen = set(order)
+    for node in order:
+        new = [successor for successor in dict.fromkeys(successors[node]) if successor not in seen]
+        seen.update(new)
+        order += new  # the list is the queue of the search
+    return order
+
+
 def _topological_ranks(count: int, edges: Sequence[Arc]) -> list[int]:
     """Return each node's position in a topological order. Edges that close a cycle are ignored."""
     successors = grouped(edges)
@@ -91,10 +102,7 @@ def _topological_ranks(count: int, edges: Sequence[Arc]) -> list[int]:
             else:
                 seen.add(following)
                 stack.append((following, iter(successors[following])))
-    rank = [0] * count
-    for number, node in enumerate(reversed(finished)):
-        rank[node] = number
-    return rank
+    return _positions(reversed(finished))
 
 
 def _breadth_first_ranks(count: int, edges: Sequence[Arc]) -> list[int]:
@@ -103,13 +111,12 @@ def _breadth_first_ranks(count: int, edges: Sequence[Arc]) -> list[int]:
     For a graph with many cycles, this order gives shorter edges than a topological order.
     """
     neighbours = neighbours_of(edges)
-    rank = {0: 0}
-    order = [0]
-    for node in order:
-        for neighbour in sorted(set(neighbours[node]).difference(rank)):
-            rank[neighbour] = len(order)
-            order.append(neighbour)
-    return [rank[node] for node in range(count)]
+    return _positions(breadth_first([0], {node: sorted(neighbours[node]) for node in range(count)}))
+
+
+def _positions(order: Iterable[int]) -> list[int]:
+    """Return the position in `order` of node 0, node 1 and so on."""
+    return [position for position, _ in sorted(enumerate(order), key=lambda pair: pair[1])]
 
 
 def _layer_numbers(rank: Sequence[int], edges: Sequence[Arc], wide: Collection[int]) -> list[int]:

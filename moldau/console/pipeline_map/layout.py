@@ -16,7 +16,7 @@ from statistics import median
 from typing import NamedTuple
 
 from moldau.client.grouping import grouped
-from moldau.console.pipeline_map.layers import LayeredGraph, layered, neighbours_of
+from moldau.console.pipeline_map.layers import LayeredGraph, breadth_first, layered, neighbours_of
 
 EdgeKey = tuple[str, str]
 Point = tuple[int, int]
@@ -153,15 +153,9 @@ def components(nodes: Iterable[str], edges: Iterable[EdgeKey]) -> list[list[str]
     seen: set[str] = set()
     parts = []
     for first in nodes:
-        if first in seen:
-            continue
-        seen.add(first)
-        part = [first]
-        for node in part:
-            new = [neighbour for neighbour in dict.fromkeys(neighbours[node]) if neighbour not in seen]
-            seen.update(new)
-            part += new  # the list is the queue of the search
-        parts.append(part)
+        if first not in seen:
+            parts.append(breadth_first([first], neighbours))
+            seen.update(parts[-1])
     return parts
 
 

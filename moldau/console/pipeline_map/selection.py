@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 
 from moldau.client.grouping import grouped
 from moldau.client.pipeline.model import NodeKind, PipelineEdge, PipelineGraph, PipelineNode
-from moldau.console.pipeline_map.layers import neighbours_of
+from moldau.console.pipeline_map.layers import breadth_first, neighbours_of
 from moldau.console.pipeline_map.layout import EdgeKey, components
 
 EDGES_PER_NODE = 10  # the map draws at most nodes_max * EDGES_PER_NODE edges
@@ -89,18 +89,8 @@ def _between(nodes: Collection[str], edges: Iterable[EdgeKey]) -> list[EdgeKey]:
 
 def _lineage(starts: Collection[str], edges: Collection[EdgeKey]) -> set[str]:
     """Return the nodes in `starts`, and all nodes upstream and downstream of them."""
-    return _reachable(starts, edges) | _reachable(starts, [(target, source) for source, target in edges])
-
-
-def _reachable(starts: Iterable[str], edges: Iterable[EdgeKey]) -> set[str]:
-    successors = grouped(edges)
-    reached = set(starts)
-    pending = list(reached)
-    while pending:
-        new = set(successors[pending.pop()]) - reached
-        reached |= new
-        pending += new
-    return reached
+    predecessors = grouped((target, source) for source, target in edges)
+    return {*breadth_first(starts, grouped(edges)), *breadth_first(starts, predecessors)}
 
 
 def _within_limit(nodes: list[str], edges: list[EdgeKey], nodes_max: int) -> set[str]:
