@@ -5,7 +5,8 @@ from __future__ import annotations
 import os
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Any
 
 import click
@@ -101,14 +102,8 @@ def _to_folder(
 ) -> tuple[dict[str, Any], str]:
     """Back up to a directory, and return the result both as a JSON object and as a line of text."""
     place = FolderTarget(target, previous)
-    try:
+    with _discarded_on_failure(target, place.discard):
         manifest = back_up(paths, place, wait)
-    except OSError as error:
-        place.discard()
-        raise _failure(error, target) from error
-    except BaseException:
-        place.discard()
-        raise
     _warn_if_unaligned(manifest, _REPEAT)
     _note_tiered(manifest, _PROTECT)
     shown = {"path": target, "taken": manifest.taken, "partitions": manifest.partitions, "bytes": manifest.bytes}
@@ -134,15 +129,8 @@ def _to_archive(paths: list[str], target: str, wait: Callable[[], float]) -> Bac
         raise StorageError(f"{target} already exists: choose a new file name") from None
     except OSError as error:
         raise StorageError(f"{target}: {error.strerror}") from error
-    try:
-        with stream:
-            return back_up(paths, TarTarget(stream), wait)
-    except OSError as error:
-        os.unlink(target)
-        raise _failure(error, target) from error
-    except BaseException:
-        os.unlink(target)
-        raise
+    with _discarded_on_failure(target, lambda: os.unlink(target)), stream:
+        return back_up(paths, TarTarget(stream), wait)
 
 
 def _warn_if_unaligned(manifest: BackupManifest, advice: str) -> None:
@@ -169,9 +157,17 @@ def _check_outside(target: str, paths: list[str]) -> None:
             raise CliError(f"{target} is in the data directory {path}: choose another location", code=Exit.USAGE)
 
 
-def _failure(error: OSError, target: str) -> StorageError:
-    """Return the error to show for a failed backup. It names the target if the OSError has no file name."""
-    return StorageError(f"{error.filename or target}: {error.strerror}. The incomplete backup was deleted")
+@contextmanager
+def _discarded_on_failure(target: str, discard: Callable[[], None]) -> Iterator[None]:
+    """Call `discard` to delete the incomplete backup if the block fails. Report an OSError as a StorageError."""
+    try:
+        yield
+    except BaseException as error:
+        discard()
+        if not isinstance(error, OSError):
+            raise
+        problem = f"{error.filename or target}: {error.strerror}"
+        raise StorageError(f"{problem}. The incomplete backup was deleted") from error
 
 
 def _private(path: str, flags: int) -> int:
