@@ -37,6 +37,10 @@ class PipelineView(NamedTuple):
 
 
 def pipeline_view(context: PageContext) -> CachedValue[PipelineView]:
+    """Return the user's pipeline with its age. Raise if the cluster has never responded.
+
+    Rates appear only from the second sample on.
+    """
     return login_pipeline(context.site, context.login)
 
 

@@ -60,7 +60,7 @@ class DeadLetters(NamedTuple):
 def _find(context: PageContext) -> tuple[GroupLag, ClusterSnapshot]:
     """Look up the group that the query string names, or raise NotFound.
 
-    Return the group's lag, the cluster snapshot, the snapshot's age in seconds, and the error of its last refresh.
+    Return the group's lag and the cluster snapshot. The page will report the snapshot's age.
     """
     name = context.query.get("group", "")
     cached = latest_snapshot(context.login)

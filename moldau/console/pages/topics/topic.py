@@ -24,7 +24,7 @@ COLUMNS = ("id", "leader", "start", "end", "records", "local_start", "local_byte
 def find(context: PageContext) -> tuple[TopicDescription, CachedValue[TopicListing]]:
     """Look up the topic that the URL names, or raise NotFound.
 
-    Return the topic, the listing of all topics, the listing's age in seconds, and the error of its last refresh.
+    Return the topic and the cached listing of all topics.
     """
     name = context.params["topic"]
     listing = context.login.cached_with_brokers("topics", load_topics)
