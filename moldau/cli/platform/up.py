@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import os
 import sys
+from collections.abc import Callable, Sequence
+from contextlib import closing, suppress
+from dataclasses import replace
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -18,6 +21,9 @@ from moldau.cli.common.output import message
 from moldau.cli.common.platform_socket import DEFAULT_FILE
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.extras import install_command
+
+if TYPE_CHECKING:
+    from moldau.cli.platform.platform_file import PlatformFile
 
 
 @click.command()
@@ -65,56 +71,44 @@ def up(
             message(f"note: `moldau up {os.path.relpath(project)}` starts the project that this folder is in")
     from moldau.core.server.process.container_init import is_pid_1, with_init
 
-    run = partial(_run, path, overrides, without, only, once, watch)
+    run = partial(_run, path, partial(_read, path, overrides, without, only), once, watch)
     return with_init(run) if is_pid_1() else run()
 
 
-def _run(
-    path: Path | None,
-    overrides: tuple[tuple[str, str], ...],
-    without: tuple[str, ...],
-    only: tuple[str, ...],
-    once: bool,
-    watch: bool,
-) -> int:
+def _read(
+    path: Path | None, overrides: Sequence[tuple[str, str]], without: Sequence[str], only: Sequence[str]
+) -> PlatformFile:
+    """Read the platform file, with --set, --without and --only applied."""
+    from moldau.cli.platform.platform_file import other_sections, parse_platform, read_document, without_sections
+
+    name = "the default platform" if path is None else path.name
+    document = _default_document() if path is None else read_document(path)
+    unselected = other_sections(name, document, only) if only else []
+    ignored = [*without, *unselected]
+    # Skip each --set for a section that --only leaves out, because the --set would add that section again.
+    prefixes = tuple(f"{section}." for section in unselected)
+    changes = [(key, text) for key, text in overrides if not key.startswith(prefixes)]
+    file = parse_platform(name, without_sections(name, document, ignored), changes, os.environ)
+    others = [section for section in ignored if not section.startswith("streams")]
+    # Remember the settings of the ignored stream programs, because `moldau streams reset` needs them.
+    if len(others) < len(ignored):
+        with suppress(ConfigError):
+            whole = parse_platform(name, without_sections(name, document, others), changes, os.environ)
+            file = replace(file, omitted=[section for section in whole.sections if section not in file.sections])
+    return file
+
+
+def _run(path: Path | None, read: Callable[[], PlatformFile], once: bool, watch: bool) -> int:
     """Read the platform file, lock its state directory, and run the platform. Return the exit code."""
     import asyncio
-    from contextlib import closing, suppress
-    from dataclasses import replace
 
     from moldau.cli.common.readiness import service_manager
-    from moldau.cli.platform.platform_file import (
-        PlatformFile,
-        other_sections,
-        parse_platform,
-        read_document,
-        without_sections,
-    )
     from moldau.cli.platform.platform_run import PlatformRun
     from moldau.cli.platform.ports import PortReservations
     from moldau.cli.platform.state_dir import StateDirectory
     from moldau.cli.platform.wiring import wire
 
     service_manager()  # removes systemd's variables from the environment, so that no child inherits them
-
-    def read() -> PlatformFile:
-        """Read the platform file, with --set, --without and --only applied."""
-        name = "the default platform" if path is None else path.name
-        document = _default_document() if path is None else read_document(path)
-        unselected = other_sections(name, document, only) if only else []
-        ignored = [*without, *unselected]
-        # Skip each --set for a section that --only leaves out, because the --set would add that section again.
-        prefixes = tuple(f"{section}." for section in unselected)
-        changes = [(key, text) for key, text in overrides if not key.startswith(prefixes)]
-        file = parse_platform(name, without_sections(name, document, ignored), changes, os.environ)
-        others = [section for section in ignored if not section.startswith("streams")]
-        # Remember the settings of the ignored stream programs, because `moldau streams reset` needs them.
-        if len(others) < len(ignored):
-            with suppress(ConfigError):
-                whole = parse_platform(name, without_sections(name, document, others), changes, os.environ)
-                file = replace(file, omitted=[section for section in whole.sections if section not in file.sections])
-        return file
-
     if path is not None:
         os.chdir(path.parent)
     file = read()
