@@ -59,7 +59,7 @@ class PortReservations:
                 except OSError as error:
                     if error.errno != errno.EADDRINUSE:
                         raise
-            return self._bind(host, port) if port else self._bind_row(host, 0, following)
+            return self._bind_row(host, port, 0) if port else self._bind_row(host, 0, following)
         except OSError as error:
             address = join_address(host, port or default)
             if error.errno == errno.EADDRINUSE:
@@ -89,12 +89,9 @@ class PortReservations:
     def _bind(self, host: str, port: int) -> int:
         """Reserve one port and return its number. Raise OSError if it is in use or reserved by another platform."""
         probe = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET)
-        try:
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            probe.bind((host, port))
-        except OSError:
-            probe.close()
-            raise
+        self._claims.append(probe)  # `_bind_row` closes the new claims if a step below fails
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        probe.bind((host, port))
         bound_port: int = probe.getsockname()[1]
         # On Linux, keep the test socket bound but not listening. The server can still bind the port, but the kernel
         # does not give the port to an outgoing connection while the server restarts. On other systems, close the socket
@@ -108,13 +105,8 @@ class PortReservations:
         # Keep another `moldau up` from choosing the same port. To claim the port, bind an abstract Unix socket that is
         # named after the address.
         claim = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
-        try:
-            claim.bind(f"\0moldau-up-{join_address(probe.getsockname()[0], bound_port)}")
-        except OSError:
-            probe.close()
-            claim.close()
-            raise
-        self._claims += [probe, claim]
+        self._claims.append(claim)
+        claim.bind(f"\0moldau-up-{join_address(probe.getsockname()[0], bound_port)}")
         return bound_port
 
 
