@@ -18,12 +18,12 @@ import fcntl
 import json
 import os
 import shutil
-import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Self
 
 from moldau.cli.common.errors import CliError
+from moldau.client.admin.propagation import retry_while
 
 STATUS = "status"
 
@@ -108,17 +108,11 @@ class StateDirectory:
 
     def _acquire(self) -> None:
         """Lock the state directory and record this process's id. Raise CliError if another `up` keeps the lock."""
-        deadline = time.monotonic() + _LOCK_WAIT_S
-        while True:
-            try:
-                fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                break
-            except BlockingIOError:
-                if time.monotonic() > deadline:
-                    pid = os.pread(self._lock, 20, 0).decode(errors="replace").strip()
-                    raise CliError(
-                        f"`moldau up` is running with {self.path}, as process {pid}", hint=f"stop it first; {_HINT}"
-                    ) from None
-                time.sleep(0.05)
+        try:
+            retry_while(BlockingIOError, lambda: fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB), _LOCK_WAIT_S)
+        except BlockingIOError:
+            pid = os.pread(self._lock, 20, 0).decode(errors="replace").strip()
+            problem = f"`moldau up` is running with {self.path}, as process {pid}"
+            raise CliError(problem, hint=f"stop it first; {_HINT}") from None
         os.ftruncate(self._lock, 0)
         os.pwrite(self._lock, f"{os.getpid()}\n".encode(), 0)
