@@ -13,7 +13,7 @@ from moldau.cli.broker.remote_restore import RestoreOptions, restore_all, restor
 from moldau.cli.broker.remote_verify import leader_logs, missing_topics, verify_partitions
 from moldau.cli.broker.storage import running_settings_of, settings_options
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.option_kinds import pairs_option
+from moldau.cli.common.option_kinds import limit_option, pairs_option
 from moldau.cli.common.options import (
     NumberRange,
     connection_options_without_x,
@@ -189,15 +189,7 @@ def records(topic: str, topic_id: str | None, kept: bool, history: str | None, a
 @click.option("--include-deleted", is_flag=True, help="With --all, also restore deleted topics.")
 @replication_factor_option
 @pairs_option("--set", "configs", help="Replace a topic config; may be repeated.")
-@click.option(
-    "--wait",
-    "wait_s",
-    type=NumberRange(0, 86_400),
-    default=120,
-    show_default=True,
-    metavar="SECONDS",
-    help="How long to wait for the leaders.",
-)
+@limit_option("--wait", NumberRange(0, 86_400), 120, "How long to wait for the leaders.", metavar="SECONDS")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask if records would expire or events may be incomplete.")
 @settings_options
 @connection_options_without_x
@@ -211,7 +203,7 @@ def restore(
     include_deleted: bool,
     replication_factor: int | None,
     configs: tuple[tuple[str, str], ...],
-    wait_s: float,
+    wait: float,
     yes: bool,
     **options: Any,
 ) -> int:
@@ -237,7 +229,7 @@ def restore(
     if fixed := [name for name, _ in configs if name in FIXED_CONFIGS]:
         raise CliError(f"--set cannot change {fixed[0]}: the restore sets it", code=Exit.USAGE)
     catalog = _catalog(options)
-    wanted = RestoreOptions(replication_factor or -1, dict(configs), wait_s, yes, output)
+    wanted = RestoreOptions(replication_factor or -1, dict(configs), wait, yes, output)
     if all_topics:
         return restore_all(connection, catalog, _topics(catalog, None), wanted, include_deleted=include_deleted)
     return restore_topic(connection, catalog, _chosen(list(_topics(catalog, topic)), topic_id), wanted)

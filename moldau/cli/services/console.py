@@ -42,14 +42,7 @@ _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
     help="A tenant's connect, program or projection, which only its users see; may be repeated.",
 )
 @file_option("--masking", help="A TOML file that lists record fields to hide.")
-@click.option(
-    "--idle",
-    "idle_min",
-    type=NumberRange(1, 1440),
-    default=30.0,
-    show_default=True,
-    help="Session idle timeout in minutes.",
-)
+@limit_option("--idle", NumberRange(1, 1440), 30.0, "Session idle timeout in minutes.")
 @limit_option(
     "--max-characters",
     click.IntRange(1, 100_000_000),
@@ -76,7 +69,7 @@ _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
 )
 @click.option("--with-parent", type=int, default=0, hidden=True, help="Exit when the parent process exits.")
 @connection_options
-def console(connection: Connection, listen: str, url: str, masking: str | None, idle_min: float, **flags: Any) -> None:
+def console(connection: Connection, listen: str, url: str, masking: str | None, **flags: Any) -> None:
     """Run the web console for topics, records, consumer groups and configs.
 
     Without -b or --profile it shows all clusters in `moldau profile list`, or localhost:9092 if there are none. If a
@@ -114,7 +107,7 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
         projections=[part_address("--projection", text) for text in flags["projections"]],
         tenant_services=_tenant_services(flags["tenant_services"]),
         health_timeout_ms=int(flags["health_timeout"] * 1000),
-        idle_s=idle_min * 60,
+        idle_s=flags["idle"] * 60,
         shown_characters_max=flags["max_characters"],
         map_nodes_max=flags["max_map_nodes"],
         login_always=host not in _LOOPBACK,
