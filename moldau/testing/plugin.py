@@ -9,7 +9,7 @@ import gc
 import sys
 import uuid
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -80,11 +80,9 @@ def moldau_topic(request: pytest.FixtureRequest, moldau_broker: ThreadedBroker) 
     name = "".join(letter if letter.isascii() and letter.isalnum() else "-" for letter in request.node.name)
     topic = moldau_broker.create_topic(f"{name[:NAME_MAX]}-{uuid.uuid4().hex[:8]}", partitions, config)
     yield topic
-    try:
+    # The test may have deleted the topic or filled the disk. A leftover topic is removed when the broker stops.
+    with suppress(KafkaError):
         moldau_broker.delete_topic(topic)
-    except KafkaError:
-        # The test may have deleted the topic or filled the disk. A leftover topic is removed when the broker stops.
-        pass
 
 
 @pytest.fixture

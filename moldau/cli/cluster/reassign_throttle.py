@@ -21,7 +21,7 @@ from moldau.cli.common.output import message
 from moldau.client.admin.metadata import all_topics
 from moldau.client.config import Connection
 from moldau.client.diagnostics.balancer_copies import NO_COPIES, read_copies
-from moldau.client.errors import Unreachable
+from moldau.client.errors import Unreachable, suppress_codes
 from moldau.client.model import PartitionKey
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.reassignment import throttle as throttling
@@ -178,12 +178,9 @@ def report_throttle(connection: Connection, moves: Sequence[PartitionReassignmen
     """Print the throttle rate, and warn about throttled partitions that are no longer being reassigned."""
     with BrokerPool(connection) as brokers:
         throttled = throttling.partitions_of(throttling.replica_lists(brokers))
-        try:
+        rates: set[int] = set()
+        with suppress_codes(KafkaError, ErrorCode.CLUSTER_AUTHORIZATION_FAILED):
             rates = throttling.rates(brokers) if throttled else set()
-        except KafkaError as error:
-            if error.code != ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
-                raise
-            rates = set()
     moving = {(move.topic, move.partition) for move in moves}
     if active := throttled & moving:
         shown = f" to {' or '.join(f'{rate:,}' for rate in sorted(rates))} bytes/s per broker" if rates else ""

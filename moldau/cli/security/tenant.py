@@ -21,7 +21,7 @@ from moldau.client.admin.tenant_limits import LIMITS, UNLIMITED, Limit, admins_t
 from moldau.client.admin.tenants import TenantDescription
 from moldau.client.config import Connection
 from moldau.client.diagnostics.tenant_limits import unapplied_limit
-from moldau.client.errors import NotFound
+from moldau.client.errors import NotFound, suppress_codes
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.security.tenants.settings import ADMINS, EXTERNAL_LOGINS, ID, SCHEMAS_ID, TOPIC_MAX, TOPIC_MIN
 
@@ -386,19 +386,15 @@ def _used_of(description: TenantDescription, limit: Limit) -> str:
 
 def _readers(connection: Connection, owner: TenantDescription) -> list[dict[str, str]] | None:
     """Return a tenant's shared topics and their readers. Return None if the user may not list tenants."""
-    try:
-        everyone = tenants.list_tenants(connection)
-    except KafkaError as error:
-        if error.code != ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
-            raise
-        return None
     owning = owner.tenant
-    return [
-        {"topic": topic, "with": reader.name, "as": alias}
-        for reader in everyone
-        for alias, stored in reader.tenant.shares.items()
-        if (topic := owning.own_name(stored)) is not None
-    ]
+    with suppress_codes(KafkaError, ErrorCode.CLUSTER_AUTHORIZATION_FAILED):
+        return [
+            {"topic": topic, "with": reader.name, "as": alias}
+            for reader in tenants.list_tenants(connection)
+            for alias, stored in reader.tenant.shares.items()
+            if (topic := owning.own_name(stored)) is not None
+        ]
+    return None
 
 
 def _description(description: TenantDescription, row: Mapping[str, Any]) -> Iterator[str]:

@@ -108,10 +108,8 @@ def _broker(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
         raise _SectionProblems(f"broker.brokers: {brokers} is not a positive integer")
     if "data" in values:
         values["log.dirs"] = os.path.expanduser(values.pop("data"))
-        try:
+        with _blaming("broker.data"):
             check_data_dir(values["log.dirs"])
-        except ConfigError as error:
-            raise _SectionProblems(f"broker.data: {error}") from None
     flags = {key: RawSetting(text, f"broker.{key}") for key, text in {**values, "listeners": spec.listener}.items()}
     try:
         settings = load(options(), flags=flags, environment=os.environ, files=files, mode=DEVELOPMENT)
