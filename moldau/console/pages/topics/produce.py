@@ -46,7 +46,7 @@ def show(context: PageContext) -> Response:
     topic, _ = find(context)
     if "offset" in context.query:
         record = _given(context, topic.name)
-        headers = produce_form.headers_text([(name, _bytes(content)) for name, content in record.headers])
+        headers = produce_form.headers_text([(name, content.raw) for name, content in record.headers])
         return _form(context, topic, _field(record.key), _field(record.value), headers)
     key = _usual(context, topic.name, "key", RecordField(produce_form.NONE, ""))
     value = _usual(context, topic.name, "value", RecordField(produce_form.TEXT, ""))
@@ -112,7 +112,7 @@ def _field(content: DisplayContent) -> RecordField:
         with suppress(PageError):  # fails for MessagePack with binary data, which JSON cannot express
             if produce_form.from_field("", content.kind, pretty(content)) == content.raw:
                 return RecordField(content.kind, pretty(content))
-    return produce_form.as_field(_bytes(content))
+    return produce_form.as_field(content.raw)
 
 
 def _usual(context: PageContext, topic: str, part: str, usual: RecordField) -> RecordField:
@@ -143,10 +143,6 @@ def _given(context: PageContext, topic: str) -> DisplayRecord:
     if record.masked:
         raise PageError(MASKED, 403)
     return record
-
-
-def _bytes(content: DisplayContent) -> bytes | None:
-    return None if content.kind == "null" else content.raw
 
 
 @PAGE.post("/topics/{topic}/produce")
@@ -208,8 +204,8 @@ def resend(context: PageContext) -> Response:
     topic = context.form.get("to", "").strip() or record.topic
     with context.login.brokers() as brokers:
         describe_topic(brokers, topic)  # fail for a missing topic, because the producer would otherwise create it
-    headers = [(name, _bytes(content)) for name, content in record.headers]
-    connection, key, value = context.login.connection, _bytes(record.key), _bytes(record.value)
+    headers = [(name, content.raw) for name, content in record.headers]
+    connection, key, value = context.login.connection, record.key.raw, record.value.raw
     if topic != record.topic:
         headers += OriginMarker(connection).added_headers(record.topic, key, value, headers)
     sent = produce_form.send(connection, topic, key, value, headers)
