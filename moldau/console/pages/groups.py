@@ -23,12 +23,8 @@ def group_row(watch: ClusterMonitor, snapshot: ClusterSnapshot, lag: GroupLag) -
     change = series.change()
     points = [(time, value) for time, value, _ in series.points(now_s - TREND_S)]
     return _sortable_row(snapshot, lag) | {
-        "kind": lag.group.kind,
+        "lag": lag,
         "in_flight": snapshot.in_flight.get(lag.group.name),
-        "is_exact": lag.is_exact,
-        "offline": lag.offline,
-        "lost": lag.lost,
-        "after_end": lag.after_end,
         "direction": series.direction(),
         "caught_up_s": lag.records / -change if change is not None and change < -0.1 else None,
         "line": polyline(points, points[0][0], now_s) if points else "",

@@ -31,14 +31,11 @@ def show(context: PageContext) -> Response:
             rows.append(
                 {
                     "name": name,
-                    "kind": lag.group.kind,
                     "state": lag.group.state,
                     "members": len(readers),
                     "records": here.records,
-                    "is_exact": here.is_exact,
+                    "lag": here,
                     "seconds": here.seconds(snapshot.at_ms),
-                    "unknown": here.unknown,
-                    "after_end": here.after_end,
                 }
             )
     page = paginate(rows, context.query, "-records", COLUMNS)
