@@ -81,10 +81,12 @@ def create(
     """
     cluster = Admin(connection)
     dry_run = flags["dry_run"]
-    tolerated = [ErrorCode.TOPIC_ALREADY_EXISTS] if flags["if_not_exists"] else []
     for name in names:
-        with suppress_codes(KafkaException, *tolerated):
+        try:
             cluster.create_topic(name, partitions or -1, replication_factor or -1, dict(configs), validate_only=dry_run)
+        except KafkaException as error:
+            if not (flags["if_not_exists"] and error.args[0].code() == ErrorCode.TOPIC_ALREADY_EXISTS):
+                raise
     if dry_run:
         message(f"the broker would create {', '.join(names)}")
         return

@@ -28,14 +28,7 @@ from moldau.client.consumer.start_offset import StartKind, StartOffset, parse_st
 from moldau.client.consumer.topic_ids import TopicIdWatch
 from moldau.client.diagnostics.connectivity import FailureWatch
 from moldau.client.diagnostics.read_errors import consumer_error, read_error
-from moldau.client.errors import (
-    COORDINATOR_NOT_READY,
-    UNKNOWN_TOPIC,
-    LogDirUnwritable,
-    NotFound,
-    TimeSearchFailed,
-    suppress_codes,
-)
+from moldau.client.errors import COORDINATOR_NOT_READY, UNKNOWN_TOPIC, LogDirUnwritable, NotFound, TimeSearchFailed
 from moldau.client.groups.group_admin import find_share_group
 from moldau.client.net.authentication import can_log_in
 from moldau.client.net.broker_pool import BrokerPool
@@ -157,9 +150,12 @@ class CliConsumer:
         if not nexts:
             return
         offsets = [TopicPartition(topic, partition, offset) for (topic, partition), offset in nexts.items()]
-        # Ignore _STATE, which means that the partitions were revoked. Their next owner reads these records again.
-        with suppress_codes(KafkaException, KafkaError._STATE):
+        try:
             self._consumer.store_offsets(offsets=offsets)
+        except KafkaException as error:
+            # Ignore _STATE, which means that the partitions were revoked. Their next owner reads these records again.
+            if error.args[0].code() != KafkaError._STATE:
+                raise
 
     def _check_group_type(self) -> None:
         """Raise CliError if --group names a share group."""
