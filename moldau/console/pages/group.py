@@ -94,6 +94,7 @@ def show(context: PageContext) -> Response:
         }
         for part in lag.partitions
     ]
+    shows_dead_letters = lag.group.kind == SHARE and not context.refresh_problem
     return context.page(
         "group.html",
         group=lag.group,
@@ -101,9 +102,7 @@ def show(context: PageContext) -> Response:
         row=group_row(monitor_of(context.login), snapshot, lag),
         page=paginate(rows, context.query, "-records", COLUMNS),
         topics=sorted({topic for topic, _ in (*lag.group.committed, *lag.group.share_lag)}),
-        dead_letters=_dead_letters(context, lag.group)
-        if lag.group.kind == SHARE and not context.refresh_problem
-        else None,
+        dead_letters=_dead_letters(context, lag.group) if shows_dead_letters else None,
         retry_lag=snapshot.groups.get(lag.group.name + PROGRESS_SUFFIX),
         expired_hint=EXPIRED_LOCKS_HINT,
         is_program=lag.group.name in _program_groups(context, snapshot),

@@ -22,6 +22,7 @@ from moldau.client.model import PartitionInfo, TopicDescription
 from moldau.client.pipeline.builder import LogExtents, PipelineSample, build_graph
 from moldau.client.pipeline.parts import PartAddress, PartStatus
 from moldau.client.pipeline.reports import ProjectionReport, TableReport, TopologyStep
+from moldau.console.auth.cache import CachedValue
 from moldau.console.monitoring.pipeline import PipelineView
 from moldau.console.monitoring.program_tables import masked_row
 from moldau.console.pages.programs import StepChain, chains
@@ -126,7 +127,7 @@ def test_a_projection_lists_the_partitions_of_each_visible_store(web: Web, monke
         ClusterState("c", 1, (), topics), {}, extents, projections=[PartStatus("debts", "", report)]
     )
     view = PipelineView(build_graph(sample), sample)
-    monkeypatch.setattr("moldau.console.pages.programs.pipeline_view", lambda _: (view, 0.0, ""))
+    monkeypatch.setattr("moldau.console.pages.programs.pipeline_view", lambda _: CachedValue(view, 0.0))
     page = web.get("/projections/show?projection=debts")
     assert "cards 0 3 4" in page.text
     assert "loans 0 5 9" in page.text
