@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 
@@ -20,12 +19,12 @@ from moldau.core.base.errors import MoldauError, some_of
 from moldau.core.protocol.mirrors import (
     COPYING,
     MIRRORING,
-    SCHEMAS_TOPIC,
     STOPPED,
     STOPPING,
     WAITING,
     MirrorConfig,
     is_copied,
+    is_selected,
     mirror_config,
 )
 from moldau.security.tenants.tenant import NAME_SEPARATOR
@@ -78,9 +77,7 @@ def fresh_status(control: ClusterMirrorControl) -> MirrorStatus:
 def selects(config: MirrorConfig, topic: str) -> bool:
     """Return whether a mirror's patterns select the topic that has this name in the local cluster."""
     prefix = config.tenant and config.tenant + NAME_SEPARATOR
-    name = topic.removeprefix(prefix)
-    is_included = name == SCHEMAS_TOPIC or re.fullmatch(config.topics, name) is not None
-    return topic.startswith(prefix) and is_included and not re.fullmatch(config.excluded_topics, name)
+    return topic.startswith(prefix) and is_selected(config, topic.removeprefix(prefix))
 
 
 def conflict_reasons(status: MirrorStatus) -> dict[str, str]:

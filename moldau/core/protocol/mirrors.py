@@ -7,6 +7,7 @@ settings. If the request names the key REPORT, the response has the broker's `Br
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
@@ -120,6 +121,17 @@ class MirrorConfig:
 def mirror_config(settings: Mapping[str, str]) -> MirrorConfig:
     """Parse a mirror's stored settings. Unknown keys, such as those of a later release, are skipped."""
     return parse(MirrorConfig, {key: text for key, text in settings.items() if key in table(MirrorConfig)})
+
+
+def is_selected(config: MirrorConfig, topic: str) -> bool:
+    """Return whether a mirror's patterns select the topic that has this name at the source.
+
+    The schemas topics of the cluster and of its tenants are selected even if `topics` does not match them.
+    """
+    tenant, _, own_name = topic.partition(".")
+    has_schemas = topic == SCHEMAS_TOPIC or (own_name == SCHEMAS_TOPIC and tenant in config.source_tenants)
+    is_included = has_schemas or re.fullmatch(config.topics, topic) is not None
+    return is_included and not re.fullmatch(config.excluded_topics, topic)
 
 
 def is_copied(config: MirrorConfig, key: str) -> bool:

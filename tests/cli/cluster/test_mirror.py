@@ -176,6 +176,17 @@ def test_repair_keeps_a_topic_that_the_source_loses_during_the_prompt(
     assert "local\n" in moldau(new, "consume orders -o start --exit")
 
 
+def test_repair_replaces_a_tenants_schemas_despite_a_narrow_pattern(tmp_path: Path) -> None:
+    with ThreadedBroker(tmp_path / "old", WITH_TENANTS) as old, ThreadedBroker(tmp_path / "new", WITH_TENANTS) as new:
+        for broker, value in ((old, "source\n"), (new, "local\n")):
+            moldau(broker, "tenant create red")
+            moldau(broker, "topic create red._schemas")
+            moldau(broker, "produce red._schemas", stdin=value)
+        assert "moldau mirror repair old" in moldau(new, f"mirror create old --from {old.bootstrap} --topics ord", 6)
+        assert "1 topic copied again" in moldau(new, "mirror repair old --yes")
+        assert "source\n" in moldau(new, "consume red._schemas -o start --exit")
+
+
 def test_the_way_back_replaces_a_diverged_topic(old: ThreadedBroker, new: ThreadedBroker) -> None:
     start_mirror(new.bootstrap, old.bootstrap)
     wait_until_caught_up(new.bootstrap)

@@ -31,6 +31,7 @@ from moldau.core.protocol.mirrors import (
     SOURCE_TENANTS,
     MirrorProblem,
     SyncReport,
+    is_selected,
 )
 from moldau.core.server.mirror.access_sync import SourceTenants, copy_acls, read_tenants
 from moldau.core.server.mirror.group_config_sync import GroupConfigSync
@@ -38,7 +39,7 @@ from moldau.core.server.mirror.source import MirrorSource, error_name
 from moldau.core.server.mirror.source_groups import SourceGroups
 from moldau.core.server.mirror.sync_job import Steps, SyncFailed, SyncJob
 from moldau.security.tenants.settings import SCHEMAS_ID, TENANT_RESOURCE
-from moldau.security.tenants.tenant import NAME_SEPARATOR, owner_of
+from moldau.security.tenants.tenant import owner_of
 
 if TYPE_CHECKING:
     from moldau.core.server.node.environment import NodeEnvironment
@@ -136,12 +137,7 @@ class MetadataSync:
             return True
         if topic.is_internal or name in INTERNAL_TOPICS or local_name == self._env.configs.audit.topic:
             return False
-        if _OF_ONE_CLUSTER.fullmatch(name) or re.fullmatch(config.excluded_topics, name):
-            return False
-        tenant, _, own_name = name.partition(NAME_SEPARATOR)
-        if own_name == SCHEMAS_TOPIC and tenant in config.source_tenants:  # the topic of a tenant's own registry
-            return True
-        return name == SCHEMAS_TOPIC or re.fullmatch(config.topics, name) is not None
+        return is_selected(config, name) and not _OF_ONE_CLUSTER.fullmatch(name)
 
     def _sync_topic(self, topic: MetadataResponseTopic, configs: DescribeConfigsResult) -> MirrorProblem | None:
         """Create or update the copy of one topic. Return the problem that prevents it, if any."""
