@@ -6,22 +6,31 @@ They are needed because the controller confirms a change before the brokers have
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from typing import TypeVar
 
+from moldau.core.base.errors import KafkaError
+
 T = TypeVar("T")
+_Errors = type[Exception] | tuple[type[Exception], ...]
 
 POLL_S = 0.05
 
 
-def retry_while(kind: type[Exception], attempt: Callable[[], T], timeout_s: float, pause_s: float = POLL_S) -> T:
-    """Repeat `attempt` while it raises `kind`, and return its result. Raise the last error at the timeout."""
+def retry_while(
+    kind: _Errors, attempt: Callable[[], T], timeout_s: float, pause_s: float = POLL_S, codes: Container[int] = ()
+) -> T:
+    """Repeat `attempt` while it raises `kind`, and return its result. Raise the last error at the timeout.
+
+    If `codes` are given, a KafkaError with any other code is raised at once.
+    """
     deadline = time.monotonic() + timeout_s
     while True:
         try:
             return attempt()
-        except kind:
-            if time.monotonic() > deadline:
+        except kind as error:
+            is_final = codes and isinstance(error, KafkaError) and error.code not in codes
+            if is_final or time.monotonic() > deadline:
                 raise
         time.sleep(pause_s)
 

@@ -9,12 +9,13 @@ transaction that a restore has aborted, or a loss under a position that has no e
 
 from __future__ import annotations
 
-import time
 from collections.abc import Collection, Mapping
 from enum import Enum
+from functools import partial
 from typing import NamedTuple
 
 from moldau.client.admin.configs import mirror_config_values
+from moldau.client.admin.propagation import retry_while
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import LEADER_CHANGED, BulkReader
 from moldau.client.consumer.fingerprints import RecordIdentity, fetch_identities
@@ -109,15 +110,8 @@ def fetch_log_facts(
     connection: Connection, positions: Mapping[PartitionKey, ReaderPosition], *, read_committed: bool = True
 ) -> dict[PartitionKey, LogFacts]:
     """Ask the leaders for all that `compare_position` needs. Raise the same errors as `check_positions`."""
-    deadline_s = time.monotonic() + connection.timeout_s
-    while True:
-        try:
-            facts = _ask_leaders(connection, positions)
-            break
-        except (KafkaError, Unreachable) as error:
-            if (isinstance(error, KafkaError) and error.code not in LEADER_CHANGED) or time.monotonic() > deadline_s:
-                raise
-        time.sleep(_RETRY_S)
+    ask = partial(_ask_leaders, connection, positions)
+    facts = retry_while((KafkaError, Unreachable), ask, connection.timeout_s, _RETRY_S, LEADER_CHANGED)
     wanted = {key: position.offset - 1 for key, position in positions.items() if _needs_record(position, facts[key])}
     records = fetch_identities(connection, wanted, read_committed=read_committed)
     return {key: log._replace(record=records.get(key)) for key, log in facts.items()}

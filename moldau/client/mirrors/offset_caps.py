@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+from moldau.client.admin.propagation import retry_while
 from moldau.client.config import Connection
 from moldau.client.errors import COORDINATOR_NOT_READY, raise_for_error
 from moldau.client.groups.group_admin import COORDINATOR_WAIT_S, SHARE, GroupOffsets, committed_offsets, send_commit
@@ -40,18 +40,15 @@ def cap_offsets(connection: Connection, ends: Mapping[PartitionKey, int]) -> lis
     coordinator is unavailable. The call can be repeated.
     """
     sentences: dict[str, str] = {}
-    deadline = time.monotonic() + connection.timeout_s
-    while True:
-        try:
-            with BrokerPool(connection) as brokers:
-                for group in _all_offsets(brokers):
-                    if sentence := _cap_group(brokers, group, ends):
-                        sentences[group.name] = sentence
-            return sorted(sentences.values())
-        except KafkaError as error:
-            if error.code not in COORDINATOR_NOT_READY or time.monotonic() > deadline:
-                raise
-        time.sleep(COORDINATOR_WAIT_S)
+
+    def cap_all() -> None:
+        with BrokerPool(connection) as brokers:
+            for group in _all_offsets(brokers):
+                if sentence := _cap_group(brokers, group, ends):
+                    sentences[group.name] = sentence
+
+    retry_while(KafkaError, cap_all, connection.timeout_s, COORDINATOR_WAIT_S, COORDINATOR_NOT_READY)
+    return sorted(sentences.values())
 
 
 def _all_offsets(brokers: BrokerPool) -> Iterator[_Group]:

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import time
-
+from moldau.client.admin.propagation import retry_while
 from moldau.client.config import Connection
 from moldau.client.errors import COORDINATOR_NOT_READY, Unreachable, raise_for_error
 from moldau.client.net.broker_pool import GROUP_KEY, BrokerPool, find_coordinator
@@ -29,24 +28,18 @@ class ConfluentGroup:
 
         Raise Unreachable, LoginFailed or KafkaError if the broker cannot be asked.
         """
-        deadline = time.monotonic() + self._connection.timeout_s
-        while True:
-            was_kept = self._coordinator >= 0
-            try:
-                return self._has_members()
-            except Unreachable:
-                self.close()
-                if not was_kept:  # retry only if the connection was reused, because the broker closes idle connections
-                    raise
-                continue
-            except KafkaError as error:
-                self.close()
-                if error.code not in COORDINATOR_NOT_READY or time.monotonic() > deadline:
-                    raise
-            except BaseException:
-                self.close()
-                raise
-            time.sleep(RETRY_S)
+        return retry_while(KafkaError, self._ask, self._connection.timeout_s, RETRY_S, COORDINATOR_NOT_READY)
+
+    def _ask(self) -> bool:
+        """Return whether the group has members. Close the connection after any error."""
+        was_kept = self._coordinator >= 0
+        try:
+            return self._has_members()
+        except BaseException as error:
+            self.close()
+            if was_kept and isinstance(error, Unreachable):  # the broker closes idle connections
+                return self._ask()
+            raise
 
     def close(self) -> None:
         self._brokers.close()

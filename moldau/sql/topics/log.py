@@ -13,9 +13,10 @@ from typing import TypeVar
 import numpy as np
 
 from moldau.client.admin.configs import TOPIC_RESOURCE, describe_configs
+from moldau.client.admin.propagation import retry_while
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition, OffsetOutOfRange
-from moldau.client.errors import UNKNOWN_TOPIC, OffsetsUnknown, ReadStalled, Unreachable
+from moldau.client.errors import UNKNOWN_TOPIC, OffsetsUnknown, ReadStalled, Unreachable, suppress_codes
 from moldau.client.model import EARLIEST, LATEST
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ErrorCode, KafkaError
@@ -277,26 +278,17 @@ class TopicLog:
     def _offsets(self, partitions: list[int], timestamp: int) -> dict[int, int]:
         """Look up each partition's offset for a timestamp, or for EARLIEST or LATEST."""
         keys = [(self.name, partition) for partition in partitions]
-        with BulkReader(self._connection) as reader:
-            offsets = self._with_retries(lambda: reader.offsets(keys, timestamp))
-        return {partition: offset for (_, partition), offset in offsets.items()}
 
-    def _with_retries(self, request: Callable[[], T]) -> T:
-        """Call `request`, and retry it during leader elections until the connection's timeout."""
-        deadline_s = time.monotonic() + self._connection.timeout_s
-        while True:
+        def ask() -> dict[tuple[str, int], int]:
             self._report.check()
-            try:
-                return request()
-            except KafkaError as error:
-                if error.code in (*UNKNOWN_TOPIC, ErrorCode.INVALID_TOPIC_EXCEPTION):
-                    raise QueryError(f"topic {self.name} does not exist. SHOW TABLES lists the tables.") from None
-                if error.code not in _ELECTING or time.monotonic() > deadline_s:
-                    raise
-            except Unreachable:  # retry, because the metadata lists a dead leader until it is fenced
-                if time.monotonic() > deadline_s:
-                    raise
-            time.sleep(_POLL_S)
+            with suppress_codes(KafkaError, *UNKNOWN_TOPIC, ErrorCode.INVALID_TOPIC_EXCEPTION):
+                return reader.offsets(keys, timestamp)
+            raise QueryError(f"topic {self.name} does not exist. SHOW TABLES lists the tables.")
+
+        with BulkReader(self._connection) as reader:
+            # Retry an unreachable leader too, because the metadata lists a dead leader until it is fenced.
+            offsets = retry_while((KafkaError, Unreachable), ask, self._connection.timeout_s, _POLL_S, _ELECTING)
+        return {partition: offset for (_, partition), offset in offsets.items()}
 
 
 def _excludes(condition: RecordFilter, partition: int) -> bool:
