@@ -68,10 +68,10 @@ class QueryRun(ScanReport):
             self._with_live_servers_first,
             name,
             self,
+            self._snapshot(name),
             self.limits.clock_skew_s,
             has_limit=self.limits.rows_max is not None or "limit" in text,
             has_filter=TIMESTAMP in text or OFFSET in text,
-            snapshot=self._snapshot(name),
         )
         return self._logs.setdefault(name, log)
 

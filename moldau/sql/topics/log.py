@@ -8,6 +8,7 @@ from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from dataclasses import dataclass
 from typing import TypeVar
 
 import numpy as np
@@ -23,9 +24,8 @@ from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.batch import APPEND_TIME
 from moldau.sql.errors import QueryError
 from moldau.sql.filters import NULL, OFFSET, PARTITION, TIMESTAMP, Mask, RecordFilter
-from moldau.sql.limits import Limits
 from moldau.sql.report import ScanReport
-from moldau.sql.topics.snapshots import TopicSnapshot, take_snapshots
+from moldau.sql.topics.snapshots import TopicSnapshot
 from moldau.streams.columnar.records import Numbers, RecordColumns, columns, columns_without_kernels
 
 T = TypeVar("T")
@@ -57,6 +57,7 @@ _ELECTING = (
 )
 
 
+@dataclass(eq=False, repr=False)  # a repr would reveal the credentials
 class TopicLog:
     """Fetches the committed records of one topic for a query, up to fixed end offsets.
 
@@ -64,25 +65,16 @@ class TopicLog:
     LIMIT or a filter. They affect only speed.
     """
 
-    def __init__(
-        self,
-        connection: Connection,
-        name: str,
-        report: ScanReport,
-        clock_skew_s: float | None = None,
-        *,
-        has_limit: bool = False,
-        has_filter: bool = False,
-        snapshot: TopicSnapshot | None = None,
-    ) -> None:
-        self._has_limit = has_limit
-        self._has_filter = has_filter
-        self._clock_skew_s = clock_skew_s
-        self.name = name
-        self._connection = connection
-        self._report = report
-        self._snapshot = snapshot or take_snapshots(connection, name, lambda _: False, Limits(), report)[name]
-        self.ranges = self._snapshot.ranges
+    connection: Connection
+    name: str
+    report: ScanReport
+    snapshot: TopicSnapshot
+    clock_skew_s: float | None = None
+    has_limit: bool = False
+    has_filter: bool = False
+
+    def __post_init__(self) -> None:
+        self.ranges = self.snapshot.ranges
 
     @property
     def offset_count(self) -> int:
@@ -90,7 +82,7 @@ class TopicLog:
 
     def is_compacted(self) -> bool | None:
         """Return whether the topic is compacted, or None if the user may not describe its configs."""
-        with BrokerPool(self._connection) as brokers:
+        with BrokerPool(self.connection) as brokers:
             [topic] = describe_configs(brokers.any, TOPIC_RESOURCE, [self.name], ["cleanup.policy"])
         return None if topic.error_code else any("compact" in (config.value or "") for config in topic.configs)
 
@@ -110,14 +102,14 @@ class TopicLog:
         ranges = [(partition, offsets) for partition, offsets in self.ranges.items() if offsets][:_SAMPLE_PARTITIONS]
         heads = {partition: offsets[:_SAMPLE_RECORDS] for partition, offsets in ranges}
         tails = {partition: offsets[_SAMPLE_RECORDS:][-_SAMPLE_RECORDS:] for partition, offsets in ranges}
-        needs_kernels = self.offset_count >= _LONG_SCAN_RECORDS and not (self._has_limit or self._has_filter)
+        needs_kernels = self.offset_count >= _LONG_SCAN_RECORDS and not (self.has_limit or self.has_filter)
         for sampled in (heads, tails):
             parts = self._parts(dict(sampled), _START_FETCH_BYTES, ScanReport())
             yield from _chunks(parts, sampled, columns if needs_kernels else columns_without_kernels)
 
     def _add_offline_partitions(self, condition: RecordFilter | None) -> None:
         """Look up the offsets of the needed partitions that were offline at the start. This waits for their leaders."""
-        for partition in range(self._snapshot.partition_count):
+        for partition in range(self.snapshot.partition_count):
             if partition in self.ranges or (condition is not None and _excludes(condition, partition)):
                 continue
             try:
@@ -127,16 +119,16 @@ class TopicLog:
                     raise
                 raise OffsetsUnknown(f"{error}; WHERE _partition <> {partition} reads the other partitions") from error
             if self.ranges.setdefault(partition, range(start, end)):
-                self._report.warn(
+                self.report.warn(
                     f"{self.name}: partition {partition} was offline, so it is read up to a later time than the others"
                 )
 
     def _warn_of_open_transactions(self, ranges: Mapping[int, range]) -> None:
         """Warn if the query misses records because of a transaction that has been open since the query started."""
-        partitions = [partition for partition in self._snapshot.with_open_transaction if partition in ranges]
+        partitions = [partition for partition in self.snapshot.with_open_transaction if partition in ranges]
         ends = self._offsets(partitions, LATEST) if partitions else {}
         if blocked := [partition for partition, end in ends.items() if end <= self.ranges[partition].stop]:
-            self._report.warn(
+            self.report.warn(
                 f"{self.name}: an open transaction hides the records from offset {ends[blocked[0]]} of partition "
                 f"{blocked[0]}; run the query again after that transaction ends"
             )
@@ -152,8 +144,8 @@ class TopicLog:
                 ranges[partition] = range(int(max(offsets.start, low)), int(min(offsets.stop, high + 1)))
                 if earliest > 0:
                     by_earliest_ms.setdefault(int(earliest) // 1000, []).append(partition)
-                if self._clock_skew_s is not None and 0 < latest < math.inf:
-                    by_latest_ms.setdefault(int(latest // 1000 + self._clock_skew_s * 1000), []).append(partition)
+                if self.clock_skew_s is not None and 0 < latest < math.inf:
+                    by_latest_ms.setdefault(int(latest // 1000 + self.clock_skew_s * 1000), []).append(partition)
         for earliest_ms, partitions in by_earliest_ms.items():
             for partition, first in self._offsets(partitions, earliest_ms).items():
                 offsets = ranges[partition]
@@ -182,13 +174,13 @@ class TopicLog:
 
     def _fetch(self, ranges: Mapping[int, range]) -> Chunks:
         """Yield the records in these offset ranges. A long scan uses large fetches and reads ahead."""
-        progress = self._report
+        progress = self.report
         left = {partition: offsets for partition, offsets in ranges.items() if offsets}
         total = sum(map(len, left.values()))
         progress.expect(total)
         count, is_long = 0, total >= _LONG_SCAN_RECORDS
         try:
-            for part in self._parts(left, _START_FETCH_BYTES, progress) if self._has_limit or not is_long else ():
+            for part in self._parts(left, _START_FETCH_BYTES, progress) if self.has_limit or not is_long else ():
                 yield from _chunks([part], ranges, columns_without_kernels)
                 count += sum(batch.count for batch in part.batches)
                 if is_long and count >= _START_RECORDS:
@@ -200,7 +192,7 @@ class TopicLog:
 
     def _read_ahead(self, chunks: Generator[T]) -> Iterator[T]:
         """Fetch and split records on another core, while the caller parses their values."""
-        with closing(chunks), ThreadPoolExecutor(1, "sql-fetch") as thread, self._report.stopped_by_interrupt():
+        with closing(chunks), ThreadPoolExecutor(1, "sql-fetch") as thread, self.report.stopped_by_interrupt():
             ahead = deque(thread.submit(lambda: next(chunks, None)) for _ in range(_CHUNKS_AHEAD))
             while (chunk := ahead.popleft().result()) is not None:
                 ahead.append(thread.submit(lambda: next(chunks, None)))
@@ -210,7 +202,7 @@ class TopicLog:
         """Fetch and yield the batches in the offset ranges `left`, and shrink the ranges along the way."""
         ends = {(self.name, partition): offsets.stop for partition, offsets in left.items()}
         with BulkReader(
-            self._connection, max_bytes=2 * fetch_bytes, partition_max_bytes=fetch_bytes, max_wait_ms=50
+            self.connection, max_bytes=2 * fetch_bytes, partition_max_bytes=fetch_bytes, max_wait_ms=50
         ) as reader:
             reader.finds_gaps = True
             reader.seek({(self.name, partition): offsets.start for partition, offsets in left.items()})
@@ -220,7 +212,7 @@ class TopicLog:
                     before = left[part.partition]
                     after = left[part.partition] = range(part.next_position, before.stop)
                     progress.advance(len(before) - len(after), sum(batch.size for batch in part.batches))
-                    stops = self._snapshot.skipped.get(part.partition, {})
+                    stops = self.snapshot.skipped.get(part.partition, {})
                     batches = [
                         batch
                         for batch in part.batches
@@ -235,14 +227,14 @@ class TopicLog:
         sees neither. This is only a suspicion, because a broker does not report when a gap formed.
         """
         is_suspect = part.first_gap is not None and part.first_gap < self.ranges[part.partition].stop < part.end
-        if is_suspect and time.monotonic() - self._snapshot.taken_s >= _COMPACTION_MIN_S:
+        if is_suspect and time.monotonic() - self.snapshot.taken_s >= _COMPACTION_MIN_S:
             report.warn(f"{self.name}: keys updated during the query may be missing, if compaction has run meanwhile")
 
     def _next_parts(self, reader: BulkReader) -> list[FetchedPartition]:
         """Wait for the next fetched batches, skipping deleted offsets. Raise ReadStalled if none arrive."""
-        deadline_s = time.monotonic() + _STALL_TIMEOUTS * self._connection.timeout_s
+        deadline_s = time.monotonic() + _STALL_TIMEOUTS * self.connection.timeout_s
         while time.monotonic() < deadline_s:
-            self._report.check()
+            self.report.check()
             try:
                 parts = reader.read(_POLL_S)
             except OffsetOutOfRange as error:
@@ -262,7 +254,7 @@ class TopicLog:
 
     def _require_same_topic(self, reader: BulkReader) -> None:
         current = reader.topic_id(self.name)
-        if any(current) and any(self._snapshot.topic_id) and current != self._snapshot.topic_id:
+        if any(current) and any(self.snapshot.topic_id) and current != self.snapshot.topic_id:
             raise QueryError(f"topic {self.name} was deleted and created again during the query")
 
     def _start_after(self, error: OffsetOutOfRange) -> int:
@@ -271,8 +263,8 @@ class TopicLog:
         start = self._offsets([partition], EARLIEST)[partition]
         if start <= error.offset:
             raise error
-        self._report.is_incomplete = True
-        self._report.warn(f"{self.name}: the oldest records were deleted before the query could read them")
+        self.report.is_incomplete = True
+        self.report.warn(f"{self.name}: the oldest records were deleted before the query could read them")
         return start
 
     def _offsets(self, partitions: list[int], timestamp: int) -> dict[int, int]:
@@ -280,14 +272,14 @@ class TopicLog:
         keys = [(self.name, partition) for partition in partitions]
 
         def ask() -> dict[tuple[str, int], int]:
-            self._report.check()
+            self.report.check()
             with suppress_codes(KafkaError, *UNKNOWN_TOPIC, ErrorCode.INVALID_TOPIC_EXCEPTION):
                 return reader.offsets(keys, timestamp)
             raise QueryError(f"topic {self.name} does not exist. SHOW TABLES lists the tables.")
 
-        with BulkReader(self._connection) as reader:
+        with BulkReader(self.connection) as reader:
             # Retry an unreachable leader too, because the metadata lists a dead leader until it is fenced.
-            offsets = retry_while((KafkaError, Unreachable), ask, self._connection.timeout_s, _POLL_S, _ELECTING)
+            offsets = retry_while((KafkaError, Unreachable), ask, self.connection.timeout_s, _POLL_S, _ELECTING)
         return {partition: offset for (_, partition), offset in offsets.items()}
 
 

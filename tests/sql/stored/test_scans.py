@@ -10,13 +10,21 @@ from confluent_kafka.admin import AdminClient
 
 from moldau import sql
 from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.sql.limits import Limits
 from moldau.sql.report import ScanReport
 from moldau.sql.topics.log import TopicLog
+from moldau.sql.topics.snapshots import take_snapshots
 from tests.support.scale import amount
 from tests.support.stored_topics import Sent
 from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.slow
+
+
+def open_log(connection: Connection, topic: str, report: ScanReport) -> TopicLog:
+    snapshots = take_snapshots(connection, topic, lambda _: False, Limits(), report)
+    return TopicLog(connection, topic, report, snapshots[topic])
 
 
 def condition(random: Random, depth: int = 2) -> str:
@@ -73,7 +81,7 @@ def test_a_long_scan_notices_late_fields_and_bad_records(database, long_topic) -
 
 def test_a_scan_omits_newer_records_and_reports_deleted_ones(topics, database) -> None:
     topic, report = topics.new(range(4)), ScanReport()
-    log = TopicLog(database.connection, topic, report)
+    log = open_log(database.connection, topic, report)
     topics.append(topic, [4])
     Admin(database.connection).delete_records({(topic, 0): 2})
     assert [value for _, records in log.read() for value in records.values] == [b"2", b"3"]
@@ -82,7 +90,7 @@ def test_a_scan_omits_newer_records_and_reports_deleted_ones(topics, database) -
 
 def test_a_recreated_topic_fails_the_scan(topics, database) -> None:
     topic = topics.new([1])
-    log = TopicLog(database.connection, topic, ScanReport())
+    log = open_log(database.connection, topic, ScanReport())
     Admin(database.connection).delete_topic(topic)
     type(topics)(topics.bootstrap).new([2], name=topic)
     with pytest.raises(sql.QueryError, match="created again"):
@@ -114,7 +122,7 @@ def test_gaps_cause_a_warning_only_if_the_topic_has_grown(topics, database, monk
     monkeypatch.setattr("moldau.sql.topics.log._COMPACTION_MIN_S", 0)
     monkeypatch.setattr("moldau.client.consumer.bulk_reader._first_gap", lambda position, _: position)
     topic, report = topics.new([{}]), ScanReport()
-    log = TopicLog(database.connection, topic, report)
+    log = open_log(database.connection, topic, report)
     topics.append(topic, [{}] * is_updated)
     list(log.read())
     assert ["compaction" in warning for warning in report.warnings()] == [True] * is_updated
