@@ -8,6 +8,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Container, Iterable
 from enum import IntEnum
+from typing import Protocol, TypeVar
 
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError, some_of
 from moldau.security.errors import LoginFailed as LoginFailed
@@ -173,6 +174,19 @@ def raise_for_error(code: int, message: str | None = None, *, resource: str = ""
     if code:
         error = ErrorCode(code)
         raise KafkaError(error, f"{resource}: {message or error.name}" if resource else message)
+
+
+class _Response(Protocol):
+    error_code: int
+
+
+R = TypeVar("R", bound=_Response)
+
+
+def checked(response: R) -> R:
+    """Return a response if it reports no error. Otherwise raise KafkaError, with the response's message if any."""
+    raise_for_error(response.error_code, getattr(response, "error_message", None))
+    return response
 
 
 def read_failure(code: int) -> str:

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from moldau.client.admin.configs import BROKER_RESOURCE, describe_configs
 from moldau.client.config import Connection
-from moldau.client.errors import raise_for_error
+from moldau.client.errors import checked, raise_for_error
 from moldau.client.net.broker_pool import BrokerPool, ask_cluster
 from moldau.core.protocol.messages.create_acls import AclCreation, CreateAclsRequest, CreateAclsResponse
 from moldau.core.protocol.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest, DeleteAclsResponse
@@ -44,8 +44,7 @@ class AuthorizerSettings(NamedTuple):
 
 def acls(connection: Connection, wanted: AclFilter | None = None) -> list[AclBinding]:
     """Return the ACLs that match the filter `wanted`, or all ACLs if there is no filter."""
-    response = ask_cluster(connection, DescribeAclsRequest(*(wanted or AclFilter())), DescribeAclsResponse)
-    raise_for_error(response.error_code, response.error_message)
+    response = checked(ask_cluster(connection, DescribeAclsRequest(*(wanted or AclFilter())), DescribeAclsResponse))
     return sorted(
         AclBinding(
             resource.resource_type,

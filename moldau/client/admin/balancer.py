@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from moldau.client.errors import raise_for_error
+from moldau.client.errors import checked
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.decoding import prepared
 from moldau.core.placement.status import BalancerStatus
@@ -21,6 +21,5 @@ def balancer_status(brokers: BrokerPool) -> BalancerStatus | None:
     off, the controller computes a plan for this call, which can take a few seconds.
     """
     request = ListPartitionReassignmentsRequest(topics=[], wants_balancer=True)
-    response = brokers.any.ask(request, ListPartitionReassignmentsResponse)
-    raise_for_error(response.error_code, response.error_message)
+    response = checked(brokers.any.ask(request, ListPartitionReassignmentsResponse))
     return msgspec.json.decode(response.balancer, type=prepared(BalancerStatus)) if response.balancer else None

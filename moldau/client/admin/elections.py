@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from moldau.client.errors import raise_for_error
+from moldau.client.errors import checked
 from moldau.client.grouping import grouped
 from moldau.client.model import PartitionInfo, PartitionKey
 from moldau.client.net.broker_pool import BrokerPool
@@ -34,8 +34,7 @@ def elect_leaders(
     for batch in batched(keys, PARTITIONS_PER_REQUEST):
         wanted = [TopicPartitions(*item) for item in grouped(batch).items()]
         request = ElectLeadersRequest(UNCLEAN if unclean else PREFERRED, wanted, int(timeout_s * 1000))
-        response = brokers.any.ask(request, ElectLeadersResponse)
-        raise_for_error(response.error_code)
+        response = checked(brokers.any.ask(request, ElectLeadersResponse))
         for result in response.replica_election_results:
             for part in result.partition_result:
                 if part.error_code:

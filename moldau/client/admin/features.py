@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from moldau.client.config import Connection
-from moldau.client.errors import raise_for_error
+from moldau.client.errors import checked, raise_for_error
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.protocol.api_keys import APIS
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
@@ -31,8 +31,7 @@ class FeatureInfo:
 
 def describe_features(brokers: BrokerPool) -> list[FeatureInfo]:
     """Return all features that are supported or finalized, sorted by name."""
-    response = brokers.any.ask(ApiVersionsRequest("moldau", "1"), ApiVersionsResponse)
-    raise_for_error(response.error_code)
+    response = checked(brokers.any.ask(ApiVersionsRequest("moldau", "1"), ApiVersionsResponse))
     levels = {feature.name: feature.max_version_level for feature in response.finalized_features}
     ranges = {feature.name: (feature.min_version, feature.max_version) for feature in response.supported_features}
     return [FeatureInfo(name, levels.get(name, 0), *ranges.get(name, (0, 0))) for name in sorted({*levels, *ranges})]
@@ -44,8 +43,7 @@ def update_features(
     """Set the cluster's finalized feature levels."""
     updates = [FeatureUpdateKey(name, level, upgrade_type=upgrade_type) for name, level in levels.items()]
     request = UpdateFeaturesRequest(int(timeout_s * 1000), updates, validate_only)
-    response = brokers.any.ask(request, UpdateFeaturesResponse)
-    raise_for_error(response.error_code, response.error_message)
+    response = checked(brokers.any.ask(request, UpdateFeaturesResponse))
     for result in response.results:  # before version 2, each feature has its own result
         raise_for_error(result.error_code, result.error_message, resource=result.feature)
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from moldau.client.admin.metadata import describe_cluster
 from moldau.client.config import Connection
-from moldau.client.errors import raise_for_error
+from moldau.client.errors import checked
 from moldau.client.model import PartitionKey
 from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.broker_pool import BrokerPool
@@ -117,6 +117,4 @@ def describe_log_dirs(broker: BrokerConnection) -> list[DescribeLogDirsResult]:
 
 def log_dirs_response(broker: BrokerConnection) -> DescribeLogDirsResponse:
     """Return a broker's DescribeLogDirs response for all replicas. Raise KafkaError if it has an error."""
-    response = broker.ask(DescribeLogDirsRequest(topics=None), DescribeLogDirsResponse)
-    raise_for_error(response.error_code)
-    return response
+    return checked(broker.ask(DescribeLogDirsRequest(topics=None), DescribeLogDirsResponse))

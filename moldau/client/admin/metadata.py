@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cached_property
 
-from moldau.client.errors import NotFound, UnsupportedApi, raise_for_error
+from moldau.client.errors import NotFound, UnsupportedApi, checked, raise_for_error
 from moldau.client.model import (
     OPERATIONS_OMITTED,
     BrokerNode,
@@ -116,9 +116,7 @@ def topic_metadata(brokers: BrokerPool, names: list[str] | None) -> MetadataResp
 def describe_cluster(brokers: BrokerPool, *, fenced: bool = False) -> DescribeClusterResponse:
     """Send DescribeCluster and return the response. `fenced` includes the fenced brokers."""
     request = DescribeClusterRequest(include_cluster_authorized_operations=True, include_fenced_brokers=fenced)
-    response = brokers.any.ask(request, DescribeClusterResponse)
-    raise_for_error(response.error_code, response.error_message)
-    return response
+    return checked(brokers.any.ask(request, DescribeClusterResponse))
 
 
 def _topics(metadata: MetadataResponse) -> tuple[TopicDescription, ...]:

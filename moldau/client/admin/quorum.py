@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from moldau.client.admin.features import describe_features
 from moldau.client.admin.metadata import describe_cluster
 from moldau.client.config import Connection
-from moldau.client.errors import raise_for_error
+from moldau.client.errors import checked
 from moldau.client.model import Address
 from moldau.client.net.broker_pool import BrokerPool, ask_cluster
 from moldau.core.base.errors import ErrorCode
@@ -66,8 +66,7 @@ def quorum(connection: Connection) -> QuorumInfo:
 
 def quorum_state(brokers: BrokerPool) -> QuorumInfo:
     """Return the metadata quorum's leader, and the role and lag of each voter and observer."""
-    part = describe_quorum(brokers).topics[0].partitions[0]
-    raise_for_error(part.error_code, part.error_message)
+    part = checked(describe_quorum(brokers).topics[0].partitions[0])
     highest_end = max((state.log_end_offset for state in part.current_voters), default=0)
     now_ms = max((state.last_fetch_timestamp for state in part.current_voters), default=-1)
     replicas = [
@@ -87,9 +86,7 @@ def quorum_state(brokers: BrokerPool) -> QuorumInfo:
 
 def describe_quorum(brokers: BrokerPool) -> DescribeQuorumResponse:
     request = DescribeQuorumRequest([AskedTopic(METADATA_TOPIC, [AskedPartition(0)])])
-    response = brokers.any.ask(request, DescribeQuorumResponse)
-    raise_for_error(response.error_code, response.error_message)
-    return response
+    return checked(brokers.any.ask(request, DescribeQuorumResponse))
 
 
 def _silent_ms(now_ms: int, heard_ms: int) -> int:
@@ -108,8 +105,7 @@ def unregister_broker(connection: Connection, node_id: int, *, only_if_drained: 
 
     With `only_if_drained`, a Moldau controller responds with POLICY_VIOLATION if the broker has replicas.
     """
-    response = ask_cluster(connection, UnregisterBrokerRequest(node_id, only_if_drained), UnregisterBrokerResponse)
-    raise_for_error(response.error_code, response.error_message)
+    checked(ask_cluster(connection, UnregisterBrokerRequest(node_id, only_if_drained), UnregisterBrokerResponse))
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,5 +145,4 @@ def nodes(connection: Connection) -> ClusterNodes:
 
 def remove_voter(connection: Connection, node_id: int, directory_id: str) -> None:
     request = RemoveRaftVoterRequest(None, node_id, uuid_from_text(directory_id))
-    response = ask_cluster(connection, request, RemoveRaftVoterResponse)
-    raise_for_error(response.error_code, response.error_message)
+    checked(ask_cluster(connection, request, RemoveRaftVoterResponse))

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from moldau.client.config import Connection
-from moldau.client.errors import raise_for_error
+from moldau.client.errors import checked, raise_for_error
 from moldau.client.net.broker_pool import ask_cluster
 from moldau.core.protocol.messages.alter_client_quotas import (
     AlterClientQuotasRequest,
@@ -33,8 +33,7 @@ class ClientQuota:
 
 
 def quotas(connection: Connection) -> list[ClientQuota]:
-    response = ask_cluster(connection, DescribeClientQuotasRequest(), DescribeClientQuotasResponse)
-    raise_for_error(response.error_code, response.error_message)
+    response = checked(ask_cluster(connection, DescribeClientQuotasRequest(), DescribeClientQuotasResponse))
     return [
         ClientQuota({part.entity_type: part.entity_name for part in entry.entity}, value.key, value.value)
         for entry in response.entries or ()

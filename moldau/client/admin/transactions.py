@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from moldau.client.admin.configs import mirrored_among
 from moldau.client.admin.propagation import read_until
 from moldau.client.config import Connection
-from moldau.client.errors import NotFound, raise_for_error
+from moldau.client.errors import NotFound, checked, raise_for_error
 from moldau.client.model import PartitionKey
 from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.broker_pool import TRANSACTION_KEY, BrokerPool, find_coordinator
@@ -92,8 +92,7 @@ def _list(brokers: BrokerPool, request: ListTransactionsRequest) -> list[Transac
     """Send a ListTransactions request to every broker, and combine the results."""
     listings: list[TransactionListing] = []
     for node_id in sorted(brokers.nodes()):
-        response = brokers.node(node_id).ask(request, ListTransactionsResponse)
-        raise_for_error(response.error_code)
+        response = checked(brokers.node(node_id).ask(request, ListTransactionsResponse))
         if response.unknown_state_filters:
             raise KafkaError(ErrorCode.INVALID_REQUEST, f"no such state: {', '.join(response.unknown_state_filters)}")
         listings += [
@@ -130,9 +129,7 @@ def _describe(brokers: BrokerPool, transactional_id: str) -> TransactionDescript
 
 def coordinator(brokers: BrokerPool, transactional_id: str) -> int:
     """Return the id of the broker that coordinates a transactional id. Raise KafkaError if the lookup fails."""
-    result = find_coordinator(brokers, TRANSACTION_KEY, transactional_id)
-    raise_for_error(result.error_code, result.error_message)
-    return result.node_id
+    return checked(find_coordinator(brokers, TRANSACTION_KEY, transactional_id)).node_id
 
 
 def find_hanging(connection: Connection, older_ms: int) -> list[OpenTransaction]:

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from moldau.client.config import Connection
-from moldau.client.errors import NotFound, raise_for_error
+from moldau.client.errors import NotFound, checked, raise_for_error
 from moldau.client.net.broker_pool import BrokerPool, ask_cluster
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.alter_user_scram_credentials import (
@@ -75,8 +75,7 @@ class DelegationTokenInfo:
 def users(connection: Connection, names: Sequence[str] = ()) -> list[ScramUser]:
     """Return the named SCRAM users, or all of them. Raise NotFound if a named user has no credentials."""
     request = DescribeUserScramCredentialsRequest([UserName(name) for name in names] or None)
-    response = ask_cluster(connection, request, DescribeUserScramCredentialsResponse)
-    raise_for_error(response.error_code, response.error_message)
+    response = checked(ask_cluster(connection, request, DescribeUserScramCredentialsResponse))
     accounts: list[ScramUser] = []
     for result in response.results:
         if result.error_code == ErrorCode.RESOURCE_NOT_FOUND:
@@ -130,7 +129,7 @@ def create_token(
         max_lifetime_ms=lifetime_ms,
     )
     response = ask_cluster(connection, request, CreateDelegationTokenResponse)
-    _checked(response.error_code)
+    _check_token_error(response.error_code)
     return DelegationTokenInfo(
         response.token_id,
         response.principal_name,
@@ -147,7 +146,7 @@ def tokens(connection: Connection, owners: Sequence[str] = ()) -> list[Delegatio
     """Return the delegation tokens of `owners`, or all tokens that the caller may describe."""
     asked = [DescribeDelegationTokenOwner(USER, name) for name in owners] or None
     response = ask_cluster(connection, DescribeDelegationTokenRequest(asked), DescribeDelegationTokenResponse)
-    _checked(response.error_code)
+    _check_token_error(response.error_code)
     return [
         DelegationTokenInfo(
             token.token_id,
@@ -167,14 +166,14 @@ def renew_token(connection: Connection, token_id: str, period_ms: int = MAX_LIFE
     """Renew a delegation token and return its new expiry time. Raise NotFound if the token is unknown."""
     request = RenewDelegationTokenRequest(_token_secret(connection, token_id), period_ms)
     response = ask_cluster(connection, request, RenewDelegationTokenResponse)
-    _checked(response.error_code)
+    _check_token_error(response.error_code)
     return response.expiry_timestamp_ms
 
 
 def expire_token(connection: Connection, token_id: str) -> None:
     """Expire a delegation token immediately. Raise NotFound if the token is unknown."""
     request = ExpireDelegationTokenRequest(_token_secret(connection, token_id), AT_ONCE)
-    _checked(ask_cluster(connection, request, ExpireDelegationTokenResponse).error_code)
+    _check_token_error(ask_cluster(connection, request, ExpireDelegationTokenResponse).error_code)
 
 
 def _token_secret(connection: Connection, token_id: str) -> bytes:
@@ -194,6 +193,6 @@ _EXPLANATIONS = {
 }
 
 
-def _checked(code: int) -> None:
+def _check_token_error(code: int) -> None:
     """Raise KafkaError, with advice where possible, if a delegation token request failed."""
     raise_for_error(code, _EXPLANATIONS.get(ErrorCode(code)))

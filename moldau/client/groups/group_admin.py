@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from moldau.client.config import Connection
-from moldau.client.errors import COORDINATOR_NOT_READY, NotFound, Unreachable, UnsupportedApi, raise_for_error
+from moldau.client.errors import COORDINATOR_NOT_READY, NotFound, Unreachable, UnsupportedApi, checked, raise_for_error
 from moldau.client.grouping import grouped
 from moldau.client.groups.group_configs import own_group_configs
 from moldau.client.groups.in_flight import GROUPS_MAX, InFlight, records_in_flight
@@ -155,8 +155,7 @@ def share_groups(brokers: BrokerPool) -> list[GroupDescription]:
 def _list_groups(brokers: BrokerPool) -> Iterator[GroupDescription]:
     """List the groups of all brokers, without members. Raise the first error of any broker."""
     for node_id in sorted(brokers.nodes()):
-        response = brokers.node(node_id).ask(ListGroupsRequest(), ListGroupsResponse)
-        raise_for_error(response.error_code)
+        response = checked(brokers.node(node_id).ask(ListGroupsRequest(), ListGroupsResponse))
         yield from (_from_listing(group, node_id) for group in response.groups)
 
 
@@ -402,8 +401,7 @@ def delete_offsets(brokers: BrokerPool, group: str, keys: Iterable[PartitionKey]
     """Delete committed offsets. If some are rejected, the rest are still deleted and the first error is raised."""
     topics = grouped((topic, OffsetDeleteRequestPartition(partition)) for topic, partition in keys)
     request = OffsetDeleteRequest(group, [OffsetDeleteRequestTopic(name, parts) for name, parts in topics.items()])
-    response = coordinator_of(brokers, group)[0].ask(request, OffsetDeleteResponse)
-    raise_for_error(response.error_code)
+    response = checked(coordinator_of(brokers, group)[0].ask(request, OffsetDeleteResponse))
     for topic_response in response.topics:
         for part in topic_response.partitions:
             raise_for_error(

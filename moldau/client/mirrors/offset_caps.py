@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from moldau.client.admin.propagation import retry_while
 from moldau.client.config import Connection
-from moldau.client.errors import COORDINATOR_NOT_READY, raise_for_error
+from moldau.client.errors import COORDINATOR_NOT_READY, checked, raise_for_error
 from moldau.client.groups.group_admin import COORDINATOR_WAIT_S, SHARE, GroupOffsets, committed_offsets, send_commit
 from moldau.client.groups.in_flight import GROUPS_MAX
 from moldau.client.groups.share_offsets import reset_share_offsets
@@ -57,8 +57,7 @@ def _all_offsets(brokers: BrokerPool) -> Iterator[_Group]:
     if any(part.leader_id < 0 for part in brokers.any.ask(request, MetadataResponse).topics[0].partitions):
         raise KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "some groups have no coordinator: start all brokers")
     for link in map(brokers.node, brokers.nodes()):
-        listing = link.ask(ListGroupsRequest(), ListGroupsResponse)
-        raise_for_error(listing.error_code)
+        listing = checked(link.ask(ListGroupsRequest(), ListGroupsResponse))
         for is_share, read in ((False, committed_offsets), (True, _start_offsets)):
             groups = [row.group_id for row in listing.groups if (row.group_type.lower() == SHARE) == is_share]
             for names in batched(groups, GROUPS_MAX):

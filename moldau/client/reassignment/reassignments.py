@@ -12,7 +12,7 @@ from typing import Any
 
 from moldau.client.admin.configs import BROKER_RESOURCE, TOPIC_RESOURCE, TOPIC_SOURCE, describe_configs
 from moldau.client.config import Connection
-from moldau.client.errors import raise_for_error
+from moldau.client.errors import checked, raise_for_error
 from moldau.client.model import PartitionKey
 from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.broker_pool import BrokerPool, ask_cluster
@@ -107,8 +107,7 @@ def reassign(connection: Connection, targets: Targets) -> None:
         part = ReassignablePartition(index, None if replicas is None else list(replicas))
         topics.setdefault(name, []).append(part)
     request = AlterPartitionReassignmentsRequest(topics=[ReassignableTopic(*item) for item in topics.items()])
-    response = ask_cluster(connection, request, AlterPartitionReassignmentsResponse)
-    raise_for_error(response.error_code, response.error_message)
+    response = checked(ask_cluster(connection, request, AlterPartitionReassignmentsResponse))
     for topic in response.responses:
         for part_response in topic.partitions:
             is_cancel = targets.get((topic.name, part_response.partition_index)) is None
@@ -120,8 +119,7 @@ def reassign(connection: Connection, targets: Targets) -> None:
 
 def list_reassignments(connection: Connection) -> list[PartitionReassignment]:
     request = ListPartitionReassignmentsRequest(topics=None)
-    response = ask_cluster(connection, request, ListPartitionReassignmentsResponse)
-    raise_for_error(response.error_code, response.error_message)
+    response = checked(ask_cluster(connection, request, ListPartitionReassignmentsResponse))
     return [
         PartitionReassignment(
             topic.name,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from moldau.client.admin.propagation import retry_while
 from moldau.client.config import Connection
-from moldau.client.errors import COORDINATOR_NOT_READY, Unreachable, raise_for_error
+from moldau.client.errors import COORDINATOR_NOT_READY, Unreachable, checked, raise_for_error
 from moldau.client.net.broker_pool import GROUP_KEY, BrokerPool, find_coordinator
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.messages.describe_groups import DescribeGroupsRequest, DescribeGroupsResponse
@@ -47,8 +47,7 @@ class ConfluentGroup:
 
     def _has_members(self) -> bool:
         if self._coordinator < 0:
-            coordinator = find_coordinator(self._brokers, GROUP_KEY, self.name)
-            raise_for_error(coordinator.error_code, coordinator.error_message)
+            coordinator = checked(find_coordinator(self._brokers, GROUP_KEY, self.name))
             self._coordinator = coordinator.node_id
         link = self._brokers.node(self._coordinator)
         (group,) = link.ask(DescribeGroupsRequest([self.name]), DescribeGroupsResponse).groups
