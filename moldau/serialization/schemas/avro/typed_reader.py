@@ -211,7 +211,7 @@ class _ReaderCompiler:
         if not raw and typed_values.family(reader):
             source = writer if typed_values.family(writer) else reader
             lines += [
-                f"try: {target} = {self._constant(typed_values.loader(source))}({target})",
+                f"try: {target} = {self._constant(typed_values.converters(source).load)}({target})",
                 "except (ValueError, OverflowError) as e:",
                 " if p > len(d): raise IndexError",
                 f" unconvertible({where!r}, {source.logical!r}, {target}, e)",

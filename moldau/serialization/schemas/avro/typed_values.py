@@ -6,7 +6,7 @@ from collections.abc import Callable
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 from uuid import UUID
 
 from moldau.serialization.schemas import values
@@ -29,50 +29,40 @@ def family(type_: AvroType) -> str | None:
     return kind if unit in _NANOS else name
 
 
-def loader(type_: AvroType) -> Conversion:
-    """Return a function that converts a logical type's stored values to Python values.
+class Converters(NamedTuple):
+    """Converts between a logical type's stored values and Python values.
 
-    The function raises ValueError or OverflowError.
+    `load` raises ValueError or OverflowError. For an invalid value, `store` raises a ValueError that describes the
+    expected value. For dates and times, an int is stored unchanged.
     """
+
+    load: Conversion
+    store: Conversion
+
+
+def converters(type_: AvroType) -> Converters:
+    """Return the functions that load and store the values of a logical type."""
     match family(type_):
         case "date":
-            return lambda days: date.fromordinal(days + EPOCH_DAY)
+            return Converters(lambda days: date.fromordinal(days + EPOCH_DAY), _store_date)
         case "uuid":
-            return (lambda data: UUID(bytes=data)) if isinstance(type_, AvroFixed) else UUID
+            is_fixed = isinstance(type_, AvroFixed)
+            return Converters((lambda data: UUID(bytes=data)) if is_fixed else UUID, partial(_store_uuid, is_fixed))
         case "decimal":
-            return partial(values.decimal_of, scale=type_.properties.get("scale", 0))
+            scale = type_.properties.get("scale", 0)
+            return Converters(partial(values.decimal_of, scale=scale), _decimal_storer(type_))
         case "big-decimal":
-            return _load_big_decimal
+            return Converters(_load_big_decimal, _store_big_decimal)
         case "time":
-            return partial(_load_time, _unit(type_) // 1000)
+            return Converters(partial(_load_time, _unit(type_) // 1000), partial(_store_time, _unit(type_)))
         case kind:
+            store = partial(_store_timestamp, _unit(type_), kind == "timestamp")
             epoch = values.EPOCH if kind == "timestamp" else values.LOCAL_EPOCH
             micros = _unit(type_) // 1000
             if not micros:
-                return partial(values.datetime_of, epoch=epoch)
+                return Converters(partial(values.datetime_of, epoch=epoch), store)
             tick = timedelta(0, 0, micros)
-            return lambda ticks: epoch + tick * ticks
-
-
-def storer(type_: AvroType) -> Conversion:
-    """Return a function that converts Python values to a logical type's stored values.
-
-    For an invalid value, the function raises a ValueError that describes the expected value. For dates and times, an
-    int is stored unchanged.
-    """
-    match family(type_):
-        case "date":
-            return _store_date
-        case "uuid":
-            return partial(_store_uuid, isinstance(type_, AvroFixed))
-        case "decimal":
-            return _decimal_storer(type_)
-        case "big-decimal":
-            return _store_big_decimal
-        case "time":
-            return partial(_store_time, _unit(type_))
-        case kind:
-            return partial(_store_timestamp, _unit(type_), kind == "timestamp")
+            return Converters(lambda ticks: epoch + tick * ticks, store)
 
 
 def _unit(type_: AvroType) -> int:

@@ -42,7 +42,7 @@ class TypedAvroWriter(AvroCodec):
             return super()._make_writer(type_)
         plain = write_fixed(type_) if isinstance(type_, AvroFixed) else WRITERS[type_.kind]
         if typed_values.family(type_):
-            return write_converted(plain, typed_values.storer(type_))
+            return write_converted(plain, typed_values.converters(type_).store)
         if type_.kind in ("float", "double"):
             return write_converted(plain, partial(_as_real, 64 if type_.kind == "double" else 32))
         return write_converted(plain, _as_bytes) if type_.kind in ("bytes", "fixed") else plain
