@@ -10,6 +10,7 @@ from moldau.client.admin.features import describe_features
 from moldau.client.admin.metadata import cluster_state
 from moldau.client.admin.offsets import list_offsets
 from moldau.client.errors import COORDINATOR_NOT_READY, NotFound, UnsupportedApi, raise_for_error, require_offsets
+from moldau.client.grouping import grouped
 from moldau.client.groups.group_admin import SHARE_GROUPS_DISABLED, coordinator_attempts, coordinator_of
 from moldau.client.groups.group_configs import ISOLATION_LEVEL, describe_group_configs
 from moldau.client.model import LATEST, PartitionKey
@@ -62,9 +63,7 @@ def reset_share_offsets(brokers: BrokerPool, group: str, offsets: Mapping[Partit
     The group forgets its acknowledgements and delivery counts in these partitions. If some partitions are rejected, the
     rest are still set and the first error is raised.
     """
-    topics: dict[str, list[AlterShareGroupOffsetsRequestPartition]] = {}
-    for (name, partition), offset in offsets.items():
-        topics.setdefault(name, []).append(AlterShareGroupOffsetsRequestPartition(partition, offset))
+    topics = grouped((name, AlterShareGroupOffsetsRequestPartition(index, at)) for (name, index), at in offsets.items())
     request = AlterShareGroupOffsetsRequest(
         group, [AlterShareGroupOffsetsRequestTopic(name, parts) for name, parts in topics.items()]
     )

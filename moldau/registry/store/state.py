@@ -15,6 +15,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any
 
+from moldau.client.grouping import grouped
 from moldau.registry import subjects
 from moldau.registry.store.records import KeyType, SchemasKey, SchemasRecord, encode, parse_key, parse_value
 from moldau.registry.store.tenant_records import TenantKey, from_stored, size_of
@@ -348,12 +349,8 @@ class RegistryState:
 
     def aliases(self) -> dict[str, list[str]]:
         """Return the aliases, grouped by the subject that they point to."""
-        aliases: dict[str, list[str]] = {}
-        for key in sorted(key for key in list(self._settings) if key.kind is KeyType.CONFIG and key.name):
-            name = key.name or ""
-            if (subject := self.resolve_alias(name)) != name:
-                aliases.setdefault(subject, []).append(name)
-        return aliases
+        names = sorted(key.name for key in list(self._settings) if key.kind is KeyType.CONFIG and key.name)
+        return dict(grouped((subject, name) for name in names if (subject := self.resolve_alias(name)) != name))
 
     def subjects_with_setting(self, kind: KeyType, context: str) -> list[str]:
         """Return the subjects of a context that have their own config or mode."""

@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from moldau.client.grouping import grouped
 from moldau.core.base.decoding import prepared
 from moldau.core.protocol.event_records import receipt_name
 from moldau.eventstore.errors import Conflict, StreamDeleted
@@ -113,13 +114,9 @@ class CommandKeys:
 
         The label is the class name. For a renamed class, it is the old name.
         """
-        current: dict[str, list[str]] = {}
-        stored: dict[str, list[str]] = {}
         kinds = dict.fromkeys(map(self._kind, range(len(self._process.commands))))
-        for destination, name in kinds:
-            current.setdefault(destination, []).append(self._labels.get((destination, name), name))
-        for destination, label in self.names:
-            stored.setdefault(destination, []).append(label)
+        current = grouped((destination, self._labels.get((destination, name), name)) for destination, name in kinds)
+        stored = grouped(self.names)
         renames = {destination: _renames(stored.get(destination, []), names) for destination, names in current.items()}
         for destination, name in kinds:
             self._labels.setdefault((destination, name), renames[destination].get(name, name))
