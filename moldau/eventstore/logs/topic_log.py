@@ -96,7 +96,7 @@ class TopicLog:
             self, self._topic, connection, self._losses, admit=self._topic.admit, producers_max=producers_max
         )
         self._streams = BrokerStreams(self, self._topic, connection, self._losses, index)
-        self._is_checked = True  # whether the brokers check versions
+        self.is_checked = True  # whether the brokers check versions
         # Whether the store was migrated from Kafka, and so has no version checks. A store's auxiliary topics need this
         # flag, because their origin cannot be detected while they are empty.
         self._came_from_kafka = False
@@ -113,12 +113,7 @@ class TopicLog:
 
     @property
     def removes_deleted(self) -> bool:
-        return self._is_checked
-
-    @property
-    def is_checked(self) -> bool:
-        """Whether the brokers check the versions of streams."""
-        return self._is_checked
+        return self.is_checked
 
     async def run(self, use: Callable[[TopicLog], Awaitable[T]]) -> T:
         """Open the log, await `use`, and close the log. Tools use this instead of a store."""
@@ -188,11 +183,11 @@ class TopicLog:
         """Detect whether the brokers check versions, and validate the topic's settings and retention."""
         response = await self._describe()
         name, values = self._topic.name, settings_in(response)
-        self._is_checked = values.get(CONDITION) == KEY_VERSION
+        self.is_checked = values.get(CONDITION) == KEY_VERSION
         self.forced_epoch = int(values.get(FORCED_EPOCH, 0))
-        if not self._is_checked:
+        if not self.is_checked:
             await self._require_event_topic(values)
-        self._watch = None if self._is_checked else VersionWatch(name)
+        self._watch = None if self.is_checked else VersionWatch(name)
         if self._configs == CONDITIONS:
             await keep_events(self._topic, response, may_alter=self.partitions > 0)
 
@@ -234,15 +229,15 @@ class TopicLog:
     def fork(self) -> TopicLog:
         """Return a separate handle on this event log, so that its long polls block no other caller."""
         log = self._fork(checked=True)
-        log._is_checked = self._is_checked
-        log._watch = None if self._is_checked else VersionWatch(self._topic.name)
+        log.is_checked = self.is_checked
+        log._watch = None if self.is_checked else VersionWatch(self._topic.name)
         return log
 
     def _fork(self, *, checked: bool) -> TopicLog:
         """Return a copy of this log with its own connections. `checked` says whether its brokers check versions."""
         log = TopicLog(self.connection, self._topic.name, self.partitions)
         log.identity = self.identity
-        log._is_checked = log._topic.checked = checked
+        log.is_checked = log._topic.checked = checked
         log._topic.id, log._topic.leaders = self._topic.id, list(self._topic.leaders)
         log._topic.brokers = self._topic.brokers
         return log
@@ -257,7 +252,7 @@ class TopicLog:
             retention_ms=retention_ms,
             index=self._index_path and f"{self._index_path}-{suffix}",
         )
-        log._came_from_kafka = not self._is_checked
+        log._came_from_kafka = not self.is_checked
         return log
 
     def partition_of(self, stream: str) -> int:
@@ -268,11 +263,11 @@ class TopicLog:
 
         If the brokers have changed from Moldau to Apache Kafka or back, retry with the matching writer.
         """
-        was_checked = self._is_checked
+        was_checked = self.is_checked
         try:
             return await self._writer_for(was_checked).append(stream, events, expected, id, trace)
         except OtherBrokerKind:
-            self._is_checked = not was_checked
+            self.is_checked = not was_checked
             return await self._writer_for(not was_checked).append(stream, events, expected, id, trace)
 
     async def commit(
@@ -282,16 +277,16 @@ class TopicLog:
 
         If the brokers have changed from Moldau to Apache Kafka or back, retry with the matching writer.
         """
-        was_checked = self._is_checked
+        was_checked = self.is_checked
         try:
             return await self._writer_for(was_checked).commit(writes, checks, id, trace)
         except OtherBrokerKind:
-            self._is_checked = not was_checked
+            self.is_checked = not was_checked
             return await self._writer_for(not was_checked).commit(writes, checks, id, trace)
 
     async def read_streams(self, queries: Sequence[StreamQuery]) -> Sequence[StreamPage]:
-        pages = await (self._streams if self._is_checked else self._kafka_streams().reader).read_streams(queries)
-        if self._warns_of_trim and not self._is_checked and pages[0].start_offset:
+        pages = await (self._streams if self.is_checked else self._kafka_streams().reader).read_streams(queries)
+        if self._warns_of_trim and not self.is_checked and pages[0].start_offset:
             self._warns_of_trim = False
             logger.warning(
                 "The oldest records of %s were deleted. These brokers do not track stream versions, so a stream that "
@@ -302,7 +297,7 @@ class TopicLog:
 
     async def deleted_since(self, partition: int, offset: int) -> Deletions:
         """Return the event streams of a partition that were deleted at `offset` or later."""
-        if self._is_checked:
+        if self.is_checked:
             return await read_list(self, partition, offset)
         scanner = self._scanners.setdefault(partition, ListScanner(self._topic, partition))
         return await self._with_retries(lambda: scanner.read(offset))

@@ -252,11 +252,11 @@ def test_a_writer_for_the_other_kind_of_broker_sends_nothing(
             for port, is_checked in ((store_kafka.port, False), (store_broker.port, True)):
                 logs = [await opened(stack, port, topic) for _ in range(2)]
                 for log in logs:
-                    log._is_checked = not is_checked
+                    log.is_checked = not is_checked
                 calls = [log.append("a", EVENT, 0, f"id{number}") for number, log in enumerate(logs)]
                 outcomes = await asyncio.gather(*calls, return_exceptions=True)
                 assert Counter(map(type, outcomes)) == {int: 1, Conflict: 1}, outcomes
                 assert [event.stream for event in (await logs[0].fetch(0, 0)).events] == ["a"]
-                assert any(log._is_checked == is_checked for log in logs)
+                assert any(log.is_checked == is_checked for log in logs)
 
     asyncio.run(case())
