@@ -39,18 +39,26 @@ _THREADS_MAX = 16
 _Addresses = Mapping[str, str] | Sequence[PartAddress]
 
 
-class PipelineSampler:
-    """Samples a pipeline with one user's `settings`, and tracks rates and health between samples.
+def empty_sample() -> PipelineSample:
+    return PipelineSample(ClusterState("", -1, (), ()))
 
-    It is not thread-safe. The constructor raises ConfigError for an invalid URL.
+
+class PipelineMonitor:
+    """Samples a pipeline with one user's login, and tracks rates and health between samples. It is not thread-safe.
+
+    `programs`, `projections` and `subscriptions` map node names to URLs. An invalid URL raises ConfigError.
+    `status_dir` is the directory in which failed processes leave their last reports.
+
+    `sample` calls `with_parts`, `with_cluster` and `graph` in turn. A caller that runs these steps with its own
+    `BrokerPool` need not call `close`.
     """
 
     def __init__(
         self,
-        settings: Mapping[str, str],
-        connect_url: str | None,
-        programs: _Addresses,
-        projections: _Addresses,
+        connection: Connection,
+        connect_url: str | None = None,
+        programs: _Addresses = (),
+        projections: _Addresses = (),
         subscriptions: _Addresses = (),
         *,
         health_timeout_ms: int = HEALTH_TIMEOUT_MS,
@@ -59,6 +67,7 @@ class PipelineSampler:
         now: Callable[[], float] = time.monotonic,
     ) -> None:
         """Set up status polling for a pipeline's connectors, stream programs, projections and subscriptions."""
+        settings = connection.settings
 
         def pollers(addresses: _Addresses, kind: type[R]) -> list[PartPoller[R]]:
             listed = map(PartAddress._make, addresses.items()) if isinstance(addresses, Mapping) else addresses
@@ -73,6 +82,9 @@ class PipelineSampler:
         self._extents = ExtentReader()
         self._meter = RecordMeter()
         self._rates = RateTracker()
+        self._connection = connection.with_timeout_at_most(timeout_s)
+        self._brokers = BrokerPool(self._connection)
+        self._last = empty_sample()
 
     def with_parts(self, sample: PipelineSample) -> PipelineSample:
         """Return the sample with fresh reports from Connect, programs, projections and subscriptions.
@@ -117,63 +129,25 @@ class PipelineSampler:
         graph = build_graph(sample, lambda key, count: self._rates.rate(key, count, now_s))
         return self._health.assess(graph, time.time_ns() // 1_000_000)
 
-
-def empty_sample() -> PipelineSample:
-    return PipelineSample(ClusterState("", -1, (), ()))
-
-
-class PipelineMonitor:
-    """Watches the pipeline of one cluster for a supervisor. It is not thread-safe.
-
-    `programs`, `projections` and `subscriptions` map node names to URLs. An invalid URL raises ConfigError.
-    `status_dir` is the directory in which failed processes leave their last reports.
-    """
-
-    def __init__(
-        self,
-        connection: Connection,
-        connect_url: str | None = None,
-        programs: _Addresses = (),
-        projections: _Addresses = (),
-        subscriptions: _Addresses = (),
-        *,
-        health_timeout_ms: int = HEALTH_TIMEOUT_MS,
-        status_dir: str | None = None,
-        timeout_s: float = TIMEOUT_S,
-    ) -> None:
-        self._connection = connection.with_timeout_at_most(timeout_s)
-        self._sampler = PipelineSampler(
-            connection.settings,
-            connect_url,
-            programs,
-            projections,
-            subscriptions,
-            health_timeout_ms=health_timeout_ms,
-            status_dir=status_dir,
-            timeout_s=timeout_s,
-        )
-        self._brokers = BrokerPool(self._connection)
-        self._last = empty_sample()
-
     def sample(self, services: Sequence[PipelineNode] = ()) -> PipelineGraph:
         """Take a sample and return the current graph.
 
         Anything unreachable is listed in the graph's `problems`. If the cluster is unreachable, every lag is None.
         """
-        sample = self._sampler.with_parts(replace(self._last, services=services))
+        sample = self.with_parts(replace(self._last, services=services))
         try:
-            self._last = self._sampler.with_cluster(sample, self._brokers)
+            self._last = self.with_cluster(sample, self._brokers)
         except (MoldauError, OSError) as error:
             self._brokers.close()
             self._brokers = BrokerPool(self._connection)
             stale = replace(sample, extents=LogExtents(), problems=[f"{CLUSTER_UNREADABLE}: {error}"])
-            graph = self._sampler.graph(stale)
+            graph = self.graph(stale)
             nodes = (
                 replace(node, state=NodeState.UNREACHABLE) if node.kind is NodeKind.TOPIC else node
                 for node in graph.nodes
             )
             return replace(graph, nodes=tuple(nodes))
-        return self._sampler.graph(self._last)
+        return self.graph(self._last)
 
     def close(self) -> None:
         self._brokers.close()

@@ -13,7 +13,7 @@ from moldau.client.model import is_authorized
 from moldau.client.pipeline.builder import PipelineSample
 from moldau.client.pipeline.health_file import read_health
 from moldau.client.pipeline.model import NodeKind, PipelineError, PipelineGraph, PipelineNode
-from moldau.client.pipeline.monitor import PipelineSampler, empty_sample
+from moldau.client.pipeline.monitor import PipelineMonitor, empty_sample
 from moldau.client.pipeline.reports import NEEDS_DESCRIBE_CONFIGS, without_message
 from moldau.console.auth.cache import CachedValue, RefreshingCache
 from moldau.console.auth.sessions import ClusterLogin
@@ -60,8 +60,8 @@ class _LoginPipeline:
         self._login = login
         self._masking = options.masking
         self._is_in_platform = login.tenant == options.own_tenant and len(site.targets) == 1
-        self._sampler = PipelineSampler(
-            login.connection.settings,
+        self._monitor = PipelineMonitor(
+            login.connection,
             options.connect,
             options.programs,
             options.projections,
@@ -77,11 +77,11 @@ class _LoginPipeline:
             for node in observed.values()
             if node.kind is NodeKind.SERVICE and (node.name.startswith("services.") or node.problem)
         ]
-        sample = self._sampler.with_parts(replace(empty_sample(), services=services))
+        sample = self._monitor.with_parts(replace(empty_sample(), services=services))
         with self._login.brokers() as brokers:
-            sample = self._with_safe_errors(_visible(self._sampler.with_cluster(sample, brokers)))
+            sample = self._with_safe_errors(_visible(self._monitor.with_cluster(sample, brokers)))
         sample = _without_hidden_topics(sample)
-        graph = self._sampler.graph(sample)
+        graph = self._monitor.graph(sample)
         if observed and sample.shows_missing:
             graph = replace(graph, nodes=tuple(self._with_observed(graph, observed, sample)))
         self._login.store[PROBLEMS] = [node for node in graph.nodes if node.problem]

@@ -13,7 +13,7 @@ from moldau.client.config import Connection
 from moldau.client.groups.group_admin import commit
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.pipeline.model import NodeKind
-from moldau.client.pipeline.monitor import PipelineSampler, empty_sample
+from moldau.client.pipeline.monitor import PipelineMonitor, empty_sample
 from moldau.console.monitoring.cluster_monitor import ClusterMonitor
 from moldau.console.monitoring.findings import HealthFinding, Severity
 from moldau.console.pages import pipeline_map
@@ -68,7 +68,7 @@ def test_pages_count_records_and_mark_upper_bounds(connection: Connection, monke
 def test_rates_leave_out_markers_and_the_total_leaves_out_internal_topics(connection: Connection) -> None:
     topic, now = TransactionalTopic(connection), [time.time()]
     monitor = ClusterMonitor(lambda: now[0])
-    sampler = PipelineSampler({}, None, [], [], now=lambda: now[0])
+    sampler = PipelineMonitor(connection, now=lambda: now[0])
     with closing(BrokerPool(connection)) as brokers:
         add_program(connection, brokers)
         commit(brokers, "reader", {topic.key: 0})
