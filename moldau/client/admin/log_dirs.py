@@ -19,6 +19,8 @@ from moldau.core.protocol.messages.describe_log_dirs import (
     DescribeLogDirsResult,
 )
 
+Replicas = dict[PartitionKey, dict[int, DescribeLogDirsPartition]]  # by partition and broker id
+
 
 @dataclass(frozen=True, slots=True)
 class LogDirDescription:
@@ -89,14 +91,19 @@ def partition_sizes(brokers: BrokerPool) -> dict[PartitionKey, PartitionSize]:
 
     Raise KafkaError if a broker rejects the request.
     """
-    replicas: dict[PartitionKey, dict[int, DescribeLogDirsPartition]] = {}
-    for node_id in sorted(brokers.nodes()):
-        for result in describe_log_dirs(brokers.node(node_id)):
-            for topic in result.topics:
-                for part in topic.partitions:
-                    if not part.is_future_key:
-                        replicas.setdefault((topic.name, part.partition_index), {})[node_id] = part
-    return {key: _size(parts) for key, parts in replicas.items()}
+    directories = {node_id: describe_log_dirs(brokers.node(node_id)) for node_id in sorted(brokers.nodes())}
+    return {key: _size(parts) for key, parts in replicas_in(directories).items()}
+
+
+def replicas_in(directories: Mapping[int, list[DescribeLogDirsResult]]) -> Replicas:
+    """Return each partition's replicas by broker id. Skip the copies that are being moved to another directory."""
+    replicas: Replicas = {}
+    for node_id, results in directories.items():
+        for topic in (topic for result in results for topic in result.topics):
+            for part in topic.partitions:
+                if not part.is_future_key:
+                    replicas.setdefault((topic.name, part.partition_index), {})[node_id] = part
+    return replicas
 
 
 def _size(replicas: Mapping[int, DescribeLogDirsPartition]) -> PartitionSize:

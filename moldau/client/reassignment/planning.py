@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 
 from moldau.client.admin.configs import BROKER_RESOURCE, describe_configs
-from moldau.client.admin.log_dirs import describe_log_dirs
+from moldau.client.admin.log_dirs import Replicas, describe_log_dirs, replicas_in
 from moldau.client.admin.metadata import ClusterState, cluster_state
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound
@@ -64,16 +64,16 @@ class ClusterLayout:
             raise NotFound(f"topic {min(missing)} does not exist")
         if unknown := set(without) - self.state.alive - self.state.missing:
             raise NotFound(f"broker {min(unknown)} was not found")
-        loads = self._loads()
+        loads = replicas_in(self.directories)
         partitions = []
         for (topic, index), replicas in self.replicas.items():
             mobility = Mobility.REQUIRED if only_drains or topic in self.audit_topics else Mobility.LOAD
             if topics and topic not in topics:
                 mobility = Mobility.NONE
             hosts = tuple(self.confined[topic]) if topic in self.confined else None
-            size, traffic = (
-                max(values) for values in zip((0, 0), *loads.get((topic, index), {}).values(), strict=True)
-            )
+            copies = loads.get((topic, index), {}).values()
+            size = max([0, *(copy.partition_size for copy in copies)])
+            traffic = max([0, *(copy.traffic for copy in copies)])
             partitions.append(Partition(topic, index, replicas, size, traffic, mobility, factor or 0, hosts))
         brokers = self._brokers(partitions, loads, without, BrokerState.DOWN if only_drains else BrokerState.GONE)
         result = plan(brokers, partitions, self.config.tolerances())
@@ -81,23 +81,8 @@ class ClusterLayout:
             raise PlacementImpossible(result.impossible[0])
         return Plan(result.moves) if only_drains else result
 
-    def _loads(self) -> dict[PartitionKey, dict[int, tuple[int, int]]]:
-        """Return the (size, traffic) of each replica, by partition and broker."""
-        loads: dict[PartitionKey, dict[int, tuple[int, int]]] = {}
-        for broker_id, directories in self.directories.items():
-            for topic in (topic for directory in directories for topic in directory.topics):
-                for part in topic.partitions:
-                    if not part.is_future_key:
-                        copies = loads.setdefault((topic.name, part.partition_index), {})
-                        copies[broker_id] = (part.partition_size, part.traffic)
-        return loads
-
     def _brokers(
-        self,
-        partitions: list[Partition],
-        loads: Mapping[PartitionKey, Mapping[int, tuple[int, int]]],
-        without: Collection[int],
-        absent: BrokerState,
+        self, partitions: list[Partition], loads: Replicas, without: Collection[int], absent: BrokerState
     ) -> list[Broker]:
         """Describe the brokers for the planner, with their disk usage adjusted for running reassignments.
 
@@ -107,7 +92,7 @@ class ClusterLayout:
         arriving: Counter[int] = Counter()
         releasing: Counter[int] = Counter()
         for partition in partitions:
-            sizes = {id: size for id, (size, _) in loads.get((partition.topic, partition.index), {}).items()}
+            sizes = {id: copy.partition_size for id, copy in loads.get((partition.topic, partition.index), {}).items()}
             arriving.update({id: partition.size - sizes.pop(id, 0) for id in partition.replicas})
             releasing.update(sizes)
         brokers = [Broker(id, state=BrokerState.LEAVING if id in without else absent) for id in self.state.missing]
