@@ -313,13 +313,10 @@ def _with_retries(ask: Callable[[], int], retriable: Collection[int], longest_s:
     deadline, wait_s = time.monotonic() + longest_s, _FIRST_WAIT_S
     while True:
         try:
-            code = ask()
-        except KafkaError as error:
-            code = error.code
-            if code not in retriable or time.monotonic() >= deadline:
-                raise
-        if code not in retriable or time.monotonic() >= deadline:
-            raise_for_error(code)
+            raise_for_error(ask())
             return
+        except KafkaError as error:
+            if error.code not in retriable or time.monotonic() >= deadline:
+                raise
         time.sleep(wait_s)
         wait_s = min(2 * wait_s, _LONGEST_WAIT_S)
