@@ -27,7 +27,7 @@ from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.materialized import RecentResultsNode
 from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, OperatorPlan, TablePlan
-from moldau.streams.dsl.topology import TOTAL, Step, needs_old_values, needs_retractions
+from moldau.streams.dsl.topology import TOTAL, Step
 from moldau.streams.dsl.windowing import early_interval_of
 from moldau.streams.engine.changelog_writer import ChangelogWriter
 from moldau.streams.engine.error_handling import BulkWriter, DroppedRecords, ErrorPolicy, OriginalRecord, RecordWriter
@@ -435,23 +435,8 @@ class StreamEngine:
 
         topics = (policy.source.topic, plan.repartition)
         inputs = {topic: self.topic_ids[topic] for topic in topics if topic in self.topic_ids}
-        place = (plan.changelog, partition)
-        retracts = any(map(needs_retractions, plan.step.next))
-        table = TablePartition(
-            Aggregator(plan.what, plan.layout),
-            place,
-            self.write,
-            results,
-            policy,
-            inputs,
-            flow.commit,
-            memory=self.memory,
-            retracts=retracts,
-            old_values=any(map(needs_old_values, plan.step.next)),
-            once=self.clock.once,
-            budget=self.clock.budget,
-            write_many=self.write_many,
-        )
+        changelog = ChangelogWriter(plan.changelog, partition, self.write, self.write_many)
+        table = TablePartition(plan, changelog, results, policy, inputs, flow.commit, self.memory)
         table.owns_total = self._owns_total(plan.repartition or plan.source, partition)
         self.tables[plan.what.name, partition] = table
         return table

@@ -461,7 +461,8 @@ class MergeTask:
             parts = self._format.decode(_without_time_records(records, self._table.times).values)  # type: ignore[arg-type]
             self._table.aggregator.check(parts)
         except (msgspec.ValidationError, Broken) as error:
-            raise self._table.mismatch(f"a value in its repartition topic has another type: {error}") from None
+            reason = f"a value in its repartition topic has another type: {error}"
+            raise StateMismatch(self._table.aggregator.what.name, reason) from None
         self._table.add(parts)
 
     def commit(self, now_ms: int) -> None:

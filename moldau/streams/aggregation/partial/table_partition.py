@@ -20,11 +20,11 @@ from moldau.streams.aggregation.partial.table_changelog import TableChangelog
 from moldau.streams.aggregation.partial.table_rows import ResultWriter, TableRows
 from moldau.streams.aggregation.partial.table_windows import TableWindows
 from moldau.streams.aggregation.partial.window_view import window_view
+from moldau.streams.dsl.plan import TablePlan
+from moldau.streams.dsl.topology import needs_old_values, needs_retractions
 from moldau.streams.engine.changelog_writer import ChangelogWriter
-from moldau.streams.engine.error_handling import BulkWriter, ErrorPolicy, RecordWriter
+from moldau.streams.engine.error_handling import ErrorPolicy
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
-from moldau.streams.engine.work_budget import WorkBudget
-from moldau.streams.errors import StateMismatch
 from moldau.streams.state.aggregate_store import AggregateStore
 from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.closed_windows import ClosedWindows
@@ -38,32 +38,25 @@ class TablePartition:
 
     def __init__(
         self,
-        aggregator: Aggregator,
-        place: tuple[str, int],
-        write: RecordWriter,
+        plan: TablePlan,
+        changelog: ChangelogWriter,
         results: ResultWriter,
         policy: ErrorPolicy,
         inputs: Mapping[str, str],
         advanced: Callable[[TimeProgress, int], None],
-        *,
-        retracts: bool,
-        old_values: bool,
-        once: bool,
         memory: MemoryBudget,
-        budget: WorkBudget,
-        write_many: BulkWriter | None = None,
     ) -> None:
         """Set up an empty partition.
 
-        `inputs` maps the input topics to their ids. `retracts` and `old_values` say whether a later step needs
-        retractions and old values.
+        `inputs` maps the input topics to their ids.
 
         `advanced` is called at the end of each commit. It gets two arguments: how far the results have advanced in
         event time, and the wall-clock time.
         """
-        group = aggregator.what.group
-        self.aggregator = aggregator
-        self.changelog, self.partition = place
+        group = plan.what.group
+        retracts, old_values = any(map(needs_retractions, plan.step.next)), any(map(needs_old_values, plan.step.next))
+        self.aggregator = aggregator = Aggregator(plan.what, plan.layout)
+        self.changelog, self.partition = changelog.topic, changelog.partition
         self.state = AggregateStore(aggregator, memory)
         # Windows close as if event time had reached at least this value. A rebuild sets it, so that windows whose
         # results were already emitted are closed.
@@ -71,10 +64,9 @@ class TablePartition:
         self.owns_total = False  # whether this partition holds the single row of a `group_all`
         self.times = SourceTimes()  # Tracks the time of each source partition, if the input is repartitioned.
         self._advanced = advanced
-        self._once = once
-        self._budget = budget
+        self._clock = policy.clock
         self._new: list[pl.DataFrame] = []
-        self._log = TableChangelog(aggregator, ChangelogWriter(*place, write, write_many), inputs, retracts=retracts)
+        self._log = TableChangelog(aggregator, changelog, inputs, retracts=retracts)
         self._rows = TableRows(aggregator, self.state, results, policy, self.partition, emits_old_values=old_values)
         self._expiry = None if group.ttl_ms is None else RowExpiry(self.state, group.ttl_ms)
         self._closings = ClosedWindows(group)
@@ -117,12 +109,9 @@ class TablePartition:
             time = self.times.progress().shown if stored.expected else time
             final_before = UNKNOWN if time == UNKNOWN else group.closed_before(time)
         self._closings.restore(final_before, stored.revisable, stored.expired, stored.cursor)
-        self._windows = TableWindows(self._rows, self._log, self._closings, self._budget, once=self._once)
+        self._windows = TableWindows(self._rows, self._log, self._closings, self._clock)
         self.state.committed()
         self.committed()
-
-    def mismatch(self, reason: str) -> StateMismatch:
-        return StateMismatch(self.aggregator.what.name, reason)
 
     def snapshot(self) -> PendingSnapshot:
         """Return a snapshot of the state as of the last commit."""

@@ -19,8 +19,7 @@ from moldau.streams.aggregation.partial.table_rows import TableRows
 from moldau.streams.aggregation.partial.window_assignment import assign_panes, pane_start, pane_windows
 from moldau.streams.aggregation.partial.window_view import window_view
 from moldau.streams.aggregation.window_rules import ClosedRows, WindowRules
-from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, TimeProgress
-from moldau.streams.engine.work_budget import WorkBudget
+from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, EngineClock, TimeProgress
 from moldau.streams.state.closed_windows import ClosedWindow, ClosedWindows
 
 _PIECE_ROWS = 1 << 17
@@ -31,22 +30,20 @@ _WHOLE_ROWS = 1 << 17
 class TableWindows:
     """The `WindowStore` of a table of partial aggregates. `rows.store` and `closings` must be restored first."""
 
-    def __init__(
-        self, rows: TableRows, log: TableChangelog, closings: ClosedWindows, budget: WorkBudget, *, once: bool
-    ) -> None:
+    def __init__(self, rows: TableRows, log: TableChangelog, closings: ClosedWindows, clock: EngineClock) -> None:
         """Set up the closing and expiry of windows for a table of partial aggregates."""
         self._group = rows.aggregator.what.group
         self._rows = rows
         self._store = rows.store
         self._log = log
         self._closings = closings
-        self._budget = budget
+        self._budget = clock.budget
         self._view = window_view(rows.store, rows.aggregator, closings)
         self._changed = ChangedGroups(rows.aggregator.keys)
         self._unlogged: set[int] = set()  # new panes that are not in the changelog yet
         self._closing: Iterator[tuple[pl.DataFrame, bytes]] | None = None  # the remaining pages of a closing window
         self._deleting: Iterator[pl.DataFrame] | None = None  # the remaining pages of the pane being deleted
-        self.rules = WindowRules(rows.aggregator.what, closings, self, self._in_pieces, once=once)
+        self.rules = WindowRules(rows.aggregator.what, closings, self, self._in_pieces, once=clock.once)
         self.has_backlog = False
         self.retire(UNKNOWN, FUTURE)
 
