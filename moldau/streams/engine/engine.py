@@ -380,7 +380,7 @@ class StreamEngine:
                 continue
             if plan.repartition:
                 targets = self.partitions[plan.repartition]
-                flow.attach(plan.step, AggregateRepartitioner(plan, place, targets, self.write, flow.policy))
+                flow.attach(plan.step, AggregateRepartitioner(plan, place, targets, flow.policy))
             else:
                 table = self._table(plan, partition)
                 table.restore(logs[plan.changelog], time)
@@ -390,13 +390,13 @@ class StreamEngine:
                 flow.attach(join.step, self._joining(join, partition))
             elif join.root is root:
                 targets = self.partitions[join.repartition]
-                flow.attach(join.step, JoinRepartitioner(join, place, targets, self.write, self.clock))
+                flow.attach(join.step, JoinRepartitioner(join, place, targets, flow.policy))
         for operator in self.plan.operators.values():
             for port in operator.inputs.values():
                 if port.root is root:
                     target = (operator.repartition, self.partitions[operator.repartition])
                     writer = _SHUFFLE_WRITERS.get(type(operator.what), ShuffleWriter)
-                    flow.attach(port.step, writer(port, place, target, self.write, flow.policy))
+                    flow.attach(port.step, writer(port, place, target, flow.policy))
         return flow
 
     def _operator(self, plan: OperatorPlan, partition: int, logs: Logs) -> OperatorTask:

@@ -5,8 +5,9 @@ Each source partition also broadcasts its stream time to all target partitions w
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 
 import polars as pl
 
@@ -49,41 +50,32 @@ def idle_step_ms(progress: TimeProgress) -> int:
     return step_ms
 
 
+@dataclass(eq=False)
 class StreamTimeBroadcaster:
-    """Broadcasts a source partition's stream time to all partitions of a repartition topic."""
+    """Broadcasts a source partition's stream time to all partitions of a repartition topic.
 
-    def __init__(
-        self,
-        topic: str,
-        source: tuple[int, int],
-        targets: int,
-        groups: Iterable[Grouping],
-        write: RecordWriter,
-        clock: EngineClock,
-        *,
-        step_ms: int = 0,
-    ) -> None:
-        """Set up the broadcaster. With `step_ms`, it also broadcasts whenever the time advances by that much.
+    If `_step_ms` is not 0, the time is also sent whenever it advances by that much. Operators further downstream need
+    these extra broadcasts.
+    """
 
-        Operators further downstream need these extra broadcasts.
-        """
-        self._step_ms = step_ms
-        self._topic = topic
-        self._source = source  # the number of the source partition, and the count of source partitions
-        self._targets = targets
-        self._groups = [group for group in groups if group.window is not None and not group.window.by_clock]
-        self._write = write
-        self._sent: object = None
-        self._clock = clock
+    _topic: str
+    _source: tuple[int, int]  # the number of the source partition, and the count of source partitions
+    _targets: int
+    _groups: Sequence[Grouping]
+    _write: RecordWriter
+    _clock: EngineClock
+    _step_ms: int = 0
+    _sent: object = None
 
     def broadcast(self, progress: TimeProgress, now_ms: int) -> None:
         """Send the stream time to all target partitions, if it has changed enough or a repeat is due.
 
         Windows wait for each source partition until it reports a time, or reports that it is idle.
         """
-        if not (self._groups or self._step_ms) or (progress == TimeProgress() and self._sent is None):
+        groups = [group for group in self._groups if group.window is not None and not group.window.by_clock]
+        if not (groups or self._step_ms) or (progress == TimeProgress() and self._sent is None):
             return
-        closing = [progress.idle, *(group.closed_before(time) for group in self._groups for time in progress[:2])]
+        closing = [progress.idle, *(group.closed_before(time) for group in groups for time in progress[:2])]
         if self._step_ms:
             closing += [progress.shown, progress.closing // max(self._step_ms, idle_step_ms(progress))]
         news = closing, progress.ended, self._clock.repeat_round(now_ms)
@@ -98,20 +90,18 @@ class StreamTimeBroadcaster:
 class AggregateRepartitioner:
     """Sends partial aggregates to the partition that owns their key."""
 
-    def __init__(
-        self, plan: TablePlan, source: tuple[int, int], targets: int, write: RecordWriter, policy: ErrorPolicy
-    ) -> None:
+    def __init__(self, plan: TablePlan, source: tuple[int, int], targets: int, policy: ErrorPolicy) -> None:
         self._separate = plan.what.reduces and policy.source.tolerant
         self._policy = policy
         self._targets = targets
         self.aggregator = Aggregator(plan.what, plan.layout)
         self._topic = plan.repartition
-        self._write = write
+        self._write = policy.write
         self._format = RepartitionFormat(self.aggregator)
         is_awaited = any(isinstance(step.what, InputNode) and step.what.awaits_table for _, step in steps([plan.step]))
         step_ms = IDLE_STEP_MS if is_awaited else 0
         self._times = StreamTimeBroadcaster(
-            plan.repartition, source, targets, [plan.what.group], write, policy.clock, step_ms=step_ms
+            plan.repartition, source, targets, [plan.what.group], policy.write, policy.clock, step_ms
         )
         self._new: list[pl.DataFrame] = []
 
@@ -161,16 +151,16 @@ class AggregateRepartitioner:
 class JoinRepartitioner:
     """Sends stream records to the partition that owns their join key."""
 
-    def __init__(
-        self, plan: JoinPlan, source: tuple[int, int], targets: int, write: RecordWriter, clock: EngineClock
-    ) -> None:
+    def __init__(self, plan: JoinPlan, source: tuple[int, int], targets: int, policy: ErrorPolicy) -> None:
         self._plan = plan
-        self._write = write
+        self._write = policy.write
         self._partition = source[0] % targets
         later = [step.what for _, step in steps([plan.step])]
         groups = [what.group for what in later if isinstance(what, AggregationNode)]
         step_ms = IDLE_STEP_MS if any(isinstance(what, InputNode) for what in later) else _HISTORY_STEP_MS
-        self._times = StreamTimeBroadcaster(plan.repartition, source, targets, groups, write, clock, step_ms=step_ms)
+        self._times = StreamTimeBroadcaster(
+            plan.repartition, source, targets, groups, policy.write, policy.clock, step_ms
+        )
 
     def add(self, batch: ColumnBatch, rejections: DroppedRecords) -> None:
         """Write each record to the repartition topic under its join key, and report the dropped records."""

@@ -46,7 +46,6 @@ from moldau.streams.engine.error_handling import (
     ErrorPolicy,
     OriginalRecord,
     Places,
-    RecordWriter,
     reported_row,
 )
 from moldau.streams.engine.repartition import idle_step_ms
@@ -69,18 +68,11 @@ class ShuffleWriter:
     partition count.
     """
 
-    def __init__(
-        self,
-        plan: InputPlan,
-        source: tuple[int, int],
-        target: tuple[str, int],
-        write: RecordWriter,
-        policy: ErrorPolicy,
-    ) -> None:
+    def __init__(self, plan: InputPlan, source: tuple[int, int], target: tuple[str, int], policy: ErrorPolicy) -> None:
         self._what = plan.what
         self._partition, self._partitions = source
         self._topic, self._targets = target
-        self._write = write
+        self._write = policy.write
         self._policy = policy
         self._clock = policy.clock
         value = plan.step.value
