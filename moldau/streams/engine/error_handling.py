@@ -127,8 +127,11 @@ class ErrorPolicy:
         """Keep the topic, partition and offset of a dropped record as an example."""
         self.recent.add(reason, place, self.clock.now_ms, message)
 
-    def fail(self, record: OriginalRecord, error: Exception) -> None:
-        """Report a failed record and write its dead letter. Raise TaskFailed if the stream tolerates no errors."""
+    def fail(self, record: OriginalRecord, error: Exception, count: int = 1) -> None:
+        """Report a failed record and write its dead letter. Raise TaskFailed if the stream tolerates no errors.
+
+        `count` is the number of input records to count as dropped.
+        """
         if not self.source.tolerant:
             hint = _changes_hint(record, self.source) if isinstance(error, Broken) and not self.source.changes else ""
             if self.has_intermediate_rows and not isinstance(error, Broken | Unwritable):
@@ -143,6 +146,7 @@ class ErrorPolicy:
             stack = failure.stack[-_MESSAGE_MAX:] + raised[:_BRIEF_MAX]
         self.remember(BROKEN, record[:3], example)
         self.dead_letter(record, kind, text, stack)
+        self.dropped[BROKEN] += count
 
     def dead_letter(self, record: OriginalRecord, exception: str, message: str, stack: str = "") -> None:
         """Write a record to the dead letter topic, if there is one, with Kafka Streams' headers."""
@@ -222,8 +226,7 @@ class DroppedRecords:
             return
         if place not in self._reported and place not in self.replaced:
             self._reported.add(place)
-            self._policy.fail(self.original(place), error)
-            self._policy.dropped[BROKEN] += not self._counted[place]
+            self._policy.fail(self.original(place), error, count=0 if self._counted[place] else 1)
             self._counted[place] = True
 
     def future(self, places: Places) -> None:

@@ -40,7 +40,7 @@ from moldau.streams.dsl.tables import LatestRowsNode, MatchNode, TableJoinNode
 from moldau.streams.dsl.topology import calls_functions
 from moldau.streams.dsl.windowing import aggregation_of
 from moldau.streams.engine.changelog_writer import ChangelogWriter
-from moldau.streams.engine.error_handling import BROKEN, DroppedRecords, ErrorPolicy, OriginalRecord
+from moldau.streams.engine.error_handling import DroppedRecords, ErrorPolicy, OriginalRecord
 from moldau.streams.engine.key_forms import SAMPLE_KEYS, key_forms
 from moldau.streams.engine.recent_drops import RecentDrops
 from moldau.streams.engine.shuffle import original_record
@@ -333,4 +333,3 @@ class OperatorTask:
 
     def fail(self, input: int, row: Mapping[str, Any], error: Exception) -> None:
         self._policies[input].fail(original_record(row, self.plan.what.name, self.partition), error)
-        self._policies[input].dropped[BROKEN] += 1

@@ -40,7 +40,6 @@ from moldau.streams.dsl.tables import ForeignKeyJoinNode, MatchNode, TableJoinNo
 from moldau.streams.dsl.topology import AggregationNode, MapNode
 from moldau.streams.dsl.values.expressions import fields_of
 from moldau.streams.engine.error_handling import (
-    BROKEN,
     NULL_KEY,
     DroppedRecords,
     ErrorPolicy,
@@ -227,7 +226,6 @@ class ShuffleWriter:
             except Unwritable as error:
                 if frame.height == 1:
                     self._policy.fail(original_record(reported_row(frame, 0), self._topic, self._partition), error)
-                    self._policy.dropped[BROKEN] += 1
                     return
         self._send_chunk(frame[: frame.height // 2], target)
         self._send_chunk(frame[frame.height // 2 :], target)

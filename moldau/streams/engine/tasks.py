@@ -57,7 +57,6 @@ from moldau.streams.dsl.values.timestamps import event_times
 from moldau.streams.dsl.windows import Hopping
 from moldau.streams.engine.copied_bytes import output_headers
 from moldau.streams.engine.error_handling import (
-    BROKEN,
     LATE,
     NULL_KEY,
     NULL_VALUE,
@@ -260,7 +259,6 @@ class StreamReader:
 
         def reject(at: int, error: Exception) -> None:
             self.flow.policy.fail(original(at), error)
-            self.flow.policy.dropped[BROKEN] += 1
 
         converted, indexes = self._converter.convert(records, reject)
         if len(converted):

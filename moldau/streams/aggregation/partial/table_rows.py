@@ -27,7 +27,6 @@ from moldau.streams.columnar.serde import key_of
 from moldau.streams.dsl.topology import WINDOW_START
 from moldau.streams.dsl.values.field_types import WIDE_INTEGER_HINT
 from moldau.streams.engine.error_handling import (
-    BROKEN,
     EXPIRED,
     RECORD_ERRORS,
     ErrorPolicy,
@@ -102,7 +101,6 @@ class TableRows:
         """Report the error of one group to the error policy, and count one dropped record."""
         name = self.aggregator.what.name
         self._policy.fail(OriginalRecord(name, self._partition, None, key_of(group), None, None), error)
-        self._policy.dropped[BROKEN] += 1
 
     def merge(self, parts: pl.DataFrame) -> pl.DataFrame:
         """Merge partial aggregates into the store, and return the new rows of their groups."""
@@ -136,8 +134,8 @@ def fail_part(aggregator: Aggregator, policy: ErrorPolicy, part: dict[str, Any],
     key = key_of([part[name] for name in aggregator.group])
     if part[RECORDS] > 1:
         error.args = (f"{error} (in the aggregate of {part[RECORDS]} records of key {key!r}, starting at this offset)",)
-    policy.fail(OriginalRecord(policy.source.topic, part[PARTITION], part[OFFSET], key, value, None), error)
-    policy.dropped[BROKEN] += part[RECORDS]
+    record = OriginalRecord(policy.source.topic, part[PARTITION], part[OFFSET], key, value, None)
+    policy.fail(record, error, part[RECORDS])
 
 
 def _marked(results: pl.DataFrame, kind: ChangeKind) -> pl.DataFrame:
