@@ -17,7 +17,6 @@ import msgspec
 from moldau.streams.columnar.batch import KEY, ColumnBatch
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.operators.row_results import RowResults
-from moldau.streams.operators.table_queries import CommittedStore
 from moldau.streams.state.keyed_store import prefix_end
 
 _RESULTS = b"v"
@@ -40,7 +39,7 @@ class AsyncResults(RowResults):
     def committed(self, serde: ValueSerde, start: bytes, stop: bytes | None) -> Iterator[tuple[bytes, Any]]:
         """Yield each key with its result as of the last commit, for `start <= key < stop`."""
         end = prefix_end(_RESULTS) if stop is None else _RESULTS + stop
-        for key, entry in CommittedStore(self._store.view).range(_RESULTS + start, end):
+        for key, entry in self._store.view.range(_RESULTS + start, end):
             for result in decoded_results(serde, _decode(entry)):
                 yield key[1:], result
 

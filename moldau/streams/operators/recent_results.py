@@ -20,7 +20,7 @@ from moldau.streams.dsl.materialized import RecentResultsNode
 from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.operators.materialized import content_digest, numbered_key
 from moldau.streams.operators.operator import InputProgress, OperatorContext, Sender
-from moldau.streams.operators.table_queries import CommittedStore, QueryableOperator
+from moldau.streams.operators.table_queries import QueryableOperator
 from moldau.streams.state.formats.shuffle_format import frame_from_bytes, frame_to_bytes
 from moldau.streams.state.keyed_store import key_time, prefix_end, time_key
 
@@ -67,7 +67,7 @@ class RecentResults(QueryableOperator):
         """Return the start times of the windows whose results can be queried."""
         if (size_ms := self._node.window_ms) is None:
             return []
-        entries = CommittedStore(self._store.view).range(_TIME, prefix_end(_TIME))
+        entries = self._store.view.range(_TIME, prefix_end(_TIME))
         return [key_time(key.removeprefix(_TIME)) + 1 - size_ms for key, _ in entries]
 
     def rows(self, window: int, start: bytes = b"", stop: bytes | None = None) -> Iterator[tuple[bytes, Any]]:
@@ -87,7 +87,7 @@ class RecentResults(QueryableOperator):
         """Return the fields of the results that were not retracted, or None if there are none."""
         node, view = self._node, self._store.view
         prefix = _FRAME if node.window_ms is None else _FRAME + time_key(window + node.window_ms - 1)
-        frames = [frame_from_bytes(data) for _, data in CommittedStore(view).range(prefix, prefix_end(prefix))]
+        frames = [frame_from_bytes(data) for _, data in view.range(prefix, prefix_end(prefix))]
         if not frames:
             return None
         results = concat_rows(frames).filter(pl.col(TIME) >= key_time(view.get(_NEWEST) or _ZERO) - node.keep_ms)

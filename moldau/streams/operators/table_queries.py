@@ -8,9 +8,8 @@ from itertools import islice
 from typing import Any
 
 from moldau.streams.operators.operator import OperatorContext
-from moldau.streams.state.keyed_store import KeyedView, prefix_end
+from moldau.streams.state.keyed_store import prefix_end
 
-_PAGE_ENTRIES = 10_000
 _DECODED_ROWS = 100
 
 
@@ -53,23 +52,7 @@ class StoredTable(QueryableOperator):
 
     def rows(self, _window: int, start: bytes = b"", stop: bytes | None = None) -> Iterator[tuple[bytes, Any]]:
         end = prefix_end(self._prefix) if stop is None else self._prefix + stop
-        entries = CommittedStore(self._context.store.view).range(self._prefix + start, end)
+        entries = self._context.store.view.range(self._prefix + start, end)
         while page := dict(islice(entries, _DECODED_ROWS)):
             rows = zip(page, self._decoded(list(page.values())), strict=True)
             yield from ((key.removeprefix(self._prefix), row) for key, row in rows if row is not None)
-
-
-class CommittedStore:
-    """Reads the committed state of a store, with the same `get` and `range` methods as a `KeyedStore`."""
-
-    def __init__(self, view: KeyedView) -> None:
-        self._view = view
-        self.get = view.get
-
-    def range(self, start: bytes, stop: bytes | None = None) -> Iterator[tuple[bytes, bytes]]:
-        while True:
-            page = self._view.range(start, stop, most=_PAGE_ENTRIES)
-            yield from page
-            if len(page) < _PAGE_ENTRIES:
-                return
-            start = page[-1][0] + b"\0"

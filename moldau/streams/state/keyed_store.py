@@ -28,6 +28,7 @@ from moldau.streams.state.packed_map import COLUMN_MIN, PackedMap
 from moldau.streams.state.snapshot_file import LoadedSnapshot, PendingSnapshot
 
 PIECE_BYTES = 1 << 19  # half of the default limit for a record
+_PAGE_ENTRIES = 10_000
 _VALUE, _AFTER_VALUES = b"k", b"l"
 _PIECE, _EXPIRY, _DUE, _MARKER = b"p", b"e", b"x", b"m"
 
@@ -45,7 +46,14 @@ class KeyedView:
             value = self._map.committed_get(_VALUE + key)
             return None if value is None else _whole(self._map.committed_get, key, value)
 
-    def range(
+    def range(self, start: bytes, stop: bytes | None = None) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the entries with `start <= key < stop`. A commit may happen between two pages of entries."""
+        while len(page := self.page(start, stop, most=_PAGE_ENTRIES)) == _PAGE_ENTRIES:
+            yield from page
+            start = page[-1][0] + b"\0"
+        yield from page
+
+    def page(
         self, start: bytes, stop: bytes | None = None, *, reverse: bool = False, most: int = 100
     ) -> list[tuple[bytes, bytes]]:
         """Return the first `most` entries with `start <= key < stop`. The first call sorts the keys in memory."""

@@ -63,8 +63,8 @@ def test_a_store_equals_a_dict(packed, seed, limit, monkeypatch, tmp_path):
             assert store.get(key) == model.get(key)
             assert store.get_many([key, b"a"]) == [model.get(key), model.get(b"a")]
             assert store.view.get(key) == committed.get(key)
-            assert store.view.range(key, stop, most=5) == within(key, stop, committed)[:5]
-            assert store.view.range(key, stop, most=5, reverse=True) == within(key, stop, committed)[::-1][:5]
+            assert store.view.page(key, stop, most=5) == within(key, stop, committed)[:5]
+            assert store.view.page(key, stop, most=5, reverse=True) == within(key, stop, committed)[::-1][:5]
         elif choice < 0.93:
             assert list(store.range(key, stop)) == within(key, stop)
             assert list(store.range(key, stop, reverse=True)) == within(key, stop)[::-1]
@@ -77,7 +77,7 @@ def test_a_store_equals_a_dict(packed, seed, limit, monkeypatch, tmp_path):
             assert sorted(store.expire(now)) == [(each, model.pop(each)) for each in due]
         elif choice < 0.996:
             log += zip(*store.take_changes(), strict=True)
-            assert store.view.range(b"", most=1000) == sorted(committed.items())
+            assert store.view.page(b"", most=1000) == sorted(committed.items())
             budget.committed()
             budget.enforce()
             assert budget.used_bytes <= limit
@@ -128,5 +128,5 @@ def test_commits_continue_while_the_first_range_query_sorts(monkeypatch):
     assert [key for key, _ in store.view.range(b"")] == [b"b", b"c", b"d"]
     store.take_changes()
     store.committed()
-    assert store.view.range(b"c", reverse=True, most=2) == [(b"uncommitted", b"1"), (b"d", b"1")]
+    assert store.view.page(b"c", reverse=True, most=2) == [(b"uncommitted", b"1"), (b"d", b"1")]
     assert len(sorts) == 1

@@ -47,7 +47,7 @@ from moldau.streams.engine.error_handling import EXPIRED, LATE, RECORD_ERRORS, r
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
 from moldau.streams.operators.changes import RowChanges
 from moldau.streams.operators.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
-from moldau.streams.operators.table_queries import CommittedStore, QueryableOperator
+from moldau.streams.operators.table_queries import QueryableOperator
 from moldau.streams.state.keyed_store import KeyedStore, key_time
 
 _RECORD = "\0record"  # numbers the input records; both rows of an update have the same number
@@ -63,7 +63,7 @@ class StoredAggregation(QueryableOperator):
         self._group = what.group
         self._context = context
         self._groups = StoredGroups(node, context.store, context.clock.size_limit, context.plan.layout)
-        committed = cast(KeyedStore, CommittedStore(context.store.view))  # The cast is safe, because queries only read.
+        committed = cast(KeyedStore, context.store.view)  # The cast is safe, because queries only read.
         self._queried = StoredGroups(node, committed, context.clock.size_limit, context.plan.layout)
         self._results = RowChanges(context, ChangeKind.DELETE if what.group.window is None else ChangeKind.RETRACT)
         self._by = [GROUP_KEY, *[WINDOW] * (what.group.window is not None), *[_RECORD] * what.group.emits_each]

@@ -28,7 +28,6 @@ from moldau.streams.dsl.topology import AggregationNode
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
 from moldau.streams.operators.changes import RowChanges
 from moldau.streams.operators.operator import OperatorContext
-from moldau.streams.operators.table_queries import CommittedStore
 from moldau.streams.state.closed_windows import ClosedWindow, ClosedWindows, ClosingCursor
 from moldau.streams.state.keyed_store import key_time, prefix_end, time_key
 
@@ -59,7 +58,7 @@ class StoredWindows:
     ) -> None:
         self._group = what.group
         self._store = context.store
-        self._committed = CommittedStore(context.store.view)
+        self._committed = context.store.view
         self._groups = groups
         self._results = results
         self._failed = failed

@@ -49,7 +49,7 @@ from moldau.streams.engine.operator_task import OperatorTask
 from moldau.streams.operators.factory import create_operator
 from moldau.streams.operators.processor import ProcessOperator
 from moldau.streams.operators.processor_context import key_decoder
-from moldau.streams.operators.table_queries import CommittedStore, QueryableOperator
+from moldau.streams.operators.table_queries import QueryableOperator
 from moldau.streams.state.keyed_store import KeyedStore
 
 Row = dict[str, Any]
@@ -445,4 +445,4 @@ class _DynamicWindowPartition(_OperatorPartition):
 
 
 def _committed(task: OperatorTask) -> KeyedStore:
-    return cast(KeyedStore, CommittedStore(task.store.view))  # queries call only `get` and `range`
+    return cast(KeyedStore, task.store.view)  # queries call only `get` and `range`
