@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from operator import itemgetter
 from typing import Any
 
@@ -53,6 +53,10 @@ class RowChanges:
     def flush(self) -> None:
         """Emit the buffered changes of a table's rows as one batch."""
         changes, self._changes = self._changes, []
+        self.emit(changes)
+
+    def emit(self, changes: Sequence[Change], decode: Callable[[list[Any]], list[Any]] = list) -> None:
+        """Emit changes as one batch, without buffering them. `decode` converts a list of their rows to values."""
         if changes:
             keys, times, olds, news, headers = zip(*changes, strict=True)
             rows = olds + news
@@ -62,7 +66,7 @@ class RowChanges:
                 pl.Series(HEADERS, headers, pl.Binary),
             ]
             frame, at = self._records(columns, np.array([row is not None for row in rows]))
-            self._context.emit(frame, [rows[index] for index in at.tolist()])
+            self._context.emit(frame, decode([rows[index] for index in at.tolist()]))
 
     def emit_stored(self, changes: pl.DataFrame, encoded: EncodedRows) -> None:
         """Emit changes that have the columns of `change_columns`. Later steps decode only the parts that they need.

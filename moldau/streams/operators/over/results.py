@@ -3,71 +3,53 @@
 from __future__ import annotations
 
 from hashlib import blake2b
-from operator import attrgetter
-from typing import NamedTuple
-
-import polars as pl
+from typing import Any
 
 from moldau.streams.aggregation.partial.result_headers import revision_headers
 from moldau.streams.aggregation.summaries import stored_values
-from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, TIME, ChangeKind
+from moldau.streams.columnar.batch import ChangeKind
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.over.step import OverNode
+from moldau.streams.operators.changes import Change, RowChanges
 from moldau.streams.operators.operator import OperatorContext
 from moldau.streams.operators.over.rows import Row
 from moldau.streams.operators.over.sorted_groups import GroupUpdate
-
-_SCHEMA = {KEY: pl.Binary, TIME: pl.Int64, CHANGE: pl.Int8, HEADERS: pl.Binary}
-
-
-class _Result(NamedTuple):
-    key: bytes
-    time: int
-    change: ChangeKind
-    headers: bytes | None
-    row: Row
 
 
 class Results:
     def __init__(self, node: OverNode, context: OperatorContext) -> None:
         self._node = node
-        self._context = context
+        self._output = RowChanges(context, ChangeKind.RETRACT if node.is_timed else ChangeKind.DELETE)
         self._values, self._columns = ValueSerde(node.of), ValueSerde(node.result_type())
-        self._results: list[_Result] = []
+        self._results: list[Change] = []
 
     def add(self, group_key: bytes, update: GroupUpdate, time: int) -> None:
         """Buffer the output records for a group's update. `time` is the latest timestamp of the changed input rows."""
         results = self._results
         if self._node.is_timed:
             headers = revision_headers(update.revision) if update.revision else None
-            results += [_Result(group_key, row.time, ChangeKind.RETRACT, headers, row) for _, row in update.old]
-            results += [_Result(group_key, row.time, ChangeKind.INSERT, headers, row) for _, row in update.new]
+            results += [(group_key, row.time, row, None, headers) for _, row in update.old]
+            results += [(group_key, row.time, None, row, headers) for _, row in update.new]
             return
         old, new = ({self._key(group_key, key, row): row for key, row in rows} for rows in (update.old, update.new))
-        results += [_Result(key, time, ChangeKind.DELETE, None, row) for key, row in old.items() if key not in new]
+        results += [(key, time, row, None, None) for key, row in old.items() if key not in new]
         for key, row in new.items():
-            if key in old:
-                if (old[key].value, old[key].results) == (row.value, row.results):
-                    continue
-                results.append(_Result(key, time, ChangeKind.UPDATE_BEFORE, None, old[key]))
-            results.append(_Result(key, time, ChangeKind.INSERT, None, row))
+            if key not in old or (old[key].value, old[key].results) != (row.value, row.results):
+                results.append((key, time, old.get(key), row, None))
 
     def flush(self) -> None:
         """Emit the buffered results. Call this before adding a second update for the same group and window."""
         results, self._results = self._results, []
-        if not results:
-            return
         if self._node.is_timed and self._node.window is None:
-            results.sort(key=attrgetter("change", "time"))
-        *columns, rows = zip(*results, strict=True)
-        frame = pl.DataFrame(dict(zip(_SCHEMA, columns, strict=True)), _SCHEMA)
+            results.sort(key=lambda change: (change[2] is None, change[1]))  # retractions first, and then by time
+        self._output.emit(results, self._decoded)
+
+    def _decoded(self, rows: list[Row]) -> list[Any]:
+        """Return each row's value, combined with the results of the window functions."""
         with stored_values(self._node.name):
             values = self._values.decode([row.value for row in rows])
             added = self._columns.decode([row.results for row in rows])
-        has_headers = frame[HEADERS].null_count() < frame.height
-        self._context.emit(
-            frame if has_headers else frame.drop(HEADERS), list(map(self._node.row.combine, values, added))
-        )
+        return list(map(self._node.row.combine, values, added))
 
     def _key(self, group_key: bytes, stored_key: bytes, row: Row) -> bytes:
         """Return the table key of a result row: the group key, plus its row number or a hash where needed."""
