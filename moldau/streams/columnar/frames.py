@@ -56,5 +56,13 @@ def take_columns(columns: Iterable[pl.Series], indexes: npt.NDArray[Any]) -> lis
     return [(column.rechunk() if column.n_chunks() > 1 and len(column) < most else column)[rows] for column in columns]
 
 
+def cells(frame: pl.DataFrame, name: str, default: Any) -> list[Any]:
+    """Return a column as a list, with `default` for nulls or if the column is missing."""
+    if name not in frame.columns:
+        return [default] * frame.height
+    column = frame[name]
+    return (column.fill_null(default) if column.null_count() and default is not None else column).to_list()
+
+
 def constant_column(name: str, value: Any, dtype: Any, count: int) -> pl.Series:
     return pl.Series(name, [value], dtype).new_from_index(0, count)

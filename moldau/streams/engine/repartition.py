@@ -14,6 +14,7 @@ import polars as pl
 from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
 from moldau.streams.aggregation.partial.table_rows import fail_part
 from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, ORIGIN, STREAM_TIME, TIME, ColumnBatch, with_keys
+from moldau.streams.columnar.frames import cells
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.plan import JoinPlan, TablePlan
 from moldau.streams.dsl.topology import AggregationNode, Grouping, InputNode, steps
@@ -167,13 +168,8 @@ class JoinRepartitioner:
         form, without_key = ValueSerde(batch.value), []
         for keyed in rejections.attempt(batch, self._keyed):
             frame = keyed.frame
-            optional = [
-                frame[name].to_list() if name in frame.columns else [default] * frame.height
-                for name, default in ((HEADERS, None), (CHANGE, 1))
-            ]
-            rows = zip(
-                frame.select(KEY, TIME, STREAM_TIME, ORIGIN).iter_rows(), keyed.selected(), *optional, strict=True
-            )
+            places = frame.select(KEY, TIME, STREAM_TIME, ORIGIN).iter_rows()
+            rows = zip(places, keyed.selected(), cells(frame, HEADERS, None), cells(frame, CHANGE, 1), strict=True)
             for (key, time, stream_time, origin), value, headers, change in rows:
                 if key is None and not self._plan.what.keeps_unmatched:
                     without_key.append(origin)

@@ -41,7 +41,7 @@ from moldau.streams.columnar.batch import (
     with_keys,
 )
 from moldau.streams.columnar.columns import DTYPES
-from moldau.streams.columnar.frames import drop_columns, select_columns, set_columns, take_rows
+from moldau.streams.columnar.frames import cells, drop_columns, select_columns, set_columns, take_rows
 from moldau.streams.columnar.records import Numbers
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.sent_results import SentPlan
@@ -55,7 +55,6 @@ from moldau.streams.errors import StateMismatch
 from moldau.streams.operators.async_results import decoded_results
 from moldau.streams.operators.operator import VALUE
 from moldau.streams.operators.row_results import RowResults
-from moldau.streams.operators.versions.spans import cells
 from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.memory_budget import MemoryBudget

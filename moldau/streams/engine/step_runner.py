@@ -30,7 +30,7 @@ from moldau.streams.columnar.batch import (
     ColumnBatch,
     row_numbers,
 )
-from moldau.streams.columnar.frames import take_rows
+from moldau.streams.columnar.frames import cells, take_rows
 from moldau.streams.columnar.keys import group_keys
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.async_steps import AsyncNode
@@ -77,7 +77,6 @@ from moldau.streams.engine.retractions import SentResults
 from moldau.streams.engine.sink_writer import SinkWriter
 from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.engine.transforms import Evaluator, attempted, keyed_by_fields, mapped, mapped_records, peeked
-from moldau.streams.operators.versions.spans import cells
 
 _TOPIC = re.compile(r"[A-Za-z0-9._-]{1,249}")
 

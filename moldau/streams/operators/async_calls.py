@@ -22,6 +22,7 @@ from msgspec.msgpack import decode, encode
 
 from moldau.core.base.backoff import Backoff
 from moldau.streams.columnar.batch import CHANGE, STREAM_TIME, ChangeKind, numbered_batch
+from moldau.streams.columnar.frames import cells
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.row_versions import computes_versions
@@ -34,7 +35,6 @@ from moldau.streams.operators.operator import GROUP_KEY, InputProgress, Operator
 from moldau.streams.operators.ordered_buffer import held_back, whole_updates
 from moldau.streams.operators.row_results import RowResults
 from moldau.streams.operators.table_queries import QueryableOperator
-from moldau.streams.operators.versions.spans import cells
 from moldau.streams.state.row_queue import RowQueue
 
 _STARTED_MAX = 4096  # The maximum number of started calls per partition. A high `concurrency` increases it.

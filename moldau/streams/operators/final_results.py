@@ -16,14 +16,15 @@ from collections.abc import Iterator
 from functools import partial
 from hashlib import blake2b
 from heapq import merge
-from itertools import islice, repeat
+from itertools import islice
 from typing import NamedTuple
 
 import msgspec
 import polars as pl
 
 from moldau.streams.aggregation.partial.result_headers import EARLY, REVISION
-from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, STREAM_TIME, TIME, ChangeKind
+from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, STREAM_TIME, TIME
+from moldau.streams.columnar.frames import cells
 from moldau.streams.columnar.headers import unpack_headers
 from moldau.streams.dsl.final_results import FinalResultsNode
 from moldau.streams.dsl.topology import REVISE_FOR
@@ -66,10 +67,8 @@ class FinalResults:
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
         """Hold new results, and remove retracted ones. The retraction of an already emitted result fails."""
-        if HEADERS not in frame.columns:
-            frame = frame.with_columns(pl.lit(None, pl.Binary).alias(HEADERS))
-        changes = frame[CHANGE].to_list() if CHANGE in frame.columns else repeat(ChangeKind.INSERT)
-        for result, change in zip(map(HeldResult._make, frame[list(_SCHEMA)].iter_rows()), changes, strict=False):
+        results = map(HeldResult, *(cells(frame, name, None) for name in _SCHEMA))
+        for result, change in zip(results, cells(frame, CHANGE, 1), strict=True):
             if change > 0:
                 self._hold(sender, result)
             # A retraction's headers do not show whether it refers to an early or a final result. Look for an early

@@ -16,13 +16,13 @@ import polars as pl
 from moldau.core.base.log_limiter import LogLimiter
 from moldau.streams.columnar.batch import CHANGE, HEADERS, ROW_KEY, STREAM_TIME, TIME, ChangeKind
 from moldau.streams.columnar.encoded_rows import EncodedRows
+from moldau.streams.columnar.frames import cells
 from moldau.streams.dsl.keyed_rows import KeyedRowsNode
 from moldau.streams.dsl.sinks import TOPIC_END, OutputKeysNode
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
 from moldau.streams.operators.changes import RowChanges, change_columns
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.table_queries import StoredTable
-from moldau.streams.operators.versions.spans import cells
 from moldau.streams.state.formats.metadata_format import plain_value, with_metadata
 from moldau.streams.state.key_claims import VISIBLE, update_claims, visible_value
 from moldau.streams.state.keyed_store import time_key

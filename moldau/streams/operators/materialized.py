@@ -18,12 +18,12 @@ from msgspec.msgpack import decode, encode
 
 from moldau.streams.columnar.batch import CHANGE, TIME, ChangeKind
 from moldau.streams.columnar.encoded_rows import EncodedRows
+from moldau.streams.columnar.frames import cells
 from moldau.streams.dsl.materialized import MaterializedNode
 from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.operators.changes import RowChanges, change_columns
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.table_queries import StoredTable
-from moldau.streams.operators.versions.spans import cells
 
 _ROW, _COUNT = b"r", b"n"
 _DIGEST_DIGITS = 32

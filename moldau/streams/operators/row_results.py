@@ -15,9 +15,10 @@ from msgspec.msgpack import decode, encode
 
 from moldau.streams.aggregation.elements import canonical_json
 from moldau.streams.columnar.batch import KEY, ROW_KEY, TIME, ColumnBatch, internal_columns
+from moldau.streams.columnar.frames import cells
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.topology import AggregationNode, Step
-from moldau.streams.operators.versions.spans import OWNER, UNTIL, cells
+from moldau.streams.operators.versions.spans import OWNER, UNTIL
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.row_timelines import FOREVER
 

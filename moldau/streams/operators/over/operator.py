@@ -25,6 +25,7 @@ import msgspec
 import polars as pl
 
 from moldau.streams.columnar.batch import CHANGE, STREAM_TIME, TIME
+from moldau.streams.columnar.frames import cells
 from moldau.streams.dsl.over.step import OverNode
 from moldau.streams.engine.error_handling import EXPIRED, LATE, RECORD_ERRORS, reported_row
 from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, TimeProgress
@@ -34,7 +35,6 @@ from moldau.streams.operators.over.candidates import due_times
 from moldau.streams.operators.over.results import Results
 from moldau.streams.operators.over.rows import Row, RowBuilder
 from moldau.streams.operators.over.sorted_groups import RowChange, SortedGroups
-from moldau.streams.operators.versions.spans import cells
 from moldau.streams.state.keyed_store import key_prefix, key_time, prefix_end, time_key
 
 _PENDING, _ROWS, _APPLIED, _EXPIRED_BEFORE = b"p", b"r", b"a", b"t"

@@ -27,6 +27,7 @@ import polars as pl
 
 from moldau.streams.aggregation.summaries import stored_values
 from moldau.streams.columnar.batch import CHANGE, KEY, STREAM_TIME, TIME
+from moldau.streams.columnar.frames import cells
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.row_metadata import metadata_read
 from moldau.streams.dsl.row_versions import GroupVersionsNode
@@ -35,7 +36,7 @@ from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, OperatorContext
 from moldau.streams.operators.ordered_buffer import held_back
 from moldau.streams.operators.row_versions import SINCE, VersionAggregator
-from moldau.streams.operators.versions.spans import ACTUAL, PRUNED_AT_ONCE, UNTIL, VersionsOperator, cells
+from moldau.streams.operators.versions.spans import ACTUAL, PRUNED_AT_ONCE, UNTIL, VersionsOperator
 from moldau.streams.state.formats.metadata_format import metadata_columns, plain_value, with_metadata
 from moldau.streams.state.keyed_store import key_prefix, key_time, prefix_end, time_key
 from moldau.streams.state.row_timelines import BEGINNING, FOREVER, Span

@@ -16,8 +16,9 @@ from heapq import heappop, heappush
 import polars as pl
 
 from moldau.streams.columnar.batch import ROW_KEY
+from moldau.streams.columnar.frames import cells
 from moldau.streams.operators.operator import GROUP_KEY
-from moldau.streams.operators.versions.spans import ACTUAL, VersionsOperator, cells, spans_of
+from moldau.streams.operators.versions.spans import ACTUAL, VersionsOperator, spans_of
 from moldau.streams.state.keyed_store import key_prefix
 from moldau.streams.state.replaced_rows import Version
 from moldau.streams.state.row_timelines import FOREVER, Span, differences, spans_between

@@ -24,6 +24,7 @@ import polars as pl
 
 from moldau.core.base.decoding import prepared
 from moldau.streams.columnar.batch import CHANGE, KEY, TIME, ChangeKind
+from moldau.streams.columnar.frames import cells
 from moldau.streams.dsl.row_metadata import stored_metadata
 from moldau.streams.dsl.row_versions import MICROS_PER_MS, Backdating, VersionsNode
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress, combined_progress
@@ -43,14 +44,6 @@ _SCHEMA = {KEY: pl.Binary, TIME: pl.Int64, UNTIL: pl.Int64, CHANGE: pl.Int8, OWN
 _INSERT, _DELETE = int(ChangeKind.INSERT), int(ChangeKind.DELETE)
 _BATCH_ROWS = 1 << 16
 _HORIZON = b"H"
-
-
-def cells(frame: pl.DataFrame, name: str, default: Any) -> list[Any]:
-    """Return a column as a list, with `default` for nulls or if the column is missing."""
-    if name not in frame.columns:
-        return [default] * frame.height
-    column = frame[name]
-    return (column.fill_null(default) if column.null_count() and default is not None else column).to_list()
 
 
 def spans_of(frame: pl.DataFrame) -> Iterator[Span]:
