@@ -83,6 +83,10 @@ class TimeProgress(NamedTuple):
     idle: bool = False
     ended: bool = False
 
+    def held_back(self, time: int) -> TimeProgress:
+        """Return this progress capped at `time`, for an operator that still has rows to emit for that time."""
+        return TimeProgress(min(self.shown, time), min(self.closing, time))
+
 
 def combined_progress(sources: Collection[TimeProgress]) -> TimeProgress:
     """Combine the progress of several partitions. An idle partition keeps no window open."""

@@ -32,7 +32,7 @@ from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.engine.user_loop import UserLoop
 from moldau.streams.operators.async_results import AsyncResults, decoded_results
 from moldau.streams.operators.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
-from moldau.streams.operators.ordered_buffer import held_back, whole_updates
+from moldau.streams.operators.ordered_buffer import whole_updates
 from moldau.streams.operators.row_results import RowResults
 from moldau.streams.operators.table_queries import QueryableOperator
 from moldau.streams.state.row_queue import RowQueue
@@ -90,10 +90,9 @@ class AsyncOperator(QueryableOperator):
         if len(self._calls) < min(len(self._queue), self._most):
             self._start(self._queue.peek(self._most)[len(self._calls) :])
         self._queue.save()
-        time = progress.combined
+        time = self._queue.limited(progress.combined)
         if self._queue:
             self._context.await_calls(is_full=len(self._queue) > 2 * self._most, cancel=self._cancel)
-            time = held_back(time, self._queue.earliest)
         self._context.store.expire(time.shown)
         return time
 

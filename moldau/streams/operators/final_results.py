@@ -31,7 +31,6 @@ from moldau.streams.dsl.topology import REVISE_FOR
 from moldau.streams.dsl.windows import milliseconds
 from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.operators.operator import VALUE, InputProgress, OperatorContext, Sender
-from moldau.streams.operators.ordered_buffer import held_back
 from moldau.streams.state.keyed_store import key_time, time_key
 
 _HELD, _INDEX, _NEXT_NUMBER, _RETRACTED = b"h", b"i", b"n", b"r"
@@ -83,7 +82,7 @@ class FinalResults:
         self._context.in_pieces(partial(self._release, progress))
         self._store.expire(now_ms)
         waiting = next(self._closed(progress), None)
-        return progress.combined if waiting is None else held_back(progress.combined, waiting[0])
+        return progress.combined if waiting is None else progress.combined.held_back(waiting[0])
 
     def _hold(self, sender: Sender, result: HeldResult) -> None:
         """Store a result until its window closes. Also add an index entry, by which a retraction finds the result."""

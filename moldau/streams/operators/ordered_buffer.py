@@ -123,7 +123,7 @@ class OrderedBuffer:
         self._queues = {name: queue for name, queue in self._queues.items() if queue}
         if not self._queues:
             return progress.combined
-        return held_back(progress.combined, min(queue.earliest for queue in self._queues.values()))
+        return progress.combined.held_back(min(queue.earliest for queue in self._queues.values()))
 
     def _limit(self, progress: InputProgress) -> OrderKey:
         """Return the lowest sort key that a future row can have. Buffered rows up to that key can be released."""
@@ -154,11 +154,6 @@ class OrderedBuffer:
             order = np.argsort(times, kind="stable")[:rows]
             frame, times, self._origins = concat_rows(frames)[order], times[order], self._origins[order]
         return OrderedRows(frame, times, np.array([name[0] for name in peeked])[self._origins])
-
-
-def held_back(progress: TimeProgress, time: int) -> TimeProgress:
-    """Return `progress` capped at `time`, because the operator still has rows to emit for that time."""
-    return TimeProgress(min(progress.shown, time), min(progress.closing, time))
 
 
 def whole_updates(frame: pl.DataFrame) -> int:

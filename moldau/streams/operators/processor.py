@@ -25,7 +25,7 @@ from moldau.streams.dsl.topology import calls_functions
 from moldau.streams.engine.error_handling import RECORD_ERRORS, reported_row
 from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
-from moldau.streams.operators.ordered_buffer import OrderedBuffer, OrderedRows, held_back, input_values
+from moldau.streams.operators.ordered_buffer import OrderedBuffer, OrderedRows, input_values
 from moldau.streams.operators.processor_context import CallContext
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.processor_state import EVENT_TIMERS, EXPIRIES, NEVER, WALL_TIMERS, KeyState, ProcessorStates
@@ -71,7 +71,7 @@ class ProcessOperator:
         is_done = self._context.in_pieces(partial(self._work, progress))
         self._save()
         result = self._buffer.save(progress)
-        return result if is_done else held_back(result, self.states.first(EVENT_TIMERS))
+        return result if is_done else result.held_back(self.states.first(EVENT_TIMERS))
 
     def _work(self, progress: InputProgress, most: int) -> int:
         """Process up to `most` records and the timers due among them. Return the number of items handled."""

@@ -81,9 +81,7 @@ class RowQueue:
 
     def limited(self, progress: TimeProgress) -> TimeProgress:
         """Return `progress` with its times lowered, if necessary, to the time of the earliest queued row."""
-        if not len(self):
-            return progress
-        return TimeProgress(min(progress.shown, self.earliest), min(progress.closing, self.earliest))
+        return progress.held_back(self.earliest) if len(self) else progress
 
     def append(self, frame: pl.DataFrame) -> None:
         """Append rows to the queue, and note the lowest stream time of any rows that are out of order."""

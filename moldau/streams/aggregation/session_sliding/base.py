@@ -62,7 +62,6 @@ from moldau.streams.engine.repartition import IDLE_STEP_MS
 from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, ClockMode, TimeProgress, Timestamps
 from moldau.streams.errors import StateMismatch
 from moldau.streams.operators.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
-from moldau.streams.operators.ordered_buffer import held_back
 from moldau.streams.state.row_queue import RowQueue
 
 logger = logging.getLogger("moldau.streams")
@@ -220,7 +219,7 @@ class DynamicWindows(ABC):
             self._context.in_pieces(partial(self._close_due, until, passed, now_ms))
             # If windows are still due, this commit ran out of time or memory before it could close them.
             if (unclosed := self._close_timers.first()) <= until:
-                passed, until, time = min(passed, unclosed - 1), unclosed - 1, held_back(time, FUTURE)
+                passed, until, time = min(passed, unclosed - 1), unclosed - 1, time.held_back(FUTURE)
         self._emit_due(now_ms)
         steps = len(retention.revisable)
         retention.advance(passed - max(delay_ms, group.keep_ms), now_ms, group.revise_ms, group.revise_bytes)

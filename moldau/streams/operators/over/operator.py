@@ -30,7 +30,6 @@ from moldau.streams.dsl.over.step import OverNode
 from moldau.streams.engine.error_handling import EXPIRED, LATE, RECORD_ERRORS, reported_row
 from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, TimeProgress
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
-from moldau.streams.operators.ordered_buffer import held_back
 from moldau.streams.operators.over.candidates import due_times
 from moldau.streams.operators.over.results import Results
 from moldau.streams.operators.over.rows import Row, RowBuilder
@@ -93,7 +92,7 @@ class OverOperator:
         released = FUTURE if times.ended and node.window is None and not node.grace_ms else closed
         self._context.in_pieces(partial(self._apply, released, now_ms))
         for key, _ in self._store.range(_PENDING, _PENDING + time_key(released)):
-            return held_back(times, self._window_start(key_time(key[1:])))
+            return times.held_back(self._window_start(key_time(key[1:])))
         self._expire_before(final)
         self._context.in_pieces(partial(self._forget, closed, now_ms))
         return times

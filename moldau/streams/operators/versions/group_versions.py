@@ -34,7 +34,6 @@ from moldau.streams.dsl.row_versions import GroupVersionsNode
 from moldau.streams.engine.source_offsets import Offsets, has_reached
 from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, OperatorContext
-from moldau.streams.operators.ordered_buffer import held_back
 from moldau.streams.operators.row_versions import SINCE, VersionAggregator
 from moldau.streams.operators.versions.spans import ACTUAL, PRUNED_AT_ONCE, UNTIL, VersionsOperator
 from moldau.streams.state.formats.metadata_format import metadata_columns, plain_value, with_metadata
@@ -95,7 +94,7 @@ class GroupVersions(VersionsOperator):
             if is_done:
                 self._awaited, self._reported = {}, (time, context.output_offsets)
             else:
-                self._reported = (held_back(time, self._pending_time()), {})
+                self._reported = (time.held_back(self._pending_time()), {})
         self._prune()
         time, context.output_offsets = self._reported
         return time
