@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 
-from moldau.core.base.log_limiter import LogLimiter
 from moldau.serialization.wire_format import schema_in
 from moldau.streams.columnar.keys import partitions_of
 from moldau.streams.columnar.records import RecordColumns
@@ -21,17 +19,14 @@ from moldau.streams.engine.sources.source_records import JSON_NULL, is_json
 from moldau.streams.engine.stream_time import UNKNOWN
 from moldau.streams.engine.topic_formats import SchemaIds, TopicFormats, in_topic
 from moldau.streams.errors import Unwritable
+from moldau.streams.operators.versions.spans import PRUNED_AT_ONCE, HistoryWarning
 from moldau.streams.state.changelog import Changelog, Pair
 from moldau.streams.state.formats import table_copy_format as copy_format
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.replaced_rows import RowHistory
 from moldau.streams.state.snapshot_file import PendingSnapshot
 
-logger = logging.getLogger("moldau.streams")
-
 LOOKUP_SHAPE = "versions by key"
-# Limits the pruning in one commit. A commit may delete as many row versions as it added, plus this number.
-_PRUNED_AT_ONCE = 20_000
 _LAST_MS = 1 << 61
 
 Partition = tuple[str, int]
@@ -91,7 +86,7 @@ class JoinTable:
         # Decides which row versions can be deleted. It is the lowest watermark that the joins have reported since the
         # last commit.
         self._watermark: int | None = None
-        self._warnings = LogLimiter(logger)
+        self._warning = HistoryWarning(joins[0].table, self._history_rows)
         self.shape = table_shape(joins[0])
 
     def restore(self, log: Changelog) -> None:
@@ -174,14 +169,10 @@ class JoinTable:
 
     def _prune(self, watermark: int = UNKNOWN) -> list[tuple[bytes, int, int]]:
         """Remove and return old row versions. Warn once if the row limit removes versions that are still needed."""
-        most, self._added = self._added + _PRUNED_AT_ONCE, 0
+        most, self._added = self._added + PRUNED_AT_ONCE, 0
         pruned = self.rows.prune(watermark - self._history_ms, self._history_rows, most)
-        if pruned and pruned[-1][2] > watermark and self._history_rows and not self._warnings.logged:
-            self._warnings.warn(
-                "%s has more than history_rows=%d earlier versions: old records may be joined with later rows",
-                self._place[0],
-                self._history_rows,
-            )
+        if pruned:
+            self._warning.check(pruned[-1][2], watermark)
         return pruned
 
     def _put(self, key: bytes, time: int, value: bytes | None) -> None:
