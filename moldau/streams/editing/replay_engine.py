@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing
 from itertools import islice
 
-import numpy as np
 import polars as pl
 
 from moldau.streams.aggregation.session_sliding.base import DynamicWindows
@@ -162,12 +161,12 @@ class ReplayEngine(StreamEngine):
         def emit(batch: ColumnBatch | None) -> None:
             """Pass a batch of a table's stored rows to the downstream steps. None reports that the table is idle."""
             if batch is not None:
-                keys, unknown = batch.frame[KEY], np.full(len(batch), -1)
+                keys = batch.frame[KEY]
                 record = OriginalRecord(table.what.name, partition, None, None, None, None)
                 rejections = DroppedRecords(flow.policy, len(batch), lambda at: record._replace(key=keys[at]))
                 for relay in (shuffle for shuffle in flow.shuffles if shuffle.is_relay):
                     relay.add_rows(_relayed(batch))
-                flow.run(batch, rejections, unknown, unknown)
+                flow.run(batch, rejections)
             flow.commit(TimeProgress(idle=batch is None), self.clock.now_ms)
 
         return emit

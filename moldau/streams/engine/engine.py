@@ -11,7 +11,6 @@ from collections import Counter
 from collections.abc import Collection, Mapping
 from functools import partial
 
-import numpy as np
 import polars as pl
 
 from moldau.core.base.log_limiter import LogLimiter
@@ -430,8 +429,7 @@ class StreamEngine:
                 value = ValueSerde(batch.value).encode(batch.rows[at])
                 return OriginalRecord(plan.what.name, partition, None, batch.frame[KEY][at], value, None)
 
-            unknown = np.full(len(batch), -1)
-            flow.run(batch, DroppedRecords(policy, len(batch), original), unknown, unknown)
+            flow.run(batch, DroppedRecords(policy, len(batch), original))
 
         topics = (policy.source.topic, plan.repartition)
         inputs = {topic: self.topic_ids[topic] for topic in topics if topic in self.topic_ids}

@@ -11,7 +11,6 @@ from dataclasses import replace
 from typing import Any
 
 import msgspec
-import numpy as np
 import polars as pl
 
 from moldau.streams.aggregation.columns import with_added_fields
@@ -291,10 +290,10 @@ class OperatorTask:
 
         rejections = DroppedRecords(self._flow.policy, count, original)
         if places is None:
-            self._flow.run(batch, rejections, np.full(count, -1), np.full(count, -1))
+            self._flow.run(batch, rejections)
         else:
             partitions, offsets = (places[name].fill_null(-1).to_numpy() for name in (PARTITION, OFFSET))
-            self._flow.run(batch, rejections, partitions, offsets, topics=places[TOPIC])
+            self._flow.run(batch, rejections, (partitions, offsets), topics=places[TOPIC])
 
     def _with_future_marked(self, frame: pl.DataFrame) -> pl.DataFrame:
         """Set the stream time to FUTURE for the records that are too far ahead of the clock.

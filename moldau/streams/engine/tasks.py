@@ -133,16 +133,16 @@ class Subtopology:
         self,
         batch: ColumnBatch,
         rejections: DroppedRecords,
-        partitions: Timestamps,
-        offsets: Timestamps,
+        places: tuple[Timestamps, Timestamps] | None = None,
         topics: pl.Series | None = None,
     ) -> None:
         """Run the steps on a batch that the first (root) step has produced.
 
-        `partitions`, `offsets` and `topics` say where each input record was read. The batch's column ORIGIN holds
-        indexes into them. An offset of -1 is unknown. Without `topics`, all records are from `policy.source.topic`.
+        `places` has the partition and the offset of each input record, and `topics` has its topic. The batch's column
+        ORIGIN holds indexes into them. An offset of -1 is unknown. Without `places`, all offsets are unknown. Without
+        `topics`, all records are from `policy.source.topic`.
         """
-        self._places, self._topics = (partitions, offsets), topics
+        self._places, self._topics = places or (np.full(len(batch), -1), np.full(len(batch), -1)), topics
         if flow_name(self.root):
             self._newest = int(batch.frame[STREAM_TIME].to_numpy().max(initial=self._newest))
         self.runner.run(self.root, batch, rejections)
@@ -282,7 +282,7 @@ class StreamReader:
                     SOURCE_TIMESTAMP.name: records.timestamps,
                 }
                 batch.frame = batch.frame.hstack(pl.DataFrame(columns)[batch.frame[ORIGIN]])
-            self.flow.run(batch, rejections, partitions, records.offsets)
+            self.flow.run(batch, rejections, (partitions, records.offsets))
         self.flow.sinks.flush_tombstones(rejections)
 
     def _without_repeats(self, records: RecordColumns, kinds: Mapping[int, tuple[str, bytes | None]]) -> RecordColumns:
@@ -523,7 +523,7 @@ class JoinTask:
         partitions = np.asarray([record.partition for record in carried], np.int64)
         offsets = np.asarray([record.offset for record in carried], np.int64)
         for matched in self._joining.matched(batch, rejections):
-            self._flow.run(matched, rejections, partitions, offsets)
+            self._flow.run(matched, rejections, (partitions, offsets))
 
     def commit(self, now_ms: int) -> None:
         """Pass the event-time progress to the join and the steps after it, and commit their work."""
