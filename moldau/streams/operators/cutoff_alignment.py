@@ -61,11 +61,11 @@ class CutoffAlignment:
             if len(queue):
                 index, time = self._first_cutoff(queue.peek(most)) or (most, 0)
                 if index:
-                    return _taken(queue, index)
+                    return queue.take(index)
                 cutoffs.append((time, name))
         self._awaited = self._awaited or dict(self._context.source_ends)
         if cutoffs and has_reached(self._context.input_offsets.combined(), self._awaited, self._topics):
-            return _taken(self._queues[min(cutoffs)[1]], 1)
+            return self._queues[min(cutoffs)[1]].take(1)
         return None
 
     def save(self) -> None:
@@ -78,10 +78,3 @@ class CutoffAlignment:
             if self._rows.is_new_cutoff(message := decode_message(frame[VALUE][index])):
                 return index, message.origin.snapshot or message.origin.order[0]
         return None
-
-
-def _taken(queue: RowQueue, most: int) -> pl.DataFrame:
-    """Remove and return up to `most` rows from the front of the queue."""
-    frame = queue.peek(most)
-    queue.consume(frame.height)
-    return frame

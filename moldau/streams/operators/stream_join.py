@@ -438,12 +438,11 @@ class StreamJoinOperator:
         """Emit up to `most` queued results, and return their number."""
         if not len(self._output):
             return 0
-        frame = self._output.peek(most)
+        frame = self._output.take(most)
         if None in self._fields:
             self._emit_values(frame)
         else:
             self._context.emit(frame)
-        self._output.consume(frame.height)
         return frame.height
 
     def _emit_values(self, frame: pl.DataFrame) -> None:

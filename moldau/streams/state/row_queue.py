@@ -109,6 +109,12 @@ class RowQueue:
                 break
         return frames[0] if len(frames) == 1 else concat_rows(frames)
 
+    def take(self, rows: int) -> pl.DataFrame:
+        """Remove and return up to `rows` leading rows. The queue must not be empty."""
+        frame = self.peek(rows)
+        self.consume(frame.height)
+        return frame
+
     def consume(self, rows: int) -> None:
         """Remove the first rows."""
         at = self._at

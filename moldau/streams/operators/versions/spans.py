@@ -183,11 +183,10 @@ class VersionsOperator(ABC):
         """Process up to `most` queued rows, emit the results, and return the number of rows."""
         if not len(self._queue):
             return 0
-        frame = self._queue.peek(most)
+        frame = self._queue.take(most)
         self._take(with_metadata(frame, VALUE, self._results.metadata_parts))
         self._results.flush()
         self._latest_time = max(self._latest_time, int(frame[TIME].to_numpy().max()))
-        self._queue.consume(frame.height)
         return frame.height
 
     def _move_horizon(self, now_ms: int, limit: int) -> None:
