@@ -481,7 +481,7 @@ class TestDriver:
         for (topic, partition), position in self._global_positions.items():
             if records := self._log(topic)[partition][position:]:
                 columns = record_columns(records, position)
-                _fetch(self._formats, tables.row_schema_ids(topic, columns))
+                _fetch(self._formats, self._formats.schema_ids(topic, columns))
                 tables.feed_global(topic, partition, columns)
                 self._global_positions[topic, partition] += len(records)
         tables.reached_global(self._global_positions)

@@ -179,7 +179,7 @@ class Replay:
         """Feed the engine the global tables, and then the other topics that are read as tables."""
         tables = self.engine.join_tables
         for (topic, partition), records, *_ in self._read(history.global_tables):
-            self._storage.fetch_schemas(tables.row_schema_ids(topic, records))
+            self._storage.fetch_schemas(self.engine.formats.schema_ids(topic, records))
             tables.feed_global(topic, partition, records)
             self._settle()
         tables.reached_global({place: offsets.stop for place, offsets in history.global_tables.items()})

@@ -310,14 +310,11 @@ class JoinTables:
 
     def schema_ids(self, topic: str, partition: int, records: RecordColumns) -> SchemaIds:
         """Return the ids of the schemas that are needed to read these records and to join them."""
-        ids = self.row_schema_ids(topic, records)
+        ids = self.context.formats.schema_ids(topic, records)
         for join in self._waiting.get(topic, ()):
             if table := self.of(join, partition):
                 ids |= in_topic(join.what.table.topic, table.schema_ids)
         return ids
-
-    def row_schema_ids(self, topic: str, records: RecordColumns) -> SchemaIds:
-        return self.context.formats.schema_ids(topic, records)
 
     def prepare_lookups(self, topic: str) -> None:
         """Tell each global table that it has caught up, if the table is joined with the stream `topic`.

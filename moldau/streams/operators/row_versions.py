@@ -17,8 +17,8 @@ from typing import Any
 
 import polars as pl
 
-from moldau.streams.aggregation.elements import GROUP, SIGN, GroupedRows
-from moldau.streams.aggregation.stored.stored_groups import GroupChange, StoredGroups, key_of_group
+from moldau.streams.aggregation.elements import GROUP, SIGN
+from moldau.streams.aggregation.stored.stored_groups import StoredGroups, key_of_group
 from moldau.streams.aggregation.summaries import stored_values
 from moldau.streams.aggregation.tallies import FINAL_AT, NEVER
 from moldau.streams.columnar.batch import CHANGE, STREAM_TIME, numbered_batch
@@ -150,12 +150,14 @@ class VersionAggregator:
             return
         groups, values = self.groups, self._context.values(0, frame) if VALUE in frame.columns else ()
         try:
-            versions, rows = self._versions(frame, values)
+            records = numbered_batch(frame, self._what.of, values)
+            records.with_fields(self._what.columns)
+            versions, rows, firsts = groups.grouped(records, [GROUP_KEY, SINCE])
             changes = groups.changes(rows)
         except RECORD_ERRORS as error:
             yield from self._bisect(frame, expires_ms, error)
             return
-        for version, key, time in versions:
+        for version, key, time in zip(versions, firsts[GROUP_KEY].to_list(), firsts[SINCE].to_list(), strict=True):
             try:
                 batch = groups.prepare_changes([version], changes)
             except RECORD_ERRORS as error:
@@ -165,16 +167,6 @@ class VersionAggregator:
             old = groups.result(version.group, batch.old[0]) if self._retracts or is_deleted else None
             groups.apply(batch, expires_ms)
             yield key, time, old, groups.result(version.group, batch.new[0])
-
-    def _versions(self, frame: pl.DataFrame, values: Any) -> tuple[list[tuple[GroupChange, bytes, int]], GroupedRows]:
-        """Divide records into row versions. Records with the same group and time form one version.
-
-        Return a (change, key, time) for each version, and the records labeled with their version's number.
-        """
-        batch = numbered_batch(frame, self._what.of, values)
-        batch.with_fields(self._what.columns)
-        changes, rows, firsts = self.groups.grouped(batch, [GROUP_KEY, SINCE])
-        return list(zip(changes, firsts[GROUP_KEY].to_list(), firsts[SINCE].to_list(), strict=True)), rows
 
     def _bisect(self, frame: pl.DataFrame, expires_ms: int | None, error: Exception) -> Iterator[RowVersion]:
         """Retry each half of a failed frame, until the failing record is found."""

@@ -160,7 +160,7 @@ class GlobalTableReader:
             self._fetch(timeout_s)
         if self._parts:
             place, records = self._parts[0][:2], columns(self._parts[0])
-            if not self._registry.admits(self._engine.join_tables.row_schema_ids(place[0], records)):
+            if not self._registry.admits(self._engine.formats.schema_ids(place[0], records)):
                 return
             self._engine.join_tables.feed_global(*place, records)
             batches = self._parts.popleft().batches
