@@ -6,7 +6,7 @@ The functions raise AttributeError, LookupError, TypeError and ValueError for a 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cache, lru_cache
 from typing import Any
 
@@ -45,6 +45,7 @@ class ColumnType:
     items: ColumnType | None = None
     # True for timestamps without a time zone, such as Debezium's. Kafka Connect's timestamps are in UTC.
     is_local: bool = False
+    avro: AvroType | None = None  # the schema of a whole key or value in Avro
 
     def of(self, name: str) -> ColumnType:
         """Return the type of a field."""
@@ -129,7 +130,7 @@ def from_avro(schema: AvroType, depth: int = _DEPTH) -> ColumnType:
             _is_local(properties.get("connect.name")),
         )
 
-    return convert(schema, depth)
+    return whole if (whole := convert(schema, depth)) is UNKNOWN_TYPE else replace(whole, avro=schema)
 
 
 def from_json_schema(node: Any, depth: int = _DEPTH) -> ColumnType:

@@ -7,7 +7,7 @@ cannot check compiles to GIVE_UP, which makes the caller use the full decoder.
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from enum import IntEnum
 from functools import partial
 
@@ -24,6 +24,8 @@ from moldau.serialization.schemas.avro.types import (
     AvroUnion,
 )
 from moldau.serialization.structs import shapes
+
+Path = tuple[str, ...]
 
 
 class AvroOp(IntEnum):
@@ -193,6 +195,35 @@ class AvroPlans:
         self._value(writer.items if isinstance(writer, AvroArray) else writer.values, inner, _NO_COLUMN, depth + 1)
         self._emit(AvroOp.JUMP, a=start)
         item[3] = len(self.instructions)
+
+
+class PathPlan(AvroPlans):
+    """Compiles one schema without a reader's type. `kinds` has the path and the type of each column.
+
+    The records at the paths `opened` have a column for each field, and a boolean column that is null if the record is.
+    The values at the paths `skipped` are only validated. The kernel gives up at any other complex value.
+    """
+
+    def __init__(self, writer: AvroType, opened: Container[Path], skipped: Container[Path]) -> None:
+        self.instructions, self._limit, self.kinds = [], _MAX_INSTRUCTIONS, dict[Path, type]()
+
+        def add(part: AvroType, path: Path) -> None:
+            if path in skipped or part.kind == "null":
+                self._value(part, None, _NO_COLUMN, 0)
+            elif isinstance(part, AvroUnion) and sum(branch.kind != "null" for branch in part.branches) == 1:
+                self._branches([partial(add, branch, path) for branch in part.branches])
+            elif isinstance(part, AvroRecord) and path in opened:
+                self._emit(AvroOp.CONSTANT, len(self.kinds), 1)
+                self.kinds[path] = mi.BoolType
+                for field in part.fields:
+                    add(field.type, (*path, field.name))
+            else:
+                # The maximum depth compiles to GIVE_UP.
+                self._value(part, None, len(self.kinds), 0 if type(part) in (AvroType, AvroFixed) else MAX_DEPTH)
+                self.kinds[path] = next(iter(_readings(part)))
+
+        add(writer, ())
+        self._emit(AvroOp.END)
 
 
 def is_plain(reader: mi.StructType) -> bool:

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from datetime import UTC
+from functools import cache, lru_cache, partial
 from types import ModuleType
-from typing import Any
+from typing import Any, cast
 
 import numpy as np
 import polars as pl
@@ -17,13 +18,16 @@ from msgspec import inspect as mi
 
 from moldau.serialization.schemas.avro.types import AvroType
 from moldau.serialization.structs import shapes
-from moldau.streams.columnar.avro_plan import AvroPlans, is_plain
-from moldau.streams.columnar.records import RecordColumns, arrow_column, load_kernels
+from moldau.streams.columnar.avro_plan import AvroPlans, Path, PathPlan, is_plain
+from moldau.streams.columnar.binary import lines_of
+from moldau.streams.columnar.records import RecordColumns, ValueSpans, arrow_column, load_kernels
 
+Paths = tuple[Path, ...]
 WriterTypes = Callable[[int], AvroType | None]  # looks up a schema id; returns None if the schema is not Avro
 
 _COLUMN_TYPES = (mi.IntType, mi.FloatType, mi.BoolType, mi.StrType, mi.BytesType, mi.DateTimeType)
 _MAX_SCHEMAS = 256  # The cache of compiled schemas is cleared when it would exceed this size.
+_path_plan = lru_cache(_MAX_SCHEMAS)(PathPlan)
 
 
 class AvroProjection:
@@ -55,8 +59,8 @@ class AvroProjection:
             self._compile()
         if result == self._kernels.FAILED:
             return None
-        columns = zip(self._kinds.items(), *outputs, strict=True)
-        return {name: self._column(kind, data, *parts).alias(name) for (name, kind), *parts in columns}
+        fields, build = zip(self._kinds, *outputs, strict=True), partial(_column, self._kernels, self._constants)
+        return {name: build(self._kinds[name], data, *parts).alias(name) for name, *parts in fields}
 
     def rows(self, records: RecordColumns) -> list[Any] | None:
         """Decode records into objects, or return None if the caller has to use the general Avro decoder.
@@ -78,18 +82,19 @@ class AvroProjection:
         self._arrays = ids, entries, np.asarray(self._plans.instructions, np.int64).reshape(-1, 5)
         self._constants = np.array(self._plans.constants, np.uint8)
 
-    def _column(self, kind: type, data: Any, numbers: Any, lengths: Any, present: Any) -> pl.Series:
-        """Build a polars column from the kernel's output arrays for one field."""
-        import pyarrow as pa
 
-        if kind in (mi.StrType, mi.BytesType):
-            texts, ends = np.empty(int(lengths.sum()), np.uint8), np.zeros(len(numbers) + 1, np.int64)
-            self._kernels.gather(data, self._constants, numbers, lengths, texts, ends)
-            return arrow_column(pa.large_string() if kind is mi.StrType else pa.large_binary(), present, ends, texts)
-        column = arrow_column(pa.float64() if kind is mi.FloatType else pa.int64(), present, numbers)
-        if kind is mi.DateTimeType:
-            return column.cast(pl.Datetime("us", "UTC"))
-        return column.cast(pl.Boolean) if kind is mi.BoolType else column
+def _column(kernels: Any, constants: Any, kind: type, data: Any, numbers: Any, lengths: Any, present: Any) -> pl.Series:
+    """Build a polars column from the kernel's output arrays for one field."""
+    import pyarrow as pa
+
+    if kind in (mi.StrType, mi.BytesType):
+        texts, ends = np.empty(int(lengths.sum()), np.uint8), np.zeros(len(numbers) + 1, np.int64)
+        kernels.gather(data, constants, numbers, lengths, texts, ends)
+        return arrow_column(pa.large_string() if kind is mi.StrType else pa.large_binary(), present, ends, texts)
+    column = arrow_column(pa.float64() if kind is mi.FloatType else pa.int64(), present, numbers)
+    if kind is mi.DateTimeType:
+        return column.cast(pl.Datetime("us", "UTC"))
+    return column.cast(pl.Boolean) if kind is mi.BoolType else column
 
 
 def _values(column: pl.Series) -> list[Any]:
@@ -122,3 +127,32 @@ def _column_type(info: mi.Type) -> type:
     """Return the msgspec type class of a field. Treat `X | None` as X, and return `object` for other unions."""
     others, _ = shapes.alternatives(info)
     return type(shapes.bare(others[0])) if len(others) == 1 else object
+
+
+def avro_as_json(writer: AvroType, records: ValueSpans, opened: Paths, skipped: Paths) -> tuple[ValueSpans, Any]:
+    """Convert Avro records to JSON. Also return a function that looks up a decoded value by path and record index.
+
+    `writer` is the schema of the first non-empty record. `opened` and `skipped` are as in `PathPlan`. Raise
+    ValueError if a record has another schema, if the kernel gives up, or if a number is not finite.
+    """
+    kernels, plan = cast(Any, load_kernels("avro_kernels")), _path_plan(writer, opened, skipped)
+    # The kernel rejects empty and null records, so it reads the first non-empty record in their place.
+    at = np.where(has_data := records.sizes > 0, np.arange(len(has_data)), has_data.argmax())
+    data, ends = records._replace(sizes=records.sizes + 1).taken(at).concatenated()
+    outputs = [np.zeros((len(plan.kinds), len(at)), dtype) for dtype in (np.int64, np.int64, np.bool_)]
+    program = np.array([int.from_bytes(data[1:5].data)]), np.array([0]), np.array(plan.instructions)
+    is_read = len(plan.kinds) > 1 and kernels.project(data, ends, *program, *outputs) == kernels.DONE
+    if not is_read or not np.isfinite(outputs[0][[cls is mi.FloatType for cls in plan.kinds.values()]].view("d")).all():
+        raise ValueError("the records cannot be converted by column")
+    parts = zip(plan.kinds.items(), *outputs, strict=True)
+    columns = {path: _column(kernels, data, kind, data, *arrays) for (path, kind), *arrays in parts}
+    listed = cache(lambda path: columns[path].to_list() if path not in opened else [])  # Records cannot be looked up.
+    texts = lines_of(pl.select(_json_value(columns, ()).struct.json_encode().cast(pl.Binary)).to_series())
+    return texts._replace(sizes=texts.sizes * has_data), lambda path, index: listed(path)[index]
+
+
+def _json_value(columns: dict[Path, pl.Series], path: Path) -> pl.Expr:
+    """Return the value at a path, ready for the JSON encoder. A record becomes a struct, and bytes become Base64."""
+    if fields := [_json_value(columns, inner).alias(inner[-1]) for inner in columns if inner and inner[:-1] == path]:
+        return pl.when(columns[path]).then(pl.struct(fields))
+    return pl.lit(columns[path].bin.encode("base64") if columns[path].dtype == pl.Binary else columns[path])

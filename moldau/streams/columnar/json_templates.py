@@ -9,21 +9,18 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from functools import reduce
-from operator import getitem
 from typing import Any, cast
 
 import msgspec
 import numpy as np
+import polars as pl
 
 from moldau.serialization.changes.cell_rules import CellRule, Output
 from moldau.serialization.changes.column_values import dump_json, load_json
-from moldau.serialization.changes.payloads import UNREADABLE, PayloadReader
-from moldau.streams.columnar.binary import binary, lines_of, spans_of, zipped
+from moldau.serialization.changes.payloads import UNREADABLE
+from moldau.streams.columnar.avro_plan import Path
+from moldau.streams.columnar.binary import binary, column_of, spans_of, taken, zipped
 from moldau.streams.columnar.records import Numbers, ValueSpans, load_kernels
-from moldau.streams.columnar.serde import may_have_nan
-
-Path = tuple[str, ...]
 
 _GROWTH_BYTES = 32  # The kernel makes a value at most this much longer.
 _NAME, _END = re.compile(rb'\s*[{,]\s*"[^"\\]*(?:\\.[^"\\]*)*"\s*:\s*'), re.compile(rb"\s*}")
@@ -32,21 +29,23 @@ _members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
 class Matches:
-    """The records that match the first of `records`. `at` has their indexes.
+    """The records that match the first non-empty one of `records`. `at` has their indexes.
 
     The objects at the paths `opened` have a cell for each member. The values at the paths `fixed` are not cells.
-    `originals` is set if the records were converted to JSON from another format, and has their decoded values.
+    If `decode` is set, it replaces the JSON decoder for the cells that Python converts. It receives the cell's path,
+    the record's index and the cell's JSON. JsonConverter's wrapper is then not removed.
     """
 
     def __init__(
-        self, records: ValueSpans, opened: Sequence[Path] = (), fixed: Sequence[Path] = (), originals: Any = None
+        self, records: ValueSpans, opened: Sequence[Path] = (), fixed: Sequence[Path] = (), decode: Any = None
     ) -> None:
         self._kernels = cast(Any, load_kernels("template_kernels"))
-        self._data, self._originals, sample = records.data, originals, records.taken(slice(1)).to_list()[0] or b""
-        cells = {path: span for path, span in _cells(sample, 0, (), opened, originals is None) if path not in fixed}
-        edges = np.array([0, *(edge for span in cells.values() for edge in span), len(sample)]) + records.begins[0]
+        self._data, self._decode, self._is_match = records.data, decode, np.zeros(len(records.sizes), bool)
+        sample = (first := records.taken((records.sizes > 0).nonzero()[0][:1])).to_list()[0] or b""
+        cells = {path: span for path, span in _cells(sample, 0, (), opened, decode is None) if path not in fixed}
+        edges = np.array([0, *(edge for span in cells.values() for edge in span), len(sample)]) + first.begins[0]
         self.cells, self._skips = {path: cell for cell, path in enumerate(cells)}, edges[1::2] - edges[::2]
-        bounds, matches = np.empty((len(records.sizes), len(cells) + 1), np.int64), np.zeros(len(records.sizes), bool)
+        bounds, matches = np.empty((len(records.sizes), len(cells) + 1), np.int64), self._is_match
         self._kernels.split(*records, edges[::2].copy(), self._skips, bounds, matches)
         self.at, self._bounds = matches.nonzero()[0], bounds if matches.all() else bounds[matches]
 
@@ -54,6 +53,10 @@ class Matches:
         """Return the JSON of a cell in the matching records."""
         begins = self._bounds[at, cell] + self._skips[cell]
         return ValueSpans(self._data, begins, self._bounds[at, cell + 1] - begins)
+
+    def column(self, results: ValueSpans) -> pl.Series:
+        """Return a column with a result for each matching record, and null for each other record."""
+        return taken(column_of(results), np.where(self._is_match, self._is_match.cumsum() - 1, -1))
 
     def integers(self, *path: str) -> Numbers:
         """Return a cell of the matching records. A null or missing value gives 0, and any other non-integer -1."""
@@ -85,7 +88,7 @@ class Matches:
 
         def encode(column: int, row: int, text: bytes) -> bytes | None:
             path, _, function = outputs[column]
-            return function(load_json(text) if self._originals is None else reduce(getitem, path, self._originals[row]))
+            return function(load_json(text) if self._decode is None else self._decode(path, row, text))
 
         refused = self.spans(steps["cell"][columns], rows).to_column().to_list()
         fills = spans_of(binary([*attempted(encode, columns.tolist(), self.at[rows].tolist(), refused), b""]))
@@ -115,18 +118,6 @@ def _cells(data: bytes, start: int, path: Path, opened: Sequence[Path], may_wrap
             yield (*path, name), (start + begin, start + end)
     if not _END.match(data, end):
         raise ValueError("the object is empty or repeats a name")
-
-
-def as_json(read: PayloadReader, records: ValueSpans) -> tuple[ValueSpans, Any]:
-    """Convert records of another format to JSON. Also return an array of their decoded values.
-
-    A record becomes empty if it is invalid, if it may contain NaN, or if its schema differs from the last valid one's.
-    """
-    payloads = attempted(read, records.to_list())
-    types = next((payload[1] for payload in reversed(payloads) if payload), None)
-    values = [payload[0] if payload and payload[1] is types else None for payload in payloads]
-    texts = attempted(lambda value: None if value is None or may_have_nan(value) else dump_json(value), values)
-    return lines_of(binary([text or b"" for text in texts])), np.fromiter(values, object)
 
 
 def attempted(function: Callable[..., Any], *arguments: Iterable[Any]) -> list[Any]:

@@ -229,11 +229,6 @@ def to_json(value: Any, hook: Callable[[Any], Any] = write_external) -> bytes:
     return msgspec.json.encode(named_floats(msgspec.to_builtins(value, enc_hook=hook)))
 
 
-def may_have_nan(value: Any) -> bool:
-    """Return whether a value may contain NaN or an infinity. Raise OverflowError for an integer beyond 64 bits."""
-    return bool(_NOT_FINITE_MSGPACK.search(msgspec.msgpack.encode(value)))
-
-
 def named_floats(value: Any) -> Any:
     """Replace NaN and the infinities by strings, also inside dicts, lists and tuples."""
     if isinstance(value, float) and not math.isfinite(value):

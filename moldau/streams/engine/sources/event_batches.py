@@ -2,6 +2,8 @@
 
 The results are the same as those of `ChangeEventReader.event`. That method must read the remaining events, such as
 truncates, invalid events, and updates that omit a large value. It reports all errors and warnings.
+
+`read_rows` applies the same conversion to the plain JSON rows of a SQL table with a primary key.
 """
 
 from __future__ import annotations
@@ -16,13 +18,14 @@ import polars as pl
 from msgspec import inspect as mi
 
 from moldau.serialization.changes.cell_rules import INT, PLAIN_TYPES, TEXT, UUID, CellRule, Output, cell_rule
-from moldau.serialization.changes.column_types import ColumnType, effective_type
+from moldau.serialization.changes.column_types import UNKNOWN_TYPE, ColumnType, effective_type
 from moldau.serialization.changes.column_values import Conversion, dump_json
 from moldau.serialization.changes.events import ChangeEventReader, RowHeaders, is_omitted, table_name
 from moldau.serialization.changes.payloads import UNREADABLE, PayloadReader
 from moldau.serialization.changes.wrappers import is_envelope
-from moldau.streams.columnar.binary import Flags, column_of, lines_of, nulls, taken
-from moldau.streams.columnar.json_templates import Matches, as_json
+from moldau.streams.columnar.avro_projection import avro_as_json
+from moldau.streams.columnar.binary import Flags, column_of, lines_of, nulls
+from moldau.streams.columnar.json_templates import Matches
 from moldau.streams.columnar.records import Numbers, RecordColumns, ValueSpans
 from moldau.streams.dsl.values.row_formats import RowFormat
 
@@ -30,6 +33,8 @@ _SAMPLES_MAX = 6  # Each sample costs a pass over the events that have not match
 EVENTS_MIN = 24  # Fewer remaining events than this are not worth another sample.
 # An event matches a sample only if these values are the same.
 _FIXED = [("source", "db"), ("source", "schema"), ("source", "table"), ("__deleted",)]
+# These parts of an envelope are not converted from Avro, because nothing reads them.
+_UNUSED = ("before",), ("transaction",), *(("source", name) for name in ("version", "connector", "name", "sequence"))
 
 
 class EventColumns(NamedTuple):
@@ -54,7 +59,10 @@ class EventColumns(NamedTuple):
 def read_events(
     reader: ChangeEventReader, form: RowFormat | None, records: RecordColumns, places: Numbers, headers: RowHeaders
 ) -> Iterator[EventColumns]:
-    """Yield the ordinary events among the records at `places`, which all have these headers."""
+    """Yield the ordinary events among the records at `places`, which all have these headers.
+
+    Raise one of `UNREADABLE` if the remaining events cannot be decoded by column.
+    """
     spans = records.nullable_spans
     values = lines_of(records.value_column(places)) if spans is None else spans.taken(places)
     if len(at := (values.sizes < 0).nonzero()[0]):
@@ -62,10 +70,15 @@ def read_events(
     is_left, renamed = values.sizes > 0, reader.count_renames(records.timestamps.min())
     if headers.texts or headers.values or renamed != reader.count_renames(records.timestamps.max()):
         return
-    is_json = ord("{") in values.data[values.begins[is_left][:_SAMPLES_MAX]]
-    values, originals = (values, None) if is_json else as_json(reader.read, values)
+    originals = None
+    if ord("{") not in values.data[values.begins[is_left][:_SAMPLES_MAX]]:
+        if not (is_left.any() and (writer := reader.read(records.values_at([places[is_left.argmax()]])[0])[1].avro)):
+            return
+        values, originals = avro_as_json(writer, values, ((), ("after",), ("source",)), _UNUSED)
+    # `index` counts the events of the current pass, whose indexes are in `at`.
+    decode = originals and (lambda path, index, _: originals(path, at[index]))
     for _ in range(_SAMPLES_MAX):
-        if len(at := (is_left & (values.sizes > 0)).nonzero()[0]) < EVENTS_MIN:
+        if len(at := is_left.nonzero()[0]) < EVENTS_MIN:
             return
         is_left[at[0]] = False
         with suppress(*UNREADABLE):
@@ -78,7 +91,7 @@ def read_events(
                 return
             opened = [("source",), () if is_delete else path] if table else []
             fixed = [*_FIXED, path or ("__op",)] if is_delete else _FIXED  # A delete must not match an insert.
-            matches = Matches(values.taken(at), opened, fixed, None if originals is None else originals[at])
+            matches = Matches(values.taken(at), opened, fixed, decode)
             is_left[at[matches.at]] = False
             events, outputs = _events(matches, at, table, b"d" if is_delete else b"cru"), {}
             types = reduce(ColumnType.of, path, effective_type(types, headers.value_type))
@@ -128,19 +141,41 @@ def _encoded(convert: Conversion | None, value: Any) -> bytes:
 def read_keys(read: PayloadReader, form: RowFormat | None, keys: pl.Series, declared: ColumnType) -> list[pl.Series]:
     """Return two columns: the internal form of record keys, and a JSON array of each key's values.
 
-    Both are null unless a key is a JSON object of plain integers and texts, and has the fields of the first key.
+    Both are null unless a key is a JSON or Avro record of plain integers and texts, with the fields of the first key.
     """
     with suppress(*UNREADABLE):
-        (sample, types), matches = read(keys[0]), Matches(lines_of(keys))
+        (sample, types), lines = read(keys[0]), lines_of(keys)
         names, rule = form.key_columns if form else list(sample), CellRule(INT | TEXT | UUID)
         is_plain = all(effective_type(types, declared).of(name).name in PLAIN_TYPES for name in names)
         if is_plain and sample.keys() == set(names):
             outputs = [Output((name,), form.narrowed(name, rule) if form else rule) for name in names]
-            data, begins, sizes = arrays = matches.arrays(outputs)
-            edge = (len(names) == 1) * (1 + (data[begins + 1] == ord('"')))  # A single value has no brackets or quotes.
-            places = np.full(len(keys), -1)
-            places[matches.at] = np.arange(len(sizes))
-            return [
-                taken(column_of(spans), places) for spans in (ValueSpans(data, begins + edge, sizes - 2 * edge), arrays)
-            ]
+            matches = Matches(avro_as_json(types.avro, lines, ((),), ())[0] if types.avro else lines)
+            arrays = matches.arrays(outputs)
+            return [matches.column(_internal_keys(arrays, len(names))), matches.column(arrays)]
     return [nulls(len(keys))] * 2
+
+
+def _internal_keys(arrays: ValueSpans, width: int) -> ValueSpans:
+    """Return the internal keys for JSON arrays of `width` plain values. A single value has no brackets or quotes."""
+    edge = (width == 1) * (1 + (arrays.data[arrays.begins + 1] == ord('"')))
+    return ValueSpans(arrays.data, arrays.begins + edge, arrays.sizes - 2 * edge)
+
+
+def read_rows(form: RowFormat, values: ValueSpans, keys: pl.Series) -> list[bytes | None]:
+    """Convert plain JSON objects to the internal rows of a SQL table. `keys` has the records' internal keys.
+
+    A row is None unless its object is valid, has the layout of the first object, and repeats the values of its key.
+    """
+    with suppress(*UNREADABLE):
+        matches, outputs = Matches(values, decode=lambda _path, _index, text: text), {}
+        spellings = {path[0].encode().lower(): path for path in matches.cells}  # SQL ignores only the case of ASCII.
+        for column, kind in form.captured_types().items():
+            if path := (column,) if (column,) in matches.cells else spellings.get(column.encode().lower()):
+                outputs[column] = Output(path, cell_rule(UNKNOWN_TYPE, kind), bytes)
+        # The reader of single rows must handle envelopes and JsonConverter's wrappers.
+        if not ({b"op", b"source"} <= spellings.keys() or {b"schema", b"payload"} == spellings.keys()):
+            fields, key = form.captured_outputs(outputs)
+            key = [Output(path, rule._replace(accepts=rule.accepts & (INT | TEXT | UUID))) for path, rule, _ in key]
+            has_key = matches.column(_internal_keys(matches.arrays(key), len(key))) == keys
+            return matches.column(matches.objects(fields)[0]).zip_with(has_key, nulls(len(keys))).to_list()
+    return [None] * len(keys)

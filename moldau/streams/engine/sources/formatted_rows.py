@@ -6,13 +6,13 @@ from collections.abc import Sequence
 from typing import Any
 
 import msgspec
-import polars as pl
 
 from moldau.serialization.changes.column_types import UNKNOWN_TYPE, effective_type
 from moldau.serialization.changes.column_values import load_json
 from moldau.serialization.changes.events import ChangeEvent, RowHeaders
-from moldau.serialization.changes.payloads import UNREADABLE, Payload, PayloadReader
+from moldau.serialization.changes.payloads import UNREADABLE, Payload, json_payload
 from moldau.streams.aggregation.partial.result_headers import REVISION
+from moldau.streams.columnar.binary import binary
 from moldau.streams.columnar.headers import last_values
 from moldau.streams.columnar.keys import group_key
 from moldau.streams.columnar.records import RecordColumns
@@ -21,8 +21,11 @@ from moldau.streams.dsl.topology import REGISTRY_FORMATS, SourceNode, TableSourc
 from moldau.streams.dsl.values.row_formats import RowFormat
 from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.engine.sink_writer import RETRACTION
+from moldau.streams.engine.sources.event_batches import read_keys, read_rows
 from moldau.streams.engine.sources.source_records import ConvertedRecords, PlainRecords, Reject, framed
 from moldau.streams.engine.topic_formats import TopicFormats
+
+BATCH_MIN = 256  # Fewer rows than this are converted one by one.
 
 
 class AppendedRows(PlainRecords):
@@ -52,29 +55,34 @@ class RowsWithKeys:
         self._format = form
         self._encode = ValueSerde(value).encode
         self._read = formats.payload_reader(source.topic, source.format, form)
-        self._read_key = _key_reader(source, formats)
+        self._read_key_fields = formats.key_reader(source, is_by_name=True)
+        self._read_key = self._read_key_fields if source.key_format or source.changes else _raw_key
         self._stored_names = {field.name: field.encode_name for field in value.fields}
 
     def convert(self, records: RecordColumns, reject: Reject) -> ConvertedRecords:
         """Convert the records of a SQL table with a primary key to normalized keys and JSON rows."""
         records, retractions = framed(records, self._source), _with_header(records, RETRACTION)
-        keys, values, indexes = [], [], []
-        for index, (key, value) in enumerate(zip(records.keys.to_list(), records.values, strict=True)):
+        keys = given = records.keys.to_list()
+        rows: list[bytes | None] = [None] * len(keys)
+        if len(keys) >= BATCH_MIN and self._read is json_payload and (spans := records.nullable_spans):
+            plain = read_keys(self._read_key_fields, self._format, records.keys, UNKNOWN_TYPE)[0]
+            # Without `key_format`, a key may already have its internal form. `read_rows` checks that.
+            plain = plain if self._source.key_format else plain.fill_null(records.keys)
+            keys, rows = plain.to_list(), read_rows(self._format, spans, plain)
+        pending = [index for index, row in enumerate(rows) if row is None or index in retractions]
+        for index, value in zip(pending, records.values_at(pending), strict=True):
             try:
-                parts = self._key(key)
+                parts = self._key(given[index])
                 payload = (None, UNKNOWN_TYPE) if value is None or index in retractions else self._read(value)
-                row = None if payload[0] is None else self._encode(self._format.row(payload, parts))
-                keys.append(group_key(parts, nulls=True))
+                rows[index] = None if payload[0] is None else self._encode(self._format.row(payload, parts))
+                keys[index] = group_key(parts, nulls=True)
             except UNREADABLE as error:
                 hint = "" if self._source.format in REGISTRY_FORMATS else format_hint(value or b"")
                 reject(index, ValueError(f"{error}{hint}"))
-            else:
-                values.append(row)
-                indexes.append(index)
-        kept, column = records.only(indexes), pl.Series(keys, dtype=pl.Binary)
-        return ConvertedRecords(
-            RecordColumns(column, values, kept.timestamps, kept.offsets, headers=kept.headers), indexes
-        )
+                keys[index] = None
+        indexes = [index for index, key in enumerate(keys) if key is not None]
+        converted = RecordColumns(binary(keys), rows, records.timestamps, records.offsets, headers=records.headers)
+        return ConvertedRecords(converted if len(indexes) == len(keys) else converted.only(indexes), indexes)
 
     def captured(self, key: bytes | None, event: ChangeEvent, headers: RowHeaders) -> tuple[bytes | None, ChangeEvent]:
         """Convert a change event's key and row to their internal form. Raise one of `UNREADABLE` if invalid."""
@@ -100,12 +108,6 @@ class RowsWithKeys:
             return self._format.key((key, types if headers is None else effective_type(types, headers.key_type)))
         except UNREADABLE as error:
             raise ValueError(f"the key {data[:60]!r} does not fit the primary key ({columns}): {error}") from None
-
-
-def _key_reader(source: SourceNode | TableSource, formats: TopicFormats) -> PayloadReader:
-    if source.key_format or source.changes:
-        return formats.key_reader(source, is_by_name=True)
-    return _raw_key
 
 
 def _raw_key(data: bytes) -> Payload:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import date, datetime
 from decimal import Decimal
 from random import Random
@@ -24,11 +25,13 @@ from moldau.serialization.changes.snapshot_marks import SnapshotMark, SnapshotSt
 from moldau.serialization.structs.memory_registry import MemoryRegistryClient, memory_cache
 from moldau.serialization.structs.registry import StructRegistry
 from moldau.streams import App
+from moldau.streams.columnar.avro_projection import avro_as_json
 from moldau.streams.columnar.binary import binary, lines_of
 from moldau.streams.columnar.records import RecordColumns, from_lists
 from moldau.streams.dsl.topology import SourceNode
 from moldau.streams.dsl.values.schema import value_type
-from moldau.streams.engine.sources import change_events, event_batches
+from moldau.streams.engine.sink_writer import RETRACTION
+from moldau.streams.engine.sources import change_events, event_batches, formatted_rows
 from moldau.streams.engine.sources.change_events import StreamChanges, TableChanges
 from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.operators import captured_table
@@ -61,7 +64,9 @@ COLUMNS = {
         "DECIMAL(6,2)", Decimal, "string", "", ["0.00", "-1.5", "1.0E+2"], ["-0.00", "NaN", "1234", "0.001", "."]
     ),
     "fee": Column("DECIMAL(6,2)", Decimal, "double", "", [-0.0, 1.25], [0.125, 1e16]),
-    "weight": Column("DOUBLE", float, "double", "", [-0.0, 0.1, 1e16], [float("nan"), float("inf")]),
+    "weight": Column(
+        "DOUBLE", float, "double", "", [-0.0, 0.1, 0.1 + 0.2, 1e-5, 1e-6, 1e15, 1e16], [float("nan"), float("inf")]
+    ),
     "paid": Column("BOOLEAN", bool, "boolean", "", [True, False], []),
     "at": Column("TIMESTAMP", datetime, "long", "MicroTimestamp", [-1, START * 1000], [2**63 - 1]),
     "exact": Column("TIMESTAMP_MS", datetime, "long", "NanoTimestamp", [0, 10**6], [1, 1000]),
@@ -84,6 +89,7 @@ class Producer:
 
     def __init__(self, random: Random, form: str, odds: float) -> None:
         self.random, self.form, self.odds = random, form, odds
+        self.is_intact = False  # If it is set, all records are readable and have the same schema.
         self.key = random.sample(list(COLUMNS)[:4], random.choice([1, 1, 2]))
         self.names = [name for name in COLUMNS if name in self.key or random.random() < 0.6]
         self.registry = MemoryRegistryClient()
@@ -110,6 +116,7 @@ class Producer:
         }
         after = pick(row, None, dict(list(row.items())[:-1]), row | {"added": 1})
         return {
+            "before": row if op in "ud" else None,
             "after": None if op == "d" else after,
             "source": source,
             "op": op,
@@ -124,7 +131,7 @@ class Producer:
 
     def encode(self, value: dict[str, Any], names: list[str]) -> bytes:
         """Encode an envelope or a row that has these columns."""
-        scale = self.pick(2, 1)
+        scale = 2 if self.is_intact else self.pick(2, 1)
         if self.form == "avro":
             schema = avro_record("Row", {name: avro_type(COLUMNS[name], scale) for name in names})
             if "op" in value:
@@ -148,6 +155,8 @@ class Producer:
             data = dump_json({"schema": schema, "payload": value})
         else:
             data = dump_json(value)
+        if self.is_intact:
+            return data
         damaged = data.replace(b'"op"', b'"x":"\xff","op"')
         repeated = data.replace(b'"op"', b'"op":"d","op"')
         return bytes(
@@ -211,6 +220,7 @@ def test_a_batch_is_decoded_like_single_events(
 ) -> None:
     random = Random(f"{form} {language} {seed}")
     producer = Producer(random, form, [0, 0.003, 0.02][seed % 3])
+    producer.is_intact = form == "avro" and seed % 2 == 0  # One damaged record keeps a batch from the Avro kernel.
     records, is_table = (
         producer.records(producer.flattened if form == "flattened" else producer.event),
         random.random() < 0.7,
@@ -249,11 +259,54 @@ def test_a_batch_is_decoded_like_single_events(
         patch.object(change_events, "BATCH_MIN", 20),
         patch.object(event_batches, "EVENTS_MIN", 2),
         patch.object(ChangeEventReader, "event", autospec=True, side_effect=ChangeEventReader.event) as single,
+        patch.object(StructRegistry, "schema_of", autospec=True, side_effect=StructRegistry.schema_of) as parsed,
     ):
         by_column = convert()
     with patch.object(change_events, "BATCH_MIN", EVENTS + 1):
         assert by_column == convert()
     assert producer.odds or single.call_count <= 5
+    if not producer.odds:  # Python parses only a few Avro records, and the keys that have dates or escapes.
+        assert parsed.call_count <= 15 + EVENTS * bool({"name", "day"} & {*producer.key})
+
+
+@pytest.mark.parametrize("seed", seed_range("event_batches", test=3, prove=300))
+@pytest.mark.parametrize("key_form", ["internal", "object", "json", "avro"])
+def test_a_batch_of_plain_rows_is_converted_like_single_rows(key_form: str, seed: int) -> None:
+    random = Random(f"{key_form} {seed}")
+    producer = Producer(random, "avro" if key_form == "avro" else "json", [0, 0.003, 0.02][seed % 3])
+    writer, pick = Producer(random, "json", producer.odds), producer.pick
+    writer.key, writer.names = producer.key, producer.names
+    keys, values, spelled = [], [], random.choice([str.lower, str.upper])
+    for _ in range(EVENTS):
+        # Without a schema, dates, decimals and timestamps need another notation than in change events.
+        row = writer.row() | pick({"day": "2026-01-02", "price": 1.5, "at": START, "name": random.choice("a{7")}, {})
+        key = {name: pick(row[name], None, *COLUMNS[name].usual) for name in producer.key}
+        data = dump_json([*key.values()]) if len(key) > 1 else str(*key.values()).encode()
+        with suppress(ValueError):  # Avro cannot encode an odd value.
+            data = data if key_form == "internal" else producer.encode(key, producer.key)
+        keys.append(pick(data, None, b"7", b" " + data))
+        value = {spelled(name): cell for name, cell in row.items()} | pick({}, {"op": "c", "source": {}})
+        values.append(None if random.random() < 0.1 else writer.encode(value, []))
+    listed = from_lists(keys, values, range(EVENTS), range(EVENTS), [pick([], [(RETRACTION, b"")]) for _ in keys])
+    records = RecordColumns(
+        listed.keys, lines_of(binary(values)), listed.timestamps, listed.offsets, headers=listed.headers
+    )
+    kinds = {name: DuckDBPyType(COLUMNS[name].sql) for name in COLUMNS if name in key or random.random() < 0.8}
+    form = SqlRows("Row", kinds, key_columns=producer.key, required=[*{"id"} & {*kinds} & {*row}])
+    formats = TopicFormats(MagicMock(), StructRegistry(memory_cache(producer.registry)))
+    formats.fetch({("rows", 1)})
+    source = SourceNode("rows", None, "skip", key_format=key_form if key_form in ("json", "avro") else None)
+
+    def convert() -> tuple[Any, ...]:
+        errors: list[tuple[int, str]] = []
+        converter = formatted_rows.RowsWithKeys(source, form.value, form, formats)
+        result, indexes = converter.convert(records, lambda index, error: errors.append((index, repr(error))))
+        return errors, indexes, *zip(result.pairs(), result.offsets, strict=True)
+
+    singly = convert()
+    with patch.object(formatted_rows, "BATCH_MIN", 1), patch.object(form, "row", wraps=form.row) as single:
+        assert convert() == singly
+    assert producer.odds or "day" in key or (single.call_count, singly[0]) == (0, [])
 
 
 @pytest.mark.parametrize("seed", seed_range("event_batches", test=3, prove=300))
@@ -276,3 +329,24 @@ def test_a_table_applies_a_batch_like_single_events(seed: int) -> None:
     singly = run()
     with patch.object(captured_table, "RUN_MIN", 1):
         assert run() == singly
+
+
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        ("float", float("inf")),
+        (["bytes", "string"], b"a"),
+        ({"type": "array", "items": "int"}, [1]),
+        ({"type": "enum", "name": "Letter", "symbols": ["A"]}, "A"),
+        (avro_record("Inner", {"b": "int"}), {"b": 1}),
+    ],
+)
+def test_the_avro_kernel_rejects_values_that_its_json_would_lose(kind: Any, value: Any) -> None:
+    schema, client = {"type": "record", "name": "Row", "fields": [{"name": "a", "type": kind}]}, MemoryRegistryClient()
+    schema_id, registry = client.register("rows", dump_json(schema).decode()), StructRegistry(memory_cache(client))
+    registry.fetch({schema_id})
+    fastavro.schemaless_writer(buffer := io.BytesIO(), schema, {"a": value})
+    writer = registry.avro_type(schema_id)
+    assert writer is not None
+    with pytest.raises(ValueError, match="cannot be converted"):
+        avro_as_json(writer, lines_of(binary([schema_id.to_bytes(5) + buffer.getvalue()])), ((),), ())
