@@ -21,6 +21,7 @@ from tests.streams.generated.operators import OPERATORS
 from tests.streams.generated.runners import BrokerRunner, DriverRunner
 from tests.streams.generated.scenarios import Scenario, random_scenario
 from tests.streams.generated.shrinking import shrink
+from tests.support.column_paths import column_paths
 from tests.support.simulation.seeds import Seeds
 
 IN_DRIVER = Seeds("stream_program_seeds", test=1, prove=3000, piece=10)
@@ -57,7 +58,8 @@ def test_chosen_edits_equal_duckdb(seed: int, feature: str, expected: list[str],
     """After a change of the generator, choose new seeds with impure functions, retention and these edits."""
     scenario = random_scenario(seed)
     assert feature in str(scenario)
-    edits = play_in_driver(scenario, tmp_path)
+    with column_paths(seed):
+        edits = play_in_driver(scenario, tmp_path)
     assert [f"{', '.join(sorted(edit.changes))}: {outcome}" for edit, outcome in edits] == expected
     assert not any(edit.is_needless(outcome) for edit, outcome in edits)
 
@@ -69,12 +71,13 @@ def test_outputs_equal_duckdb(first: int, tmp_path: Path) -> None:
 
     def play(seed: int) -> None:
         scenario = random_scenario(seed)
-        if os.environ.get("SEED") and (kind := failure_of(scenario, tmp_path)):
-            scenario = shrink(scenario, lambda smaller: failure_of(smaller, tmp_path) is kind)
-        try:
-            edits[seed] = play_in_driver(scenario, tmp_path)
-        except Exception as error:
-            raise AssertionError(repr(error)) from error
+        with column_paths(seed):
+            if os.environ.get("SEED") and (kind := failure_of(scenario, tmp_path)):
+                scenario = shrink(scenario, lambda smaller: failure_of(smaller, tmp_path) is kind)
+            try:
+                edits[seed] = play_in_driver(scenario, tmp_path)
+            except Exception as error:
+                raise AssertionError(repr(error)) from error
 
     IN_DRIVER.run(first, play)
     needless = [seed for seed in edits if any(edit.is_needless(outcome) for edit, outcome in edits[seed])]
@@ -86,7 +89,7 @@ def test_outputs_equal_duckdb(first: int, tmp_path: Path) -> None:
 def test_outputs_equal_duckdb_on_a_broker(first: int, tmp_path: Path) -> None:
     def play(seed: int) -> None:
         scenario = random_scenario(seed, on_broker=True)
-        with small_broker(tmp_path / f"broker-{seed}") as broker:
+        with column_paths(seed), small_broker(tmp_path / f"broker-{seed}") as broker:
             try:
                 Checker(scenario, BrokerRunner(scenario, tmp_path, f"127.0.0.1:{broker.port}")).play()
             except Exception as error:

@@ -8,6 +8,7 @@ import duckdb
 import pytest
 
 from moldau.streams import App, TestDriver
+from tests.support.column_paths import column_paths
 from tests.support.scale import seed_range
 from tests.support.sql_generator import COLUMNS, KINDS, QueryGenerator, for_duckdb
 from tests.support.sql_views import TABLES, assert_same_rows, changes, check_query, database, view_app, view_rows
@@ -19,6 +20,12 @@ EDITS = {" + ": " - ", " < ": " >= ", "upper(": "lower(", "sum(": "max(", "max("
 EDITS |= {"'a'": "'b'", "LEFT JOIN": "JOIN", "FULL": "LEFT", ".price": ".seq", "floor(": "ceil(", "NOT IN": "IN"}
 EXTREMES = (-(2**63), 2**63 - 1, 2**62, 2**53 + 1, -(2**31), -1, 0, 7)
 RARE_SEED = 20  # its query places a condition as no other test does
+
+
+@pytest.fixture(autouse=True)
+def _vary_thresholds(seed):
+    with column_paths(seed):
+        yield
 
 
 @pytest.mark.parametrize("seed", sorted({*seed_range("sql_queries", test=1, prove=3000), RARE_SEED}))
