@@ -78,16 +78,16 @@ def _described(ctx: RequestContext, group: ConsumerGroupDescription) -> Describe
 def _member(ctx: RequestContext, member: ConsumerMemberDescription) -> Member:
     return Member(
         member_id=member.member_id,
-        instance_id=member.instance_id,
-        rack_id=member.rack_id,
+        instance_id=member.subscription.instance_id,
+        rack_id=member.subscription.rack_id,
         member_epoch=member.epoch,
-        client_id=member.client_id,
-        client_host=member.client_host,
-        subscribed_topic_names=member.topics,
-        subscribed_topic_regex=member.regex,
+        client_id=member.subscription.client_id,
+        client_host=member.subscription.client_host,
+        subscribed_topic_names=sorted(member.subscription.topics),
+        subscribed_topic_regex=member.subscription.regex,
         assignment=_assignment(ctx, member.assigned),
         target_assignment=_assignment(ctx, member.target),
-        member_type=CLASSIC_MEMBER if member.is_classic else CONSUMER_MEMBER,
+        member_type=CLASSIC_MEMBER if member.subscription.classic else CONSUMER_MEMBER,
     )
 
 

@@ -130,4 +130,4 @@ def test_a_subscription_follows_the_shares(consumers: Consumers, how: dict[str, 
 )
 def test_a_regular_expression_sees_only_the_tenants_names(consumers: Consumers, regex: str, topics: set[str]) -> None:
     assert beat(consumers, Member(consumers, "m", topics=frozenset(), regex=regex)) == topics
-    assert consumers.described(GROUP).members[0].regex == regex
+    assert consumers.described(GROUP).members[0].subscription.regex == regex

@@ -11,21 +11,8 @@ def describe_consumer_group(group: ConsumerGroup, assignor: str) -> ConsumerGrou
     members = []
     for member_id, subscription in group.subscriptions.items():
         current = group.current_assignment(member_id)
-        members.append(
-            ConsumerMemberDescription(
-                member_id=member_id,
-                instance_id=subscription.instance_id,
-                rack_id=subscription.rack_id,
-                epoch=current.epoch,
-                client_id=subscription.client_id,
-                client_host=subscription.client_host,
-                topics=sorted(subscription.topics),
-                regex=subscription.regex,
-                assigned=owned_partitions(current),
-                target=group.target.get(member_id, NO_PARTITIONS),
-                is_classic=subscription.classic is not None,
-            )
-        )
+        assigned, target = owned_partitions(current), group.target.get(member_id, NO_PARTITIONS)
+        members.append(ConsumerMemberDescription(member_id, subscription, current.epoch, assigned, target))
     return ConsumerGroupDescription(
         group.group_id, group.state, group.epoch, group.target_epoch.epoch, assignor, tuple(members)
     )

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.coordinators.group.assignors import Partitions
+from moldau.core.coordinators.group.consumer.member import MemberSubscription
 from moldau.core.coordinators.group.states import ConsumerGroupState
 
 
@@ -53,16 +54,10 @@ class ConsumerHeartbeatResult(NamedTuple):
 
 class ConsumerMemberDescription(NamedTuple):
     member_id: str
-    instance_id: str | None
-    rack_id: str | None
+    subscription: MemberSubscription
     epoch: int
-    client_id: str
-    client_host: str
-    topics: list[str]
-    regex: str
     assigned: Partitions
     target: Partitions
-    is_classic: bool
 
 
 class ConsumerGroupDescription(NamedTuple):

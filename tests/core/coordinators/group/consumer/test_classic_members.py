@@ -22,7 +22,7 @@ def test_both_kinds_share_the_partitions() -> None:
         new.beat()
     assert (len(new.partitions), len(old.partitions)) == (2, 2)
     assert not set(new.partitions) & set(old.partitions)
-    shown = {member.member_id: member.is_classic for member in consumers.described().members}
+    shown = {member.member_id: bool(member.subscription.classic) for member in consumers.described().members}
     assert shown == {"new": False, old.member_id: True}
     assert consumers.described().state.value == "Stable"
 

@@ -14,6 +14,7 @@ def test_members_show_what_they_have_still_to_give_up() -> None:
     group, topic_id = consumers.described(), consumers.topic_id()
     assert (group.group_id, group.state.value, group.epoch, group.target_epoch) == ("g", "Reconciling", 3, 3)
     shown = group.members[0]
-    assert (shown.member_id, shown.instance_id, shown.rack_id, shown.epoch) == ("one", "i", "r", 2)
-    assert (shown.topics, shown.regex, shown.is_classic) == (["t"], "", False)
+    subscription = shown.subscription
+    assert (shown.member_id, subscription.instance_id, subscription.rack_id, shown.epoch) == ("one", "i", "r", 2)
+    assert (subscription.topics, subscription.regex, subscription.classic) == ({"t"}, "", None)
     assert (shown.assigned, len(shown.target[topic_id])) == ({topic_id: {0, 1, 2, 3}}, 2)

@@ -131,7 +131,7 @@ def test_without_downgrades_classic_members_stay_among_themselves() -> None:
     for _ in range(2):
         old.live()
     assert len(old.partitions) == 4
-    assert consumers.described().members[0].is_classic
+    assert consumers.described().members[0].subscription.classic
 
 
 def test_an_empty_group_gives_way_to_a_classic_member() -> None:
