@@ -63,10 +63,11 @@ def leading_int16(data: bytes) -> int:
     return number
 
 
-def encode_record(key: object, value: object) -> CoordinatorRecord:
-    """Encode a key and a value (in version 0) as a record. A value of None gives a tombstone."""
-    encoded = _INT16.pack(schema_of(type(key)).key) + codec.encoder(type(key), 0)(key)
-    return CoordinatorRecord(encoded, None if value is None else _INT16.pack(0) + codec.encoder(type(value), 0)(value))
+def encode_record(key: object, value: object, version: int = 0) -> CoordinatorRecord:
+    """Encode a key and a value as a record. `version` is the value's version. A value of None gives a tombstone."""
+    encoded_key = _INT16.pack(schema_of(type(key)).key) + codec.encoder(type(key), 0)(key)
+    encoded_value = None if value is None else _INT16.pack(version) + codec.encoder(type(value), version)(value)
+    return CoordinatorRecord(encoded_key, encoded_value)
 
 
 def decode_value(message: type[T], value: bytes, newest: int) -> T:

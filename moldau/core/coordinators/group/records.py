@@ -12,7 +12,7 @@ import struct
 from typing import NamedTuple
 
 from moldau.core.base.ids import ZERO_UUID
-from moldau.core.coordinators.shard import CoordinatorRecord, decode_value, leading_int16
+from moldau.core.coordinators.shard import CoordinatorRecord, decode_value, encode_record, leading_int16
 from moldau.core.protocol import codec
 from moldau.core.protocol.stored.groups import (
     GroupMetadataKey,
@@ -34,8 +34,6 @@ NO_EXPIRY = -1
 
 _INT16 = struct.Struct(">h")
 _OFFSET_KEY_PREFIX = _INT16.pack(OFFSET_TYPE)
-_GROUP_KEY_PREFIX = _INT16.pack(GROUP_TYPE)
-_GROUP_VALUE_PREFIX = _INT16.pack(GROUP_VALUE_VERSION)
 
 
 class OffsetKey(NamedTuple):
@@ -60,18 +58,12 @@ class OffsetAndMetadata(NamedTuple):
     is_copied: bool = False  # whether a mirror has copied the offset from its source
 
 
-def group_key(group_id: str) -> bytes:
-    return _GROUP_KEY_PREFIX + codec.encoder(GroupMetadataKey, 0)(GroupMetadataKey(group=group_id))
-
-
 def group_metadata(group_id: str, value: GroupMetadataValue) -> CoordinatorRecord:
-    return CoordinatorRecord(
-        group_key(group_id), _GROUP_VALUE_PREFIX + codec.encoder(GroupMetadataValue, GROUP_VALUE_VERSION)(value)
-    )
+    return encode_record(GroupMetadataKey(group_id), value, GROUP_VALUE_VERSION)
 
 
 def group_tombstone(group_id: str) -> CoordinatorRecord:
-    return CoordinatorRecord(group_key(group_id), None)
+    return encode_record(GroupMetadataKey(group_id), None)
 
 
 def offset_key(key: OffsetKey) -> bytes:

@@ -6,10 +6,8 @@ value  | int16 version | TransactionLogValue |      written in version 1, read i
 
 from __future__ import annotations
 
-import struct
-
 from moldau.core.base.errors import CorruptData
-from moldau.core.coordinators.shard import CoordinatorRecord, decode_value, leading_int16
+from moldau.core.coordinators.shard import CoordinatorRecord, decode_value, encode_record, leading_int16
 from moldau.core.coordinators.transaction.state_machine import TransactionMetadata
 from moldau.core.coordinators.transaction.states import TransactionState
 from moldau.core.protocol import codec
@@ -18,25 +16,21 @@ from moldau.core.protocol.stored.transactions import PartitionsSchema, Transacti
 KEY_TYPE = 0
 VALUE_VERSION = 1
 
-_INT16 = struct.Struct(">h")
-_KEY_PREFIX = _INT16.pack(KEY_TYPE)
-_VALUE_PREFIX = _INT16.pack(VALUE_VERSION)
-
 
 def record(transactional_id: str, transaction: TransactionMetadata | None) -> CoordinatorRecord:
     """Return the record for a transactional id, or its tombstone if `transaction` is None."""
-    key = _KEY_PREFIX + codec.encoder(TransactionLogKey, 0)(TransactionLogKey(transactional_id))
-    return CoordinatorRecord(key, None if transaction is None else _value(transaction))
+    value = None if transaction is None else _value(transaction)
+    return encode_record(TransactionLogKey(transactional_id), value, VALUE_VERSION)
 
 
-def _value(transaction: TransactionMetadata) -> bytes:
-    """Encode a transaction's metadata as a record value."""
+def _value(transaction: TransactionMetadata) -> TransactionLogValue:
+    """Convert a transaction's metadata to a record value."""
     topics: dict[str, list[int]] = {}
     for topic, partition in sorted(transaction.partitions):
         topics.setdefault(topic, []).append(partition)
     # Kafka writes null in the Empty state, and an empty list after a completed transaction.
     partitions = [PartitionsSchema(topic, indexes) for topic, indexes in topics.items()]
-    message = TransactionLogValue(
+    return TransactionLogValue(
         producer_id=transaction.producer_id,
         previous_producer_id=transaction.previous_producer_id,
         next_producer_id=transaction.next_producer_id,
@@ -48,7 +42,6 @@ def _value(transaction: TransactionMetadata) -> bytes:
         transaction_start_timestamp_ms=transaction.start_ms,
         client_transaction_version=transaction.version,
     )
-    return _VALUE_PREFIX + codec.encoder(TransactionLogValue, VALUE_VERSION)(message)
 
 
 def parse_key(key: bytes) -> str | None:

@@ -25,7 +25,7 @@ def test_an_offset_record_has_the_bytes_of_kafka() -> None:
 
 def test_a_group_record_has_the_bytes_of_kafka() -> None:
     record = records.group_metadata("g", GroupMetadataValue(protocol_type="c", generation=1))
-    assert record.key == records.group_key("g") == b"\0\2\0\1g"
+    assert record.key == records.group_tombstone("g").key == b"\0\2\0\1g"
     assert record.value is not None
     assert record.value[:2] == b"\0\3"
     assert records.group_tombstone("g") == (record.key, None)
@@ -33,7 +33,7 @@ def test_a_group_record_has_the_bytes_of_kafka() -> None:
 
 def test_keys_round_trip_and_other_kinds_are_skipped() -> None:
     assert records.parse_key(records.offset_key(OffsetKey("g", "t", 3))) == OffsetKey("g", "t", 3)
-    assert records.parse_key(records.group_key("g")) == GroupKey("g")
+    assert records.parse_key(records.group_tombstone("g").key) == GroupKey("g")
     legacy = b"\0\0" + records.offset_key(OffsetKey("g", "t", 3))[2:]
     assert records.parse_key(legacy) == OffsetKey("g", "t", 3)
     assert records.parse_key(b"\0\3\0\1g") is None  # a group of another kind

@@ -203,7 +203,7 @@ def test_compressed_logs_are_read(compression: str) -> None:
 def test_unreadable_records_are_skipped_and_logged(caplog: pytest.LogCaptureFixture) -> None:
     shard = GroupShard(GroupConfig(), lambda: "1")
     good = batches.build([offset_record(5)], 1)
-    broken = CoordinatorRecord(records.group_key(GROUP), b"\0\x09whatever")
+    broken = CoordinatorRecord(records.group_tombstone(GROUP).key, b"\0\x09whatever")
     unreadable = CoordinatorRecord(b"\0\1\0\x50", b"")
     with caplog.at_level(logging.ERROR):
         assert shard.load(good[:70]) == 0
