@@ -25,6 +25,7 @@ from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.batches import build, split_batches
+from moldau.core.coordinators.pending_results import gather_pending, map_pending
 from moldau.core.coordinators.shard import ClockReading, CoordinatorResult, CoordinatorShard, ShardLog
 
 log = logging.getLogger("moldau.groups")
@@ -177,6 +178,20 @@ class CoordinatorRuntime(Generic[S]):
         if error is not ErrorCode.NONE:
             return error
         return waiter if waiter.value is None else waiter.value
+
+    def read_all(
+        self, read: Callable[[S, Pending[Any]], CoordinatorResult], merge: Callable[[list[Any]], T]
+    ) -> CoordinatorReply[T]:
+        """Run a read on every shard. Return the result of `merge` for their replies, or the first error."""
+
+        def merged(replies: list[Any]) -> T | ErrorCode:
+            # Skip a shard that has moved to another broker, because that broker now responds for it.
+            replies = [reply for reply in replies if reply is not ErrorCode.NOT_COORDINATOR]
+            errors = [reply for reply in replies if isinstance(reply, ErrorCode)]
+            return errors[0] if errors else merge(replies)
+
+        asked: list[Any] = [self.ask(i, lambda shard, waiter, _now: read(shard, waiter)) for i in self.indexes()]
+        return map_pending(gather_pending(asked), merged)
 
     def look(self, index: int) -> S | None:
         """Return a shard for reading, including its uncommitted state, or None if it is not loaded."""

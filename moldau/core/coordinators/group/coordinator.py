@@ -9,6 +9,7 @@ A method returns a result or an `ErrorCode`, either directly or later through a 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from itertools import chain
 from typing import Any, TypeVar
 
 from moldau.core.base.clock import Clock
@@ -42,7 +43,7 @@ from moldau.core.coordinators.group.shard import GroupShard
 from moldau.core.coordinators.group.share.group import ShareGroup
 from moldau.core.coordinators.group.share.heartbeats import ShareHeartbeat
 from moldau.core.coordinators.group.share.manager import GroupChange, ShareHeartbeatResult
-from moldau.core.coordinators.pending_results import gather_pending, map_pending
+from moldau.core.coordinators.pending_results import map_pending
 from moldau.core.coordinators.runtime import CoordinatorReply, CoordinatorRuntime
 from moldau.core.coordinators.shard import ClockReading, CoordinatorResult, ShardLog, java_hash, partition_of_hash
 from moldau.core.coordinators.share.config import ShareConfig
@@ -280,11 +281,7 @@ class GroupCoordinator:
         return self._ask(group_id, lambda shard, waiter, _now: shard.describe_consumers(group_id, waiter))
 
     def list_groups(self) -> CoordinatorReply[list[GroupOverview]]:
-        answers: list[Any] = [
-            self._runtime.ask(index, lambda shard, waiter, _now: shard.list_groups(waiter))
-            for index in self._runtime.indexes()
-        ]
-        return map_pending(gather_pending(answers), _joined_lists)
+        return self._runtime.read_all(GroupShard.list_groups, lambda lists: list(chain(*lists)))
 
     def would_create(self, group_id: str) -> bool:
         """Return whether this broker coordinates the group id and no such group exists yet."""
@@ -311,15 +308,3 @@ def _fetch_refusal(answer: list[FetchedTopic] | ErrorCode) -> list[FetchedTopic]
     # Consumers before 3.9 do not retry after COORDINATOR_NOT_AVAILABLE here. NOT_COORDINATOR makes them look up the
     # coordinator and try again.
     return ErrorCode.NOT_COORDINATOR if answer is ErrorCode.COORDINATOR_NOT_AVAILABLE else answer
-
-
-def _joined_lists(answers: list[list[GroupOverview] | ErrorCode]) -> list[GroupOverview] | ErrorCode:
-    """Concatenate the group lists of all shards, or return the first error."""
-    groups: list[GroupOverview] = []
-    for answer in answers:
-        if not isinstance(answer, ErrorCode):
-            groups += answer
-        # Skip a shard that has moved to another broker, because that broker lists its groups.
-        elif answer is not ErrorCode.NOT_COORDINATOR:
-            return answer
-    return groups

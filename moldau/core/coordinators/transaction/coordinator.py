@@ -17,7 +17,7 @@ from typing import Any, Protocol, TypeVar
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
-from moldau.core.coordinators.pending_results import gather_pending, map_pending, when_complete
+from moldau.core.coordinators.pending_results import when_complete
 from moldau.core.coordinators.runtime import CoordinatorReply, CoordinatorRuntime
 from moldau.core.coordinators.shard import ClockReading, CoordinatorResult, ShardLog, java_hash, partition_of_hash
 from moldau.core.coordinators.transaction.config import TRANSACTIONS_TOPIC, TransactionConfig
@@ -218,11 +218,7 @@ class TransactionCoordinator:
 
     def list_all(self) -> CoordinatorReply[dict[str, TransactionMetadata]]:
         """Return the metadata of all transactional ids that this broker coordinates."""
-        answers: list[Any] = [
-            self._runtime.ask(index, lambda shard, waiter, _now: shard.list_all(waiter))
-            for index in self._runtime.indexes()
-        ]
-        return map_pending(gather_pending(answers), _joined)
+        return self._runtime.read_all(TransactionShard.list_all, _joined)
 
     def ids(self) -> Iterator[str]:
         """Iterate over the transactional ids in the loaded shards."""
@@ -335,13 +331,6 @@ def _purge(names: list[str], shard: TransactionShard, now: ClockReading) -> Coor
     return shard.purge(names, now)
 
 
-def _joined(answers: list[dict[str, TransactionMetadata] | ErrorCode]) -> dict[str, TransactionMetadata] | ErrorCode:
-    """Merge the transactions of all shards, or return the first error."""
-    transactions: dict[str, TransactionMetadata] = {}
-    for answer in answers:
-        if not isinstance(answer, ErrorCode):
-            transactions |= answer
-        # Skip a shard that has moved to another broker, because that broker lists its transactions.
-        elif answer is not ErrorCode.NOT_COORDINATOR:
-            return answer
-    return transactions
+def _joined(shards: list[dict[str, TransactionMetadata]]) -> dict[str, TransactionMetadata]:
+    """Merge the transactions of all shards."""
+    return dict(chain.from_iterable(transactions.items() for transactions in shards))
