@@ -34,26 +34,6 @@ _WORD, _OTHER, _EDGE = "word", "other", "edge"
 _NOWHERE = -1
 
 
-class Dfa:
-    """A deterministic finite automaton that tests whether a whole name matches a pattern."""
-
-    def __init__(self, tree: RegexNode) -> None:
-        """Compile a parsed pattern. Raise BadPattern if it exceeds a limit."""
-        rows = _DfaBuilder(_Nfa(tree))
-        self._rows = rows.rows
-        self._accepting = rows.accepting
-        self._columns = rows.columns
-        self._others = rows.others
-
-    def matches(self, name: str) -> bool:
-        rows, columns, others, row = self._rows, self._columns, self._others, 0
-        for character in name:
-            row = rows[row][columns.get(character, others)]
-            if row == _NOWHERE:
-                return False
-        return self._accepting[row]
-
-
 class _Nfa:
     """The nondeterministic automaton (NFA) of a parsed pattern.
 
@@ -124,12 +104,15 @@ class _Nfa:
         return after
 
 
-class _DfaBuilder:
-    """Builds a DFA's table by subset construction: one row for each reachable set of NFA states."""
+class Dfa:
+    """A deterministic finite automaton that tests whether a whole name matches a pattern.
 
-    def __init__(self, places: _Nfa) -> None:
-        """Build the DFA table of a regular expression from its NFA, by subset construction."""
-        self._places = places
+    Its table is built by subset construction: it has one row for each reachable set of NFA states.
+    """
+
+    def __init__(self, tree: RegexNode) -> None:
+        """Compile a parsed pattern. Raise BadPattern if it exceeds a limit."""
+        places = self._places = _Nfa(tree)
         self._always = sum(place for place, kind in places.forks.items() if kind == "always")
         self._passable = {
             (before, behind): sum(place for place, kind in places.forks.items() if _holds(kind, before, behind))
@@ -137,15 +120,23 @@ class _DfaBuilder:
             for behind in (_WORD, _OTHER, _EDGE)
         }
         self._has_borders = len(set(self._passable.values())) > 1
-        self.columns: dict[str, int] = {}
+        self._columns: dict[str, int] = {}
         self._kinds = self._characters()
-        self.others = len(self._kinds) - 1
-        self.rows: list[list[int]] = []
-        self.accepting: list[bool] = []
+        self._others = len(self._kinds) - 1
+        self._rows: list[list[int]] = []
+        self._accepting: list[bool] = []
         self._sets = [(self._open(places.first, self._always), _EDGE)]
         self._numbers = {self._sets[0]: 0}
         for reached, before in self._sets:  # `_add` appends to this list during the loop
             self._add(reached, before)
+
+    def matches(self, name: str) -> bool:
+        rows, columns, others, row = self._rows, self._columns, self._others, 0
+        for character in name:
+            row = rows[row][columns.get(character, others)]
+            if row == _NOWHERE:
+                return False
+        return self._accepting[row]
 
     def _characters(self) -> list[tuple[str, int]]:
         """Group the characters that the pattern treats alike, and give each group a table column.
@@ -163,7 +154,7 @@ class _DfaBuilder:
                 readers = sum(1 << place for place, reads in enumerate(self._places.reads) if reads >> code & 1)
                 classes.append((_WORD if key[0] else _OTHER, readers))
             if code < len(ASCII):
-                self.columns[ASCII[code]] = kinds[key]
+                self._columns[ASCII[code]] = kinds[key]
         return classes
 
     def _add(self, reached: int, before: str) -> None:
@@ -171,7 +162,7 @@ class _DfaBuilder:
 
         `before` is the kind of the previous character. It is needed for assertions such as word boundaries.
         """
-        self.accepting.append(bool(self._open(reached, self._passable[before, _EDGE]) & _FINAL))
+        self._accepting.append(bool(self._open(reached, self._passable[before, _EDGE]) & _FINAL))
         opened = {side: self._open(reached, self._passable[before, side]) for side in (_WORD, _OTHER)}
         following: dict[int, int] = {}
         row = []
@@ -188,7 +179,7 @@ class _DfaBuilder:
                 self._sets.append(key)
             row.append(self._numbers[key])
         self._places.spend(len(row))
-        self.rows.append(row)
+        self._rows.append(row)
 
     def _past(self, hits: int) -> int:
         """Return the NFA states that are reached after the states `hits` consume their character."""
