@@ -11,6 +11,7 @@ coordinator unloads the group.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
 from enum import IntEnum
 
 from moldau.core.base.errors import ErrorCode
@@ -55,51 +56,30 @@ class TimerKind(IntEnum):
 TimerKey = tuple[TimerKind, str, str]
 
 
+@dataclass(slots=True, eq=False)
 class ClassicGroup:
     """The state machine of one classic group.
 
     Its methods add their records and replies to the `CoordinatorResult` that is passed as `out`.
     """
 
-    __slots__ = (
-        "_config",
-        "_delay_left_ms",
-        "_delay_ms",
-        "_is_first_rebalance",
-        "_joined_during_delay",
-        "_new_uuid",
-        "_timers",
-        "generation",
-        "generation_metadata",
-        "group_id",
-        "members",
-        "protocol",
-        "protocol_type",
-        "state",
-        "state_since_ms",
-    )
-
-    def __init__(
-        self, group_id: str, config: GroupConfig, timers: CoordinatorTimers[TimerKey], new_uuid: Callable[[], str]
-    ) -> None:
-        self.group_id = group_id
-        self.state = _EMPTY
-        self.state_since_ms = -1  # wall-clock time of the last record; -1 if unknown
-        self.generation = 0
-        self.protocol_type: str | None = None
-        self.protocol: str | None = None
-        self.members = ClassicMembership()
-        # The metadata that the last generation's members sent for the chosen protocol. None before the first
-        # generation.
-        self.generation_metadata: tuple[bytes, ...] | None = None
-        # The first rebalance of an empty group waits for more members, and extends the wait if some joined.
-        self._is_first_rebalance = False
-        self._joined_during_delay = False
-        self._delay_ms = 0
-        self._delay_left_ms = 0
-        self._config = config
-        self._timers = timers
-        self._new_uuid = new_uuid
+    group_id: str
+    config: GroupConfig
+    timers: CoordinatorTimers[TimerKey]
+    new_uuid: Callable[[], str]
+    state: ClassicGroupState = _EMPTY
+    state_since_ms: int = -1  # wall-clock time of the last record; -1 if unknown
+    generation: int = 0
+    protocol_type: str | None = None
+    protocol: str | None = None
+    members: ClassicMembership = field(default_factory=ClassicMembership)
+    # The metadata that the last generation's members sent for the chosen protocol. None before the first generation.
+    generation_metadata: tuple[bytes, ...] | None = None
+    # The first rebalance of an empty group waits for more members, and extends the wait if some joined.
+    _is_first_rebalance: bool = False
+    _joined_during_delay: bool = False
+    _delay_ms: int = 0
+    _delay_left_ms: int = 0
 
     # Joining
 
@@ -122,19 +102,19 @@ class ClassicGroup:
         Newer clients without an instance id get MEMBER_ID_REQUIRED, and must join again with the new id.
         """
         if request.instance_id is not None:
-            member_id = f"{request.instance_id}-{self._new_uuid()}"
+            member_id = f"{request.instance_id}-{self.new_uuid()}"
             known_as = self.members.instances.get(request.instance_id)
             if known_as is None:
                 self._add(member_id, request, waiter, now, out)
             else:
                 self._replace_static(self.members.by_id[known_as], member_id, request, waiter, now, out)
             return
-        member_id = f"{request.client_id}-{self._new_uuid()}"
+        member_id = f"{request.client_id}-{self.new_uuid()}"
         if not request.needs_member_id:
             self._add(member_id, request, waiter, now, out)
             return
         self.members.pending.add(member_id)
-        self._timers.set(self._session(member_id), now.monotonic_ms + request.session_timeout_ms)
+        self.timers.set(self._session(member_id), now.monotonic_ms + request.session_timeout_ms)
         out.reply(waiter, JoinResult(error=ErrorCode.MEMBER_ID_REQUIRED, member_id=member_id))
 
     def _join_known(self, request: JoinParams, waiter: Waiter, now: ClockReading, out: CoordinatorResult) -> None:
@@ -182,7 +162,7 @@ class ClassicGroup:
         )
         self.members.put(member)
         self.members.wait_join(member, waiter, out)
-        self._timers.set(self._session(member_id), now.monotonic_ms + NEW_MEMBER_JOIN_TIMEOUT_MS)
+        self.timers.set(self._session(member_id), now.monotonic_ms + NEW_MEMBER_JOIN_TIMEOUT_MS)
         if self._is_first_rebalance:
             self._joined_during_delay = True
         self._rebalance(now, out)
@@ -200,7 +180,7 @@ class ClassicGroup:
         old_id, leader_before = member.member_id, self.members.leader
         self.members.complete_join(member, JoinResult(error=ErrorCode.FENCED_INSTANCE_ID, member_id=old_id), out)
         self.members.complete_sync(member, ErrorCode.FENCED_INSTANCE_ID, out)
-        self._timers.cancel(self._session(old_id))
+        self.timers.cancel(self._session(old_id))
         self.members.rename(member, new_id)
         self.members.update(member, request)
         member.is_new = False
@@ -231,8 +211,8 @@ class ClassicGroup:
             # members to rejoin are rejected.
             member = self.members.by_id.get(member_id)
             is_counted = member is not None and member.waiting_join is not None
-            return is_counted or self.members.waiting_joins < self._config.max_size
-        return member_id in self.members.by_id or len(self.members) < self._config.max_size
+            return is_counted or self.members.waiting_joins < self.config.max_size
+        return member_id in self.members.by_id or len(self.members) < self.config.max_size
 
     def _supports(self, request: JoinParams) -> bool:
         """Return whether a joining member's protocols are compatible with the group."""
@@ -257,24 +237,24 @@ class ClassicGroup:
                 if self.members.complete_sync(member, ErrorCode.REBALANCE_IN_PROGRESS, out):
                     self._reset_session(member, now)
         self.members.unsynced.clear()
-        self._timers.cancel(self._timer(TimerKind.SYNC))
+        self.timers.cancel(self._timer(TimerKind.SYNC))
         self._is_first_rebalance = self.state is _EMPTY
         self._move(_PREPARING)
         if self._is_first_rebalance:
             self._joined_during_delay = False
-            self._delay_ms = self._config.initial_rebalance_delay_ms
+            self._delay_ms = self.config.initial_rebalance_delay_ms
             self._delay_left_ms = max(self.members.rebalance_timeout_ms() - self._delay_ms, 0)
             if self._delay_ms == 0:
                 self._complete_join(now, out)
             else:
-                self._timers.set(self._timer(TimerKind.JOIN), now.monotonic_ms + self._delay_ms)
+                self.timers.set(self._timer(TimerKind.JOIN), now.monotonic_ms + self._delay_ms)
         elif self.members.all_joined() or not self.members:
             self._complete_join(now, out)  # an empty group does not wait for pending member ids
         else:
             self._wait_for_members(now)
 
     def _wait_for_members(self, now: ClockReading) -> None:
-        self._timers.set(self._timer(TimerKind.JOIN), now.monotonic_ms + self.members.rebalance_timeout_ms())
+        self.timers.set(self._timer(TimerKind.JOIN), now.monotonic_ms + self.members.rebalance_timeout_ms())
 
     def _maybe_complete_join(self, now: ClockReading, out: CoordinatorResult) -> None:
         if self.state is _PREPARING and not self._is_first_rebalance and self.members.all_joined():
@@ -290,16 +270,16 @@ class ClassicGroup:
             return
         if self._is_first_rebalance and self._joined_during_delay and self._delay_left_ms > 0:
             self._joined_during_delay = False
-            delay_ms = min(self._config.initial_rebalance_delay_ms, self._delay_left_ms)
+            delay_ms = min(self.config.initial_rebalance_delay_ms, self._delay_left_ms)
             self._delay_left_ms = max(self._delay_left_ms - self._delay_ms, 0)
             self._delay_ms = delay_ms
-            self._timers.set(self._timer(TimerKind.JOIN), now.monotonic_ms + delay_ms)
+            self.timers.set(self._timer(TimerKind.JOIN), now.monotonic_ms + delay_ms)
         else:
             self._complete_join(now, out)
 
     def _complete_join(self, now: ClockReading, out: CoordinatorResult) -> None:
         """Start the next generation with all waiting members. Absent static members stay until their session ends."""
-        self._timers.cancel(self._timer(TimerKind.JOIN))
+        self.timers.cancel(self._timer(TimerKind.JOIN))
         for member in [member for member in self.members if member.waiting_join is None and not member.is_static]:
             self._remove(member.member_id, out)
         if not self.members:
@@ -320,7 +300,7 @@ class ClassicGroup:
             self.members.complete_join(member, answer, out)
             member.is_new = False
             self._reset_session(member, now)
-        self._timers.set(self._timer(TimerKind.SYNC), now.monotonic_ms + self.members.rebalance_timeout_ms())
+        self.timers.set(self._timer(TimerKind.SYNC), now.monotonic_ms + self.members.rebalance_timeout_ms())
 
     # Syncing
 
@@ -332,7 +312,7 @@ class ClassicGroup:
             return
         self.members.unsynced.discard(request.member_id)
         if not self.members.unsynced:
-            self._timers.cancel(self._timer(TimerKind.SYNC))
+            self.timers.cancel(self._timer(TimerKind.SYNC))
         member = self.members.by_id[request.member_id]
         if self.state is _STABLE:
             out.after_commit = True  # delay the reply, because the assignment's record may not be committed yet
@@ -412,7 +392,7 @@ class ClassicGroup:
 
     def _remove(self, member_id: str, out: CoordinatorResult) -> None:
         """Remove a member or pending member id. Its waiting requests fail, which makes the client rejoin."""
-        self._timers.cancel(self._session(member_id))
+        self.timers.cancel(self._session(member_id))
         member = self.members.by_id.get(member_id)
         if member is not None:
             self.members.complete_join(member, JoinResult(error=ErrorCode.UNKNOWN_MEMBER_ID), out)
@@ -465,7 +445,7 @@ class ClassicGroup:
     def restore(self, value: GroupMetadataValue) -> None:
         """Replay a group metadata record."""
         for member_id in metadata_record.restore(self.members, value):
-            self._timers.cancel(self._session(member_id))
+            self.timers.cancel(self._session(member_id))
         self.generation = value.generation
         self.protocol_type = value.protocol_type or None
         self.protocol = value.protocol
@@ -485,7 +465,7 @@ class ClassicGroup:
             self._reset_session(member, now)
         if self.state is _PREPARING:
             self._wait_for_members(now)
-        elif len(self.members) > self._config.max_size:
+        elif len(self.members) > self.config.max_size:
             # The size limit was lowered. The rebalance shrinks the group by rejecting the last members to rejoin.
             self._prepare_rebalance(now, out)
 
@@ -532,7 +512,7 @@ class ClassicGroup:
         self.state = target
 
     def _reset_session(self, member: ClassicGroupMember, now: ClockReading) -> None:
-        self._timers.set(self._session(member.member_id), now.monotonic_ms + member.session_timeout_ms)
+        self.timers.set(self._session(member.member_id), now.monotonic_ms + member.session_timeout_ms)
 
     def _session(self, member_id: str) -> TimerKey:
         """Return the key of a member's session timer."""
