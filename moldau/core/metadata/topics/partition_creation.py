@@ -13,6 +13,7 @@ from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceTyp
 from moldau.core.metadata.mirrors.mirrored_topics import mirror_of
 from moldau.core.metadata.partitions.new_history import highest_epoch
 from moldau.core.metadata.topics import placement_constraints, replica_placer
+from moldau.core.metadata.topics.replica_placer import Placer, random_placer
 from moldau.core.metadata.topics.tenant_policy import TenantTopicPolicy
 from moldau.core.metadata.topics.topic_creation import DUPLICATE_TOPIC, TOO_MANY_PARTITIONS, RandomBytes, new_partition
 from moldau.core.metadata.topics.topic_records import OPERATIONS_MAX
@@ -47,6 +48,7 @@ def decide_partition_creation(
 ) -> Decision[PartitionCreationResults]:
     """Add partitions, with one result per name. A rejected topic does not affect the others."""
     policy = policy or TenantTopicPolicy(image)
+    place = random_placer(random, avoided)
     counts = Counter(growth.name for growth in growths)
     outcomes: PartitionCreationResults = {}
     records: list[MetadataRecord] = []
@@ -54,7 +56,7 @@ def decide_partition_creation(
         if counts[growth.name] > 1:
             outcomes[growth.name] = DUPLICATE_TOPIC
             continue
-        new = _add_partitions(image, growth, OPERATIONS_MAX - len(records), random, admit, policy, avoided)
+        new = _add_partitions(image, growth, OPERATIONS_MAX - len(records), admit, policy, place)
         if isinstance(new, Refusal):
             outcomes[growth.name] = new
         else:
@@ -68,10 +70,9 @@ def _add_partitions(
     image: MetadataImage,
     growth: NewPartitions,
     room: int,
-    random: RandomBytes,
     admit: MutationQuotaCheck,
     policy: TenantTopicPolicy,
-    avoided: Collection[int],
+    place: Placer,
 ) -> list[MetadataRecord] | Refusal:
     """Return the records that add partitions to one topic, or an error.
 
@@ -104,7 +105,7 @@ def _add_partitions(
     refused = policy.partitions_refusal(growth.name, more) or admit(more)
     if refused is not None:
         return refused
-    placed = _place_replicas(image, topic, more, growth.assignments, random, avoided)
+    placed = _place_replicas(image, topic, more, growth.assignments, place)
     if isinstance(placed, Refusal):
         return placed
     live = {broker.id for broker in image.live_brokers()}
@@ -118,22 +119,15 @@ def _add_partitions(
 
 
 def _place_replicas(
-    image: MetadataImage,
-    topic: TopicImage,
-    more: int,
-    assignments: Sequence[Sequence[int]] | None,
-    random: RandomBytes,
-    avoided: Collection[int],
+    image: MetadataImage, topic: TopicImage, more: int, assignments: Sequence[Sequence[int]] | None, place: Placer
 ) -> list[list[int]] | Refusal:
     """Choose the replicas of a topic's new partitions, or validate their manual assignments."""
     factor = len(topic.partitions[0].replicas) - len(topic.partitions[0].removing)  # ignore replicas that are leaving
-    count = len(topic.partitions)
     settings = image.config(ResourceType.TOPIC, topic.name)
     if assignments is None:
-        brokers = placement_constraints.supporting_brokers(image, settings)
-        return replica_placer.place(brokers, more, factor, int.from_bytes(random(4), "big"), avoided)
-    for number, replicas in enumerate(assignments):
-        problem = replica_placer.assignment_problem(image, count + number, replicas, factor)
+        return place(placement_constraints.supporting_brokers(image, settings), more, factor)
+    for index, replicas in enumerate(assignments, len(topic.partitions)):
+        problem = replica_placer.assignment_problem(image, index, replicas, factor)
         problem = problem or placement_constraints.constraint_problem(image, settings, replicas)
         if problem is not None:
             return Refusal(ErrorCode.INVALID_REPLICA_ASSIGNMENT, problem)

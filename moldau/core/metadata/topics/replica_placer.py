@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from itertools import zip_longest
 from typing import TypeVar
 
@@ -10,6 +10,14 @@ from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.metadata.image.metadata_image import BrokerImage, MetadataImage
 
 T = TypeVar("T")
+
+# Takes the brokers, the partition count and the replication factor. Returns each partition's replicas, or an error.
+Placer = Callable[[Iterable[BrokerImage], int, int], list[list[int]] | Refusal]
+
+
+def random_placer(random: Callable[[int], bytes], avoided: Collection[int]) -> Placer:
+    """Return a function that calls `place` with a new random start each time."""
+    return lambda brokers, count, factor: place(brokers, count, factor, int.from_bytes(random(4), "big"), avoided)
 
 
 def place(

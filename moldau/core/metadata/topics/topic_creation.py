@@ -23,6 +23,7 @@ from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceTyp
 from moldau.core.metadata.mirrors import mirrored_topics
 from moldau.core.metadata.tenants.shares import taken_by_share
 from moldau.core.metadata.topics import placement_constraints, replica_placer
+from moldau.core.metadata.topics.replica_placer import Placer, random_placer
 from moldau.core.metadata.topics.tenant_policy import TenantTopicPolicy
 from moldau.core.metadata.topics.topic_names import CLUSTER_METADATA, INTERNAL_TOPICS, collision_key, topic_name_problem
 from moldau.core.metadata.topics.topic_records import OPERATIONS_MAX
@@ -99,7 +100,7 @@ def decide_creation(
     spellings = {name.lower(): name for name in taken}
     for topic in wanted:
         bad_name = _name_refusal(image, topic.name) or _case_refusal(spellings, topic.name)
-        created = bad_name or _create(image, topic, defaults, random, policy, avoided)
+        created = bad_name or _create(image, topic, defaults, random, policy, random_placer(random, avoided))
         refused = created if isinstance(created, Refusal) else admit(created[0].num_partitions)
         if refused is not None:
             answers[topic.name] = refused
@@ -156,7 +157,7 @@ def _create(
     defaults: TopicDefaults,
     random: RandomBytes,
     policy: TenantTopicPolicy,
-    avoided: Collection[int],
+    place: Placer,
 ) -> tuple[CreatedTopic, list[MetadataRecord]] | Refusal:
     """Validate one new topic and place its replicas. Return the topic and its records, or an error."""
     configs: dict[str, str] = {}
@@ -180,7 +181,7 @@ def _create(
     placed = (
         _manual_assignment(image, topic)
         if topic.assignments
-        else _place_replicas(image, topic, configs, defaults, random, avoided)
+        else _place_replicas(image, topic, configs, defaults, place)
     )
     if isinstance(placed, Refusal):
         return placed
@@ -204,12 +205,7 @@ def _create(
 
 
 def _place_replicas(
-    image: MetadataImage,
-    topic: NewTopic,
-    configs: Iterable[str],
-    defaults: TopicDefaults,
-    random: RandomBytes,
-    avoided: Collection[int],
+    image: MetadataImage, topic: NewTopic, configs: Iterable[str], defaults: TopicDefaults, place: Placer
 ) -> list[list[int]] | Refusal:
     """Choose the replicas of a new topic that has no manual assignment, or return an error."""
     if topic.replication_factor < DEFAULT or topic.replication_factor == 0:
@@ -218,12 +214,8 @@ def _place_replicas(
     if topic.num_partitions < DEFAULT or topic.num_partitions == 0:
         text = "Number of partitions was set to an invalid non-positive value."
         return Refusal(ErrorCode.INVALID_PARTITIONS, text)
-    partitions = defaults.num_partitions if topic.num_partitions == DEFAULT else topic.num_partitions
     factor = defaults.replication_factor if topic.replication_factor == DEFAULT else topic.replication_factor
-    start = int.from_bytes(random(4), "big")
-    placed = replica_placer.place(
-        placement_constraints.supporting_brokers(image, configs), partitions, factor, start, avoided
-    )
+    placed = place(placement_constraints.supporting_brokers(image, configs), _partition_count(topic, defaults), factor)
     if isinstance(placed, Refusal):
         why = f"{placed.message}{placement_constraints.constraint_hint(image, configs)}"
         return Refusal(placed.code, f"Unable to replicate the partition {factor} time(s): {why}")
