@@ -94,13 +94,8 @@ def decide_renewal(
     image: MetadataImage, secret: bytes, principal: str, period_ms: int, terms: DelegationTokenConfig, now_ms: int
 ) -> Decision[int | Refusal]:
     """Renew a token; the result is its new expiry time. `period_ms` <= 0 means the maximum."""
-    token = _authorized_token(image, secret, principal, terms)
-    if isinstance(token, Refusal):
-        return Decision([], token)
-    if is_expired(token, now_ms):
-        return Decision([], Refusal(ErrorCode.DELEGATION_TOKEN_EXPIRED))
     lifetime_ms = min(terms.renewal_ms, period_ms) if period_ms > 0 else terms.renewal_ms
-    return _with_expiry(token, now_ms + lifetime_ms)
+    return decide_expiry(image, secret, principal, lifetime_ms, terms, now_ms)
 
 
 def decide_expiry(
@@ -117,7 +112,9 @@ def decide_expiry(
         return Decision([RemoveDelegationTokenRecord(token_id=token.token_id)], now_ms)
     if is_expired(token, now_ms):
         return Decision([], Refusal(ErrorCode.DELEGATION_TOKEN_EXPIRED))
-    return _with_expiry(token, now_ms + period_ms)
+    expires_ms = min(token.max_timestamp, now_ms + period_ms)
+    changed = replace(token, expiration_timestamp=expires_ms)  # type: ignore[type-var]  # messages are Structs
+    return Decision([changed], expires_ms)
 
 
 def decide_removal(image: MetadataImage, now_ms: int) -> Decision[int]:
@@ -144,10 +141,3 @@ def _authorized_token(
     if not is_owner_or_renewer(match, principal):
         return Refusal(ErrorCode.DELEGATION_TOKEN_OWNER_MISMATCH)
     return match
-
-
-def _with_expiry(token: DelegationTokenRecord, expires_ms: int) -> Decision[int | Refusal]:
-    """Return the decision that sets a token's expiry time, capped at its maximum lifetime."""
-    expires_ms = min(token.max_timestamp, expires_ms)
-    changed = replace(token, expiration_timestamp=expires_ms)  # type: ignore[type-var]  # messages are Structs
-    return Decision([changed], expires_ms)
