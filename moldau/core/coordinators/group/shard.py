@@ -237,17 +237,14 @@ class GroupShard:
     def delete_group(self, group_id: str, waiter: Waiter) -> CoordinatorResult:
         """Delete an empty group and its offsets, and reply with an ErrorCode."""
         # Even an error reply waits for the commit, because it may result from a deletion that is not committed yet.
-        out = CoordinatorResult(after_commit=True)
         group, consumers = self.groups.get(group_id), self.consumers.by_id.get(group_id)
         if group is None and consumers is None:
-            out.reply(waiter, ErrorCode.GROUP_ID_NOT_FOUND)
-        elif consumers.subscriptions if consumers is not None else group and group.state is not ClassicGroupState.EMPTY:
-            out.reply(waiter, ErrorCode.NON_EMPTY_GROUP)
-        else:
-            out.records += self.offsets.tombstones_of_group(group_id)
-            out.records += [records.group_tombstone(group_id)] if consumers is None else tombstones(consumers)
-            out.reply(waiter, ErrorCode.NONE)
-        return out
+            return read_result(waiter, ErrorCode.GROUP_ID_NOT_FOUND)
+        if consumers.subscriptions if consumers is not None else group and group.state is not ClassicGroupState.EMPTY:
+            return read_result(waiter, ErrorCode.NON_EMPTY_GROUP)
+        removals = self.offsets.tombstones_of_group(group_id)
+        removals += [records.group_tombstone(group_id)] if consumers is None else tombstones(consumers)
+        return CoordinatorResult(removals, [(waiter, ErrorCode.NONE)], after_commit=True)
 
     def delete_offsets(self, group_id: str, topics: list[tuple[str, list[int]]], waiter: Waiter) -> CoordinatorResult:
         """Delete offsets of topics that the group does not subscribe to. Reply with one code per topic."""

@@ -31,6 +31,4 @@ def commit(
 
 def end(batch: bytes, waiter: Pending[Any]) -> CoordinatorResult:
     """Append the transaction marker `batch`, and reply with NONE once it is committed."""
-    out = CoordinatorResult(batch=batch, only_records=True)
-    out.reply(waiter, ErrorCode.NONE)
-    return out
+    return CoordinatorResult(replies=[(waiter, ErrorCode.NONE)], batch=batch, only_records=True)

@@ -125,12 +125,10 @@ class TransactionShard:
         old = self.transactions.get(name)
         outcome = state_machine.add(old, caller, partitions, version, now.wall_ms)
         if not isinstance(outcome, TransactionMetadata):
-            out.reply(waiter, outcome)
-            return out
+            return read_result(waiter, outcome)
         if outcome is not old:
             if not self._store(name, outcome, out):
-                out.reply(waiter, ErrorCode.UNKNOWN_SERVER_ERROR)
-                return out
+                return read_result(waiter, ErrorCode.UNKNOWN_SERVER_ERROR)
             if old is None or old.state is not TransactionState.ONGOING:
                 self._timers.set(name, now.monotonic_ms + outcome.timeout_ms)
         out.reply(waiter, ErrorCode.NONE)
@@ -159,15 +157,13 @@ class TransactionShard:
         commit, version = outcome
         old = self.transactions.get(name)
         if fresh_id == NO_ID and state_machine.end_needs_id(old, caller, version):
-            out.reply(waiter, RetryWith.FRESH_ID)
-            return out
+            return read_result(waiter, RetryWith.FRESH_ID)
         ended = state_machine.end(old, caller, commit=commit, version=version, fresh_id=fresh_id, now_ms=now.wall_ms)
-        if isinstance(ended, EndTxnResult):
-            if ended.transaction is not None:
-                self._store(name, ended.transaction, out)
-            out.reply(waiter, ended.caller)
-        else:
-            out.reply(waiter, ended)
+        if not isinstance(ended, EndTxnResult):
+            return read_result(waiter, ended)
+        if ended.transaction is not None:
+            self._store(name, ended.transaction, out)
+        out.reply(waiter, ended.caller)
         return out
 
     def completed(self, prepared: PreparedTransaction, now: ClockReading) -> CoordinatorResult:
