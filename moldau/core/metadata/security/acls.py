@@ -94,7 +94,7 @@ def decide_creation(
         outcomes.append(problem)
         if problem is None and acl not in existing:
             existing.add(acl)
-            records.append(_record(random_uuid(random(16)), acl))
+            records.append(AccessControlEntryRecord(random_uuid(random(16)), *acl))
     if len(records) > OPERATIONS_MAX:
         return Decision([], [TOO_MANY_OPERATIONS] * len(outcomes))
     return Decision(records, outcomes)
@@ -115,12 +115,6 @@ def decide_deletion(image: MetadataImage, filters: Sequence[AclFilter]) -> Decis
     if len(deleted) > OPERATIONS_MAX:
         return Decision([], [TOO_MANY_OPERATIONS] * len(answers))
     return Decision([RemoveAccessControlEntryRecord(id=id) for id in deleted], answers)
-
-
-def _record(id: bytes, acl: AclBinding) -> AccessControlEntryRecord:
-    return AccessControlEntryRecord(
-        id, acl.resource, acl.name, acl.pattern, acl.principal, acl.host, acl.operation, acl.permission
-    )
 
 
 def _replay_entry(draft: MetadataDelta, record: AccessControlEntryRecord) -> None:
@@ -149,4 +143,4 @@ REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {
 def dump(image: MetadataImage) -> Iterator[MetadataRecord]:
     """Yield the records that recreate all ACLs in a snapshot."""
     for id, acl in image.acls.items():
-        yield _record(id, acl)
+        yield AccessControlEntryRecord(id, *acl)
