@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from enum import Enum
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.metadata.brokers.heartbeat_manager import UNKNOWN, BrokerSession
@@ -140,8 +140,6 @@ def directory_records(
         yield _registration_change(broker, cordoned_log_dirs=sorted(cordoned))
 
 
-def _registration_change(broker: BrokerImage, **changes: object) -> BrokerRegistrationChangeRecord:
-    change = BrokerRegistrationChangeRecord(broker_id=broker.id, broker_epoch=broker.epoch, cordoned_log_dirs=None)
-    for name, value in changes.items():
-        setattr(change, name, value)
-    return change
+def _registration_change(broker: BrokerImage, **changes: Any) -> BrokerRegistrationChangeRecord:
+    changes.setdefault("cordoned_log_dirs", None)
+    return BrokerRegistrationChangeRecord(broker_id=broker.id, broker_epoch=broker.epoch, **changes)
