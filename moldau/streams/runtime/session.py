@@ -24,6 +24,7 @@ from moldau.core.base.errors import ErrorCode
 from moldau.streams.columnar.records import RecordColumns, columns
 from moldau.streams.dsl.topology import calls_functions
 from moldau.streams.engine.engine import Partition, StreamEngine
+from moldau.streams.engine.sources.change_events import BATCH_MIN
 from moldau.streams.errors import RepartitionedRecordsLost
 from moldau.streams.runtime.assignors import TaskAssignor
 from moldau.streams.runtime.held_windows import warn_of_held_windows
@@ -105,6 +106,7 @@ class WorkerSession:
         self._rest: RecordColumns | None = None
         self._piece: dict[Partition, int] = {}  # by partition: how many records to pass to the engine at once
         self._record_bytes: dict[str, int] = {}  # by topic: the average size of the latest records
+        self._bulk_topics: set[str] = set()  # the topics that have had a piece of at least `BATCH_MIN` records
         self._has_functions = False
         self._engine: StreamEngine
         self._barrier: TableBarrier
@@ -293,6 +295,14 @@ class WorkerSession:
         if not self._worker.registry.admits(self._engine.schema_ids(*place, piece)):
             self._rest = records
             return
+        if len(piece) >= BATCH_MIN and part.topic not in self._bulk_topics:
+            self._bulk_topics.add(part.topic)
+            # Numba may compile kernels for a topic's first large piece. An open transaction could time out meanwhile.
+            if self.writer.in_transaction:
+                self._rest = records
+                self.commit()
+                self.pause_backlogged()
+                return
         self._fed = True
         if size < len(records):
             records, self._rest = piece, records.slice(size, len(records))
