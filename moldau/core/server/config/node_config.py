@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
-from typing import Any, TypeVar
+from dataclasses import dataclass, is_dataclass
+from typing import Any, TypeVar, get_type_hints
 
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import Option, parse, table
@@ -33,30 +33,6 @@ from moldau.core.server.quotas.rates import QuotaConfig
 from moldau.security.audit.config import AuditConfig
 
 C = TypeVar("C")
-
-_TABLES: tuple[type[Any], ...] = (
-    BrokerConfig,
-    ClusterConfig,
-    DirectoryConfig,
-    CleanerConfig,
-    GroupConfig,
-    ShareConfig,
-    DeadLetterConfig,
-    TransactionConfig,
-    QuorumConfig,
-    ReplicationConfig,
-    SaslConfig,
-    QuotaConfig,
-    TlsConfig,
-    TlsLimits,
-    OAuthConfig,
-    DelegationTokenOptions,
-    AuditConfig,
-    ControllerConfig,
-    TenantLimitsConfig,
-    BalancerConfig,
-    RemoteConfig,
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +63,13 @@ class NodeConfig:
     remote: RemoteConfig
 
 
+# The config classes that are parsed directly from the broker's settings, by their field in NodeConfig.
+_SECTIONS: dict[str, Any] = {
+    name: kind for name, kind in get_type_hints(NodeConfig).items() if kind is not LogConfig and is_dataclass(kind)
+}
+_TABLES = (*_SECTIONS.values(), DeadLetterConfig, TlsConfig, OAuthConfig)
+
+
 def options() -> dict[str, Option]:
     """Return the definitions of all broker settings. Topic defaults have their broker-level names."""
     rows = {key: row for config_type in _TABLES for key, row in table(config_type).items()}
@@ -100,44 +83,23 @@ def parse_node_config(settings: Mapping[str, str]) -> NodeConfig:
         if key not in known:
             raise ConfigError(f"Unknown config name: {key}")
         known[key].parse(text)
-    broker = _pick(BrokerConfig, settings)
+    sections: dict[str, Any] = {name: _pick(kind, settings) for name, kind in _SECTIONS.items()}
+    broker: BrokerConfig = sections["broker"]
     if not broker.log_dirs:
         raise ConfigError("log.dirs is not set: specify a data directory (moldau serve --data-dir DIR)")
     broker.check()
-    cluster = _pick(ClusterConfig, settings)
-    cluster_config.check(broker, cluster)
+    cluster_config.check(broker, sections["cluster"])
     opened = broker.endpoints() + (broker.controller_endpoints() if CONTROLLER in broker.process_roles else [])
     with_sasl = [name for name, _, _ in opened if broker.protocol(name) in (SASL_PLAINTEXT, SASL_SSL)]
     with_tls = [name for name, _, _ in opened if broker.protocol(name) in (SSL, SASL_SSL)]
-    groups = _pick(GroupConfig, settings)
-    groups.check()
-    share = _pick(ShareConfig, settings)
-    share.check()
-    remote = _pick(RemoteConfig, settings)
-    remote.check()
+    for name in ("groups", "share", "remote"):
+        sections[name].check()
     return NodeConfig(
-        broker,
-        _pick(DirectoryConfig, settings),
-        _pick(CleanerConfig, settings),
-        groups,
-        _pick(TransactionConfig, settings),
-        _pick(QuorumConfig, settings),
-        _pick(ReplicationConfig, settings),
-        parse(LogConfig, topic_defaults(settings)),
-        dict(settings),
-        {name: sasl_settings(settings, name) for name in with_sasl},
-        _pick(QuotaConfig, settings),
-        {name: tls_settings(settings, name, sasl=name in with_sasl) for name in with_tls},
-        _pick(TlsLimits, settings),
-        _pick(SaslConfig, settings),
-        _pick(DelegationTokenOptions, settings),
-        _pick(AuditConfig, settings),
-        cluster,
-        _pick(ControllerConfig, settings),
-        _pick(TenantLimitsConfig, settings),
-        share,
-        _pick(BalancerConfig, settings),
-        remote,
+        **sections,
+        topics=parse(LogConfig, topic_defaults(settings)),
+        given=dict(settings),
+        sasl={name: sasl_settings(settings, name) for name in with_sasl},
+        tls={name: tls_settings(settings, name, sasl=name in with_sasl) for name in with_tls},
     )
 
 
