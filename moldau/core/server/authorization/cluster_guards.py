@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.base.errors import ErrorCode, KafkaError, Refusal
 from moldau.core.coordinators.pending_results import map_pending
 from moldau.core.metadata.image.metadata_image import ResourceType
 from moldau.core.protocol.api_keys import APIS
@@ -14,12 +14,7 @@ from moldau.core.protocol.messages.create_acls import AclCreationResult, CreateA
 from moldau.core.protocol.messages.delete_acls import DeleteAclsFilterResult, DeleteAclsRequest, DeleteAclsResponse
 from moldau.core.protocol.messages.describe_cluster import DescribeClusterRequest, DescribeClusterResponse
 from moldau.core.protocol.messages.describe_log_dirs import DescribeLogDirsRequest, DescribeLogDirsResponse
-from moldau.core.protocol.messages.elect_leaders import (
-    ElectLeadersRequest,
-    ElectLeadersResponse,
-    PartitionResult,
-    ReplicaElectionResult,
-)
+from moldau.core.protocol.messages.elect_leaders import ElectLeadersRequest
 from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
 from moldau.core.protocol.messages.list_config_resources import ConfigResource, ListConfigResourcesResponse
 from moldau.core.protocol.mirrors import FORCED_EPOCH, MIRROR, MIRROR_RESOURCE
@@ -28,13 +23,13 @@ from moldau.core.server.authorization.access_check import DENIED, AccessCheck, G
 from moldau.core.server.dispatch.api_registry import Handler
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.handlers.alter_replica_log_dirs import answer_all
+from moldau.core.server.handlers.elect_leaders import election_response
 from moldau.security.acl import CLUSTER_NAME, AclOperation, AclResourceType
 from moldau.security.tenants.settings import TENANT_RESOURCE
 from moldau.security.tenants.tenant import Tenant
 
 CLUSTER_DENIED = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
 CLUSTER_DENIED_TEXT = "Cluster authorization failed."
-ELECTION_ERROR_SINCE = 1
 
 
 def cluster(operation: AclOperation) -> Guard:
@@ -138,13 +133,7 @@ def elect_leaders(handler: Handler, ctx: RequestContext, request: ElectLeadersRe
     """Require ALTER on the cluster, and reject users of tenants."""
     if may_on_real_cluster(ctx, AclOperation.ALTER):
         return handler(ctx, request, version)
-    answer = ElectLeadersResponse()
-    if version >= ELECTION_ERROR_SINCE:
-        answer.error_code = CLUSTER_DENIED
-    for topic in request.topic_partitions or ():
-        parts = [PartitionResult(index, CLUSTER_DENIED, None) for index in topic.partitions]
-        answer.replica_election_results.append(ReplicaElectionResult(topic.topic, parts))
-    return answer
+    return election_response(request, version, Refusal(CLUSTER_DENIED, None))
 
 
 def configs(operation: AclOperation) -> Guard:

@@ -6,6 +6,8 @@ needed an election. The response is sent once the new leaders are committed. Dev
 
 from __future__ import annotations
 
+from functools import partial
+
 from moldau.core.base.errors import ErrorCode, Refusal, code_and_message
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.pending_results import with_weight
@@ -29,22 +31,27 @@ def elect_leaders(
 ) -> ElectLeadersResponse | Pending[ElectLeadersResponse]:
     asked = request.topic_partitions
     wanted = None if asked is None else [(topic.topic, topic.partitions) for topic in asked]
-
-    def respond(outcome: ElectionResults | Refusal) -> ElectLeadersResponse:
-        response = ElectLeadersResponse()
-        if isinstance(outcome, Refusal):  # a top-level error applies to every entry
-            if version >= WHOLE_ERROR_SINCE:
-                response.error_code = outcome.code
-            outcome = [
-                (name, [PartitionElectionResult(index, outcome) for index in indexes]) for name, indexes in wanted or ()
-            ]
-        for name, parts in outcome:
-            results = [PartitionResult(index, *code_and_message(refusal)) for index, refusal in parts]
-            response.replica_election_results.append(ReplicaElectionResult(name, results))
-        return response
-
+    respond = partial(election_response, request, version)
     if request.election_type not in KINDS:
         return respond(Refusal(ErrorCode.INVALID_REQUEST, f"Unknown election type {request.election_type}"))
 
     electing = ctx.controller.elect_leaders(wanted, ElectionType(request.election_type), timeout_ms=request.timeout_ms)
     return with_weight(electing.map(respond), sum(len(indexes) for _, indexes in wanted or ()))
+
+
+def election_response(
+    request: ElectLeadersRequest, version: int, outcome: ElectionResults | Refusal
+) -> ElectLeadersResponse:
+    """Build the response from the election results. A refusal applies to every requested partition."""
+    response = ElectLeadersResponse()
+    if isinstance(outcome, Refusal):
+        if version >= WHOLE_ERROR_SINCE:
+            response.error_code = outcome.code
+        outcome = [
+            (topic.topic, [PartitionElectionResult(index, outcome) for index in topic.partitions])
+            for topic in request.topic_partitions or ()
+        ]
+    for name, parts in outcome:
+        results = [PartitionResult(index, *code_and_message(refusal)) for index, refusal in parts]
+        response.replica_election_results.append(ReplicaElectionResult(name, results))
+    return response
