@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from os.path import commonprefix
 
 from moldau.core.base.options import INT_MAX, LONG_MAX, SHORT_MAX, Option
 from moldau.core.log.broker_config import TOPIC_CONFIG_SYNONYMS
@@ -124,18 +125,9 @@ def _listed(keys: list[str]) -> str:
         families.setdefault(key.partition(".")[0], []).append(key)
     parts: list[str] = []
     for members in families.values():
-        beginning = _common(members)
+        beginning = commonprefix(members).rpartition(".")[0] + "."  # noqa: RUF071 - these are not paths
         if len(members) >= _NAMED and not any(key.startswith(beginning) for key in known):
             parts.append(f"`{beginning}*`")
         else:
             parts += [f"`{key}`" for key in members]
     return ", ".join(parts)
-
-
-def _common(keys: list[str]) -> str:
-    """Return the common dotted prefix of the keys, including the final dot."""
-    first, *others = [key.split(".") for key in keys]
-    count = 0
-    while all(count < len(parts) and parts[count] == first[count] for parts in others) and count < len(first) - 1:
-        count += 1
-    return ".".join(first[:count]) + "."
