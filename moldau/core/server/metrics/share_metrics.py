@@ -67,9 +67,8 @@ class ShareMetrics:
         """Yield the number of share groups in each state, and the member count of each group."""
         groups = [group for shard in self.services.groups.shards() for group in shard.shares.by_id.values()]
         states = Counter(group.state for group in groups)
-        yield names.SHARE_GROUPS.head()
-        for state in (ConsumerGroupState.EMPTY, ConsumerGroupState.STABLE):
-            yield names.SHARE_GROUPS.line(states[state], state.value.lower())
+        shown = (ConsumerGroupState.EMPTY, ConsumerGroupState.STABLE)
+        yield from family(names.SHARE_GROUPS, [(state.value.lower(), states[state]) for state in shown])
         yield names.SHARE_MEMBERS.head()
         for batch in batched(groups, LINES_PER_PIECE):
             visible = (group for group in batch if self.sees(AclResourceType.GROUP, group.group_id))
