@@ -9,8 +9,6 @@ The request's timeout also applies to that write, and is raised to at least half
 
 from __future__ import annotations
 
-import asyncio
-
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.pending_results import gather_pending, map_pending, when_complete, with_weight
@@ -52,9 +50,8 @@ def delete_records(
 
     def deleted(parts: list[list[Part]]) -> None:
         topics = [DeleteRecordsTopicResult(name, rows) for name, rows in zip(asked, parts, strict=True) if rows]
-        loop = ctx.services.loop
         saved: list[bool | Pending[bool]] = [
-            LogStartOffsetsSaved(where, results, loop, wait_ms / 1000) for where, results in moved.items()
+            _starts_saved(ctx, where, results, wait_ms) for where, results in moved.items()
         ]
         when_complete(gather_pending(saved), lambda _: answer.complete(DeleteRecordsResponse(topics=topics)))
 
@@ -124,31 +121,20 @@ def _deleted_everywhere(partition: Partition, begins: int, deadline_ms: int) -> 
     return result
 
 
-class LogStartOffsetsSaved(Pending[bool]):
-    """Completes when one directory has saved its log start offsets, or on timeout.
+def _starts_saved(ctx: RequestContext, directory: LogDirectory, parts: list[Part], wait_ms: int) -> Pending[bool]:
+    """Wait up to `wait_ms` for a directory to save its new log start offsets.
 
     If the offsets were not saved, the partitions get an error, because a restart could bring their records back.
     """
+    ended: Pending[bool] = Pending()
 
-    __slots__ = ("_parts", "_timer")
+    def end(code: ErrorCode) -> None:
+        timer.cancel()
+        if not ended.done:
+            for part in parts if code else ():
+                part.low_watermark, part.error_code = NO_OFFSET, code
+            ended.complete(True)
 
-    def __init__(
-        self, directory: LogDirectory, parts: list[Part], loop: asyncio.AbstractEventLoop, wait_s: float
-    ) -> None:
-        """Make DeleteRecords wait up to `wait_s` for a directory to save its new log start offsets."""
-        super().__init__()
-        self._parts = parts
-        self._timer = loop.call_later(wait_s, self._end, ErrorCode.REQUEST_TIMED_OUT)
-        directory.when_start_offsets_saved(self._starts_saved)
-
-    def _starts_saved(self, saved: bool) -> None:
-        self._timer.cancel()
-        self._end(ErrorCode.NONE if saved else ErrorCode.KAFKA_STORAGE_ERROR)
-
-    def _end(self, code: ErrorCode) -> None:
-        """Complete the wait. If `code` is an error, set it on all partitions."""
-        if self.done:
-            return
-        for part in self._parts if code else ():
-            part.low_watermark, part.error_code = NO_OFFSET, code
-        self.complete(True)
+    timer = ctx.services.loop.call_later(wait_ms / 1000, end, ErrorCode.REQUEST_TIMED_OUT)
+    directory.when_start_offsets_saved(lambda saved: end(ErrorCode.NONE if saved else ErrorCode.KAFKA_STORAGE_ERROR))
+    return ended
