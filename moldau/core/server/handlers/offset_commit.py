@@ -32,18 +32,14 @@ def offset_commit(
     response = OffsetCommitResponse(topics=[])
     offsets: list[OffsetToCommit] = []
     parts: list[OffsetCommitResponsePartition] = []  # the result for each of `offsets`
+    by_id = version >= 10
     for topic in request.topics:
-        if version >= 10:
-            image = ctx.image.topics_by_id.get(topic.topic_id)
-            unknown = ErrorCode.UNKNOWN_TOPIC_ID
-        else:
-            image = ctx.image.topics_by_name.get(topic.name)
-            unknown = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+        image = ctx.image.topics_by_id.get(topic.topic_id) if by_id else ctx.image.topics_by_name.get(topic.name)
         answers = [OffsetCommitResponsePartition(part.partition_index) for part in topic.partitions]
         response.topics.append(OffsetCommitResponseTopic(topic.name, topic.topic_id, answers))
-        if image is None:
+        if image is None and by_id:
             for answer in answers:
-                answer.error_code = unknown
+                answer.error_code = ErrorCode.UNKNOWN_TOPIC_ID
         else:
             take_topic(topic, image, answers, offsets, parts)
     if not offsets:
