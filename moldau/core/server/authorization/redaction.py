@@ -12,6 +12,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Mapping
 from copy import copy
+from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from msgspec import Struct
@@ -75,31 +76,23 @@ def names_of(places: NameFields | None, part: Any) -> Iterator[tuple[AclResource
             yield from names_of(inner, child)
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class ResponseRedactor:
     """Removes the names that a client may not see from one response.
 
-    Lists in the response may be shared with the server's state, so they are replaced and never modified. `requested`
-    returns the names in the request, and `topics` holds the existing topics by name.
+    Lists in the response may be shared with the server's state, so they are replaced and never modified.
+    `find_requested` returns the names in the request, and `topics` holds the existing topics by name.
 
     An error message is never hidden because of a word that occurs in `request`. Otherwise a client could test whether a
     topic exists: it would make an error message repeat the name, and see whether that message is hidden.
     """
 
-    __slots__ = ("_find_requested", "_request", "_requested", "_sent", "_topics", "_visibility")
-
-    def __init__(
-        self,
-        visibility: NameVisibility,
-        requested: Callable[[], frozenset[tuple[AclResourceType, str]]],
-        topics: Mapping[str, Any],
-        request: Any = None,
-    ) -> None:
-        self._request = request
-        self._sent: set[str] | None = None
-        self._visibility = visibility
-        self._find_requested = requested
-        self._topics = topics
-        self._requested: frozenset[tuple[AclResourceType, str]] | None = None
+    visibility: NameVisibility
+    find_requested: Callable[[], frozenset[tuple[AclResourceType, str]]]
+    topics: Mapping[str, Any]
+    request: Any = None
+    _sent: set[str] | None = None
+    _requested: frozenset[tuple[AclResourceType, str]] | None = None
 
     def redact(self, part: Any, places: NameFields) -> bool:
         """Remove hidden names from a response struct. Return False if the whole struct must be removed."""
@@ -130,20 +123,18 @@ class ResponseRedactor:
 
     def _may_be_named(self, kind: AclResourceType, name: str) -> bool:
         """Return whether the client may see this name or sent it in the request."""
-        if self._visibility.sees(kind, name):
+        if self.visibility.sees(kind, name):
             return True
         if self._requested is None:
-            self._requested = self._find_requested()
+            self._requested = self.find_requested()
         return (kind, name) in self._requested
 
     def _text_allowed(self, text: str) -> bool:
         """Return whether an error message reveals no topic name that is hidden from the client."""
         words = words_of(text)
-        hidden = {
-            word for word in words if word in self._topics and not self._may_be_named(AclResourceType.TOPIC, word)
-        }
+        hidden = {word for word in words if word in self.topics and not self._may_be_named(AclResourceType.TOPIC, word)}
         if hidden and self._sent is None:
-            self._sent = words_of(self._request)
+            self._sent = words_of(self.request)
         return hidden.issubset(self._sent or ())
 
 

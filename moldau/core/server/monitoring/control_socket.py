@@ -19,6 +19,7 @@ import logging
 import os
 import socket
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -42,22 +43,17 @@ HOLD_S = 600.0
 CHECKPOINT_S = 30.0
 
 
+@dataclass(eq=False, repr=False)
 class ControlSocket:
     """Serves backup and diagnostics requests from local commands on a Unix socket."""
 
-    def __init__(
-        self,
-        directories: Callable[[], Sequence[LogDirectory]],
-        state: Callable[[], Mapping[str, Any]],
-        backups: BackupTimes,
-    ) -> None:
-        self._directories = directories
-        self._state = state
-        self._backups = backups
-        self._server: asyncio.Server | None = None
-        self._path = ""
-        self._tasks: set[asyncio.Task[Any]] = set()
-        self.hold_s = HOLD_S
+    directories: Callable[[], Sequence[LogDirectory]]
+    state: Callable[[], Mapping[str, Any]]
+    backups: BackupTimes
+    hold_s: float = HOLD_S
+    _server: asyncio.Server | None = None
+    _path: str = ""
+    _tasks: set[asyncio.Task[Any]] = field(default_factory=set)
 
     async def listen(self, directory: str) -> None:
         """Listen in `directory`, which this process has locked. Log a warning if that fails."""
@@ -112,7 +108,7 @@ class ControlSocket:
                     request = line.decode(errors="replace").strip()
                     if request == "cut" and hold is None:
                         await self._checkpoint()
-                        hold = BackupSnapshot(self._directories())
+                        hold = BackupSnapshot(self.directories())
                         for _ in hold.describe():
                             await asyncio.sleep(0)
                         await _respond(writer, hold.directories)
@@ -123,14 +119,14 @@ class ControlSocket:
                         hold = None
                         await _respond(writer, True)
                     elif request == "begun":
-                        self._backups.note_taken()
+                        self.backups.note_taken()
                         await _respond(writer, True)
                     elif request == "others":
                         head_starts = asyncio.get_running_loop().create_future()
-                        when_complete(self._backups.head_starts_ms(), partial(_set, head_starts))
+                        when_complete(self.backups.head_starts_ms(), partial(_set, head_starts))
                         await _respond(writer, await head_starts)
                     elif request == "state":
-                        await _respond(writer, self._state())
+                        await _respond(writer, self.state())
                     else:
                         await _respond(writer, {"error": f"unexpected request: {request!r}"})
         except TimeoutError:
@@ -143,7 +139,7 @@ class ControlSocket:
         """Write indexes and producer snapshots first, so that a restored backup has little to recover."""
         loop = asyncio.get_running_loop()
         written: list[asyncio.Future[bool]] = []
-        for directory in self._directories():
+        for directory in self.directories():
             written.append(loop.create_future())
             directory.checkpoints.when_saved(partial(_set, written[-1]))
         if written:
