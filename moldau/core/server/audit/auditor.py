@@ -10,18 +10,14 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
-from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode, KafkaError, StorageError
-from moldau.core.base.executors import Executor
-from moldau.core.base.files import Files
 from moldau.core.base.pending import Pending
 from moldau.core.protocol.batch import Record, build_batch
 from moldau.core.replication.partition import Partition
 from moldau.core.server.audit.move_events import move_event
 from moldau.core.server.audit.request_events import install_audit
-from moldau.security.audit.config import AuditConfig
 from moldau.security.audit.event_queue import AuditEventQueue
 from moldau.security.audit.events import CONTENT_TYPE, AuditEventFactory, AuditEventType
 from moldau.security.audit.files import AuditFiles
@@ -30,6 +26,7 @@ from moldau.security.audit.journal import AuditFileEnd, AuditJournal, AuditWrite
 if TYPE_CHECKING:
     from moldau.core.server.dispatch.api_registry import DispatchTable
     from moldau.core.server.dispatch.services import BrokerServices
+    from moldau.core.server.node.environment import NodeEnvironment
 
 log = logging.getLogger("moldau.audit")
 
@@ -42,30 +39,19 @@ TOO_LARGE = frozenset({ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LA
 HEADERS = (("content-type", CONTENT_TYPE.encode()),)
 
 
-class AuditorDependencies(NamedTuple):
-    """The parts of the broker that the auditor uses.
-
-    `later(delay_ms, callback)` schedules a call. `partition(topic)` returns the local partition of the audit topic.
-    """
-
-    files: Files
-    clock: Clock
-    worker: Executor
-    later: Callable[[int, Callable[[], None]], object]
-    partition: Callable[[str], Partition | None]
-
-
 class Auditor:
     """Writes queued audit events to the audit files and the audit topic.
 
     The constructor raises StorageError if the audit directory cannot be used.
     """
 
-    def __init__(self, config: AuditConfig, maker: AuditEventFactory, around: AuditorDependencies) -> None:
+    def __init__(self, env: NodeEnvironment, services: BrokerServices, maker: AuditEventFactory) -> None:
         """Set up the audit log's event queue and files. Raise StorageError if the directory cannot be used."""
-        self._config = config
-        self._around = around
-        self._files = AuditFiles(around.files, config.directory, config.bytes_max) if config.directory else None
+        config = self._config = env.configs.audit
+        self._env = env
+        self._services = services
+        self._worker = env.worker("audit")
+        self._files = AuditFiles(env.files, config.directory, config.bytes_max) if config.directory else None
         try:
             before = AuditFileEnd() if self._files is None else self._files.end()
         except OSError as error:
@@ -75,9 +61,9 @@ class Auditor:
         self._journal = AuditJournal(
             before,
             config.file_bytes_max,
-            lambda fields: maker.event(AuditEventType.OPENED, around.clock.wall_ms(), fields),
+            lambda fields: maker.event(AuditEventType.OPENED, env.clock.wall_ms(), fields),
         )
-        self.trail = AuditEventQueue(config, maker, around.clock, self._wake)
+        self.trail = AuditEventQueue(config, maker, env.clock, self._wake)
         self._busy = False  # a batch is in flight or scheduled
         self._looked = 0  # failed lookups of the topic
         self._closing: Pending[bool] | None = None
@@ -96,7 +82,7 @@ class Auditor:
         """Schedule a write, unless one is already scheduled or running."""
         if not self._busy:
             self._busy = True
-            self._around.later(0 if self._closing is not None else LINGER_MS, self._write_next)
+            self._env.later(0 if self._closing is not None else LINGER_MS, self._write_next)
 
     def _write_next(self) -> None:
         """Write the next batch, or go idle if there is none."""
@@ -125,7 +111,7 @@ class Auditor:
             else:
                 self._failed(str(error), lambda: self._write(events, writes))
 
-        self._around.worker.submit(lambda: files.write(writes), written)
+        self._worker.submit(lambda: files.write(writes), written)
 
     def _publish(self, events: list[bytes], lines: list[bytes]) -> None:
         """Append the lines to the audit topic, and finish the batch once they are committed."""
@@ -136,18 +122,19 @@ class Auditor:
         def again() -> None:
             self._publish(events, lines)
 
-        partition = self._around.partition(self._config.topic)
+        partition = self._services.replicas.get(self._config.topic, 0)
         if partition is None:
+            self._services.controller.ensure_topics([self._config.topic])
             self._looked += 1
             if self._looked < TOPIC_LOOKUPS_MAX:  # the topic is probably still being created, so look again soon
-                self._around.later(LINGER_MS, again)
+                self._env.later(LINGER_MS, again)
             else:
                 self._failed(f"topic {self._config.topic} has no partition on this broker", again)
             return
         self._looked = 0
         try:
             while lines:
-                lines = lines[_append(partition, lines, self._around.clock.wall_ms()) :]
+                lines = lines[_append(partition, lines, self._env.clock.wall_ms()) :]
         except KafkaError as error:
             self._failed(error.message or error.code.name, again)
             return
@@ -169,7 +156,7 @@ class Auditor:
         if not self.trail.failing:
             log.error("the audit log cannot be written: %s", why)
         self.trail.failing = True
-        self._around.later(RETRY_MS, again)
+        self._env.later(RETRY_MS, again)
 
 
 def _append(partition: Partition, lines: list[bytes], now_ms: int) -> int:
@@ -190,31 +177,12 @@ def _append(partition: Partition, lines: list[bytes], now_ms: int) -> int:
             return count
 
 
-def create_auditor(
-    configs: AuditConfig,
-    services: BrokerServices,
-    table: DispatchTable,
-    around: tuple[Files, Callable[[str], Executor]],
-    run: str,
-) -> Auditor | None:
+def create_auditor(env: NodeEnvironment, services: BrokerServices, table: DispatchTable, run: str) -> Auditor | None:
     """Create the auditor and connect it to the handlers. Return None if the audit log is disabled."""
-    if not configs.enabled:
+    if not env.configs.audit.enabled:
         return None
-    files, make_worker = around
-
-    def partition(name: str) -> Partition | None:
-        replica = services.replicas.get(name, 0)
-        if replica is None:
-            services.controller.ensure_topics([name])
-        return replica
-
-    def later(ms: int, call: Callable[[], None]) -> None:
-        services.loop.call_later(ms / 1000, call)
-
     maker = AuditEventFactory(services.controller.image.cluster_id, services.config.node_id, run)
-    auditor = Auditor(
-        configs, maker, AuditorDependencies(files, services.clock, make_worker("audit"), later, partition)
-    )
+    auditor = Auditor(env, services, maker)
     services.audit = auditor.trail
     if services.tenant_limits is not None:
         services.tenant_limits.on_logged = lambda reached, count: auditor.trail.limit_reached(
@@ -229,5 +197,5 @@ def create_auditor(
     services.balancer.moves.on_event = lambda event, place, move: auditor.trail.moved(
         move_event(event, place, move, services.controller.image.tenants)
     )
-    install_audit(table, auditor.trail, configs)
+    install_audit(table, auditor.trail, env.configs.audit)
     return auditor

@@ -109,7 +109,7 @@ class RequestHandling:
         member.lifecycle.loads = services.load.take
         controller.on_limit_reached = self.tenant_limits.rejected
         coordinators.share.dead_letter_topics.tenant_limit_problem = self.tenant_limits.add_dead_letters
-        self.auditor = create_auditor(configs.audit, services, table, (env.files, env.worker), env.random(4).hex())
+        self.auditor = create_auditor(env, services, table, env.random(4).hex())
         install_forwarding(table)
         if config.authorizer_class_name:
             install_usage_handler(table, self.tenant_limits.exchange)
