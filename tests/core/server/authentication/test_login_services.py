@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
@@ -21,7 +22,8 @@ def logins(threads: list[str], **more: str) -> LoginServices:
         return InlineExecutor()
 
     configs = parse_node_config({"log.dirs": "/x", **more})
-    return LoginServices(configs, cast(Any, None), ManualClock(), bytes, worker)
+    env: Any = SimpleNamespace(configs=configs, clock=ManualClock(), random=bytes, worker=worker)
+    return LoginServices(env, cast(Any, None))
 
 
 def test_no_login_service_starts_without_settings() -> None:
