@@ -18,6 +18,8 @@ from collections.abc import Callable, Collection, Sequence
 from functools import lru_cache
 from typing import NamedTuple
 
+from moldau.connect.parsing.timestamps import NAMED_ZONES
+
 DAY_MS = 86_400_000
 
 MONTHS = (
@@ -25,30 +27,10 @@ MONTHS = (
     *("July", "August", "September", "October", "November", "December"),
 )
 WEEKDAYS = ("Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday")
-_ZONE_MINUTES = {
-    "UTC": 0,
-    "GMT": 0,
-    "Coordinated Universal Time": 0,
-    "WET": 0,
-    "WEST": 60,
-    "CET": 60,
-    "CEST": 120,
-    "EET": 120,
-    "EEST": 180,
-    "MSK": 180,
-    "JST": 540,
-    "KST": 540,
-    "AEST": 600,
-    "AEDT": 660,
-    "EST": -300,
-    "EDT": -240,
-    "CST": -360,
-    "CDT": -300,
-    "MST": -420,
-    "MDT": -360,
-    "PST": -480,
-    "PDT": -420,
-}
+_ZONE_NAMES = "UTC GMT WET WEST CET CEST EET EEST MSK JST KST AEST AEDT EST EDT MST MDT PST PDT"
+_ZONE_MINUTES = {name: NAMED_ZONES[name] or 0 for name in _ZONE_NAMES.split()}
+# CST and CDT are ambiguous in logs, but Java reads them as American zones.
+_ZONE_MINUTES |= {"Coordinated Universal Time": 0, "CST": -360, "CDT": -300}
 _LETTERS = "GyYMLwWDdFEuaHkKhmsSzZX"
 _TOKEN = re.compile(r"(?P<field>([a-zA-Z])\2*)|'(?P<quoted>(?:[^']|'')*)'|(?P<text>[^a-zA-Z']+)|'")
 _NUMBER = re.compile(r"-?\d{1,18}")
