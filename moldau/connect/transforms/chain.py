@@ -82,31 +82,18 @@ class Chain:
         self._stepwise = EarlierValues()
         self._line_decisions = LineDecisions()
         self._marked = {step.name: MarkedStep(step) for step in steps}
+        # Whether every step can work directly on encoded JSON values.
+        self.takes_json = all(
+            (step.transform.takes_json or step.transform.reshape) and not step.predicate for step in steps
+        )
+        self.removes_data = any(step.transform.removes_data for step in steps)
+        self.parses = any(step.transform.parses for step in steps)
+        self.removed_by_name = {name for step in steps for name in step.transform.removed_by_name}
         self._warns_of_unparsed = bool(self.removed_by_name)
         self._masks_copies = any(step.transform.masks_copies for step in steps)
 
     def __bool__(self) -> bool:
         return bool(self.steps)
-
-    @property
-    def takes_json(self) -> bool:
-        """Whether every step can work directly on encoded JSON values."""
-        return all((step.transform.takes_json or step.transform.reshape) and not step.predicate for step in self.steps)
-
-    @property
-    def removes_data(self) -> bool:
-        """Whether any transform drops, masks or redacts data."""
-        return any(step.transform.removes_data for step in self.steps)
-
-    @property
-    def parses(self) -> bool:
-        """Whether any transform parses text into log records."""
-        return any(step.transform.parses for step in self.steps)
-
-    @property
-    def removed_by_name(self) -> set[str]:
-        """The fields that a step drops or masks by name."""
-        return {name for step in self.steps for name in step.transform.removed_by_name}
 
     def may_set(self, field: str) -> bool:
         """Return whether any transform may write a new value to `field`. Parsing and masking do not count."""
