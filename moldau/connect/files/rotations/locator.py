@@ -153,7 +153,7 @@ class GenerationLocator:
             last = self.last_path()
             paths = (rotation_names.uncompressed(last), last) if last and last != log.key else ()
             holder = next((path for path in paths if path in stats), None)
-            repeats = find_repeats(context.plain_files, context.generations, log.key, stats, log.since_ns, holder)
+            repeats = find_repeats(log, stats, holder)
             context.repeats.update(stats[path].id for path in repeats.paths)
             self._outdated.update(repeats.outdated)
             self._ambiguous.update(repeats.lookalikes)

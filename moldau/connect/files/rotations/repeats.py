@@ -21,6 +21,7 @@ from moldau.connect.files.following.trackers import same_start
 from moldau.connect.files.generations import HEAD_BYTES, FileGenerations, inode_of
 from moldau.connect.files.gzip_files import GZIP, LENGTH_MODULUS, copied_ns, peek_gzip
 from moldau.connect.files.rotations.rotation_names import uncompressed
+from moldau.connect.files.rotations.search_state import SearchedLog
 
 
 class Repeats(NamedTuple):
@@ -68,19 +69,13 @@ def may_be_copy(generations: FileGenerations, handle: int, stat: FileStat, curre
     return not stat.modified_ns < birth_ns <= generations.files.fstat(current).modified_ns
 
 
-def find_repeats(
-    files: LogFiles,
-    generations: FileGenerations,
-    key: str,
-    stats: Mapping[str, FileStat],
-    since_ns: int,
-    holder: str | None,
-) -> Repeats:
+def find_repeats(log: SearchedLog, stats: Mapping[str, FileStat], holder: str | None) -> Repeats:
     """Among a log's files with equal content, find the files that were written after the last read.
 
     `stats` has the log's rotated files and its current file. `since_ns` is the time of the last read. `holder` is the
     rotated file that was read last, if it is known.
     """
+    files, generations, key, since_ns = log.context.plain_files, log.context.generations, log.key, log.since_ns
     names = list(generations.by_key.get(key, ()))
     repeats, outdated, original = list[str](), list[str](), None
     # Compare with the modification time of the file that was read last, not with the time of that read. If the task was
@@ -101,7 +96,7 @@ def find_repeats(
             was_only_copied = starts_current and paths[-1] != key
             recent = [path for path in paths if stats[path].modified_ns > since_ns and not was_only_copied]
             if recent and holder is None and held and held[-1] == names[-1]:
-                original = _original(files, generations, key, length, equal, stats.get(key), since_ns)
+                original = _original(log, length, equal, stats.get(key))
                 recent = [path for path in recent if stats[path].modified_ns > stats[original].modified_ns]
             repeats += recent
             earlier = [path for path in paths if path not in recent][: -len(held)]
@@ -158,20 +153,13 @@ def _began_in(generations: FileGenerations, generation: str, path: str, stat: Fi
     return stat.id == inode_of(generation) and not generations.has_reused_inode(generation, path)
 
 
-def _original(
-    files: LogFiles,
-    generations: FileGenerations,
-    key: str,
-    length: int,
-    equal: Mapping[str, FileStat],
-    current: FileStat | None,
-    since_ns: int,
-) -> str:
+def _original(log: SearchedLog, length: int, equal: Mapping[str, FileStat], current: FileStat | None) -> str:
     """Among files with identical content, return the file that the connector read last, or its rotated copy.
 
     The content cannot tell them apart, so inodes and times decide. `equal` is ordered oldest first, and its newest file
     must have been modified after `since_ns`.
     """
+    files, generations, key, since_ns = log.context.plain_files, log.context.generations, log.key, log.since_ns
     *earlier, last = generations.by_key[key]
     if renamed := [path for path, stat in equal.items() if path != key and _began_in(generations, last, path, stat)]:
         return renamed[0]
