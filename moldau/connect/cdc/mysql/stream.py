@@ -10,6 +10,7 @@ import logging
 import struct
 import zlib
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
 from itertools import filterfalse
 from typing import Any
@@ -65,6 +66,7 @@ _START_OR_ROLLBACK_ALTER = 2 | 8
 _THREAD_SPECIFIC = 4  # a flag in the header of a QUERY event
 
 
+@dataclass(eq=False, repr=False)
 class Stream:
     """Reads the binlog from a given position, and collects the resulting records in `records`.
 
@@ -72,24 +74,18 @@ class Stream:
     snapshot has yet to read, because the snapshot will include those changes.
     """
 
-    def __init__(
-        self,
-        settings: BinlogSettings,
-        server: Server,
-        place: Place,
-        incremental: IncrementalSnapshot,
-        chunks: Chunks,
-        migrations: Migrations,
-        snapshot: Snapshot | None = None,
-    ) -> None:
-        self._settings = settings
-        self._server = server
+    settings: BinlogSettings
+    server: Server
+    place: Place
+    incremental: IncrementalSnapshot
+    chunks: Chunks
+    migrations: Migrations
+    snapshot: Snapshot | None = None
+
+    def __post_init__(self) -> None:
+        settings, server, place = self.settings, self.server, self.place
         self._catalog = Catalog(settings, server)
         self._charsets = Charsets(server)
-        self._incremental = incremental
-        self._chunks = chunks
-        self._snapshot = snapshot
-        self._migrations = migrations
         self.binlog = Binlog(settings, server, place)
         self._gtids = None if place.gtids is None else GtidSet(place.gtids)
         self._metadata = TransactionMetadata(settings) if settings.transaction_metadata else None
@@ -97,8 +93,7 @@ class Stream:
         # In an offset that Debezium wrote, the event count includes annotation events (the SQL text of row changes).
         self._counts_annotations = place.server_id is None
         self._transaction: Transaction | None = None
-        self._tables = MappedTables(settings, server, self._charsets, migrations, self._metadata, snapshot)
-        self.place = place
+        self._tables = MappedTables(settings, server, self._charsets, self.migrations, self._metadata, self.snapshot)
         # Start from zero when resuming by GTIDs, because the offset's file and position may belong to another server.
         self.reached: Order = (0, 0) if self.binlog.by_gtids else place.order
         self.committed = Place("0", 0, place.gtids)  # the end of the last transaction
@@ -125,7 +120,7 @@ class Stream:
     @property
     def has_ended(self) -> bool:
         """Whether the stream has reached the binlog position of the snapshot that it was catching up with."""
-        return self._snapshot is not None and self._transaction is None and self.reached >= self._snapshot.place.order
+        return self.snapshot is not None and self._transaction is None and self.reached >= self.snapshot.place.order
 
     def step(self, wait_s: float) -> bool:
         """Read and handle one binlog event. Return False if no event arrived within `wait_s`."""
@@ -147,7 +142,7 @@ class Stream:
             self._pass(event)
         elif transaction.is_begun and event.kind not in (HEARTBEAT, ROTATE, ANNOTATION):
             transaction.event += 1
-            is_full = len(transaction.held) >= self._settings.batch_size or transaction.held_bytes >= BATCH_BYTES
+            is_full = len(transaction.held) >= self.settings.batch_size or transaction.held_bytes >= BATCH_BYTES
             if is_full or transaction.has_migration:
                 transaction.has_migration = False
                 self._release(transaction)
@@ -167,17 +162,17 @@ class Stream:
     def _not_read(self, event: Event, why: str) -> None:
         """Fail, warn or silently skip an unreadable event, as `event.processing.failure.handling.mode` says."""
         what = f"at {self.binlog.file}:{event.start}, {why}"
-        if self._settings.failure_mode == "fail":
+        if self.settings.failure_mode == "fail":
             raise ConfigError(f"{what}. event.processing.failure.handling.mode=warn skips such events") from None
-        self._settings.counts["skipped_events"] += 1
-        if self._settings.failure_mode == "warn":
-            logger.warning("%s skips an event: %s", self._settings.name, what)
+        self.settings.counts["skipped_events"] += 1
+        if self.settings.failure_mode == "warn":
+            logger.warning("%s skips an event: %s", self.settings.name, what)
 
     def _unreadable_change(self, tables: list[TableId], why: str) -> Unreadable:
         """Schedule snapshots of the tables that an unreadable change affects, and return the error to raise."""
         self._note_cascades(set(tables))
         for table in tables:
-            self._migrations.cascades.changed_somehow(table)
+            self.migrations.cascades.changed_somehow(table)
         return Unreadable(f"{why}. The table is read again once this change is skipped")
 
     def _pass(self, event: Event) -> None:
@@ -189,7 +184,7 @@ class Stream:
             self.reached = max(self.reached, order_of(self.binlog.file, event.end))
             is_skipping = self._resumed is not None and (self.place.event or event.kind != HEARTBEAT)
             if not is_skipping and self.reached == order_of(self.binlog.file, event.end):
-                self.place = Place(self.binlog.file, event.end, self.place.gtids, server_id=self._server.id)
+                self.place = Place(self.binlog.file, event.end, self.place.gtids, server_id=self.server.id)
 
     def _open(self, event: Event, gtid: str | None = None, commit_us: int | None = None) -> Transaction:
         """Begin a transaction at this event.
@@ -201,12 +196,12 @@ class Stream:
         if self._transaction is not None:
             self._roll_back(self._transaction, "")
         resumed, self._resumed = self._resumed, None
-        if resumed is not None and (resumed.event or resumed.row) and resumed.server_id not in (None, self._server.id):
+        if resumed is not None and (resumed.event or resumed.row) and resumed.server_id not in (None, self.server.id):
             # The offset's event and row counts do not apply to another server, which may commit in another order or
             # group the rows into different events.
-            logger.warning("%s reads a transaction again from its start: the server changed", self._settings.name)
+            logger.warning("%s reads a transaction again from its start: the server changed", self.settings.name)
             resumed = None
-        start = Place(self.binlog.file, event.start, self.place.gtids, server_id=self._server.id)
+        start = Place(self.binlog.file, event.start, self.place.gtids, server_id=self.server.id)
         self._transaction = Transaction(start, gtid, commit_us, (resumed.event, resumed.row) if resumed else (0, 0))
         self._counts_annotations &= resumed is not None
         return self._transaction
@@ -236,7 +231,7 @@ class Stream:
         if self._gtids is not None and transaction.gtid:
             self._gtids.add(transaction.gtid)
         gtids = None if self._gtids is None else str(self._gtids)
-        self.place = self.committed = Place(self.binlog.file, event.end, gtids, server_id=self._server.id)
+        self.place = self.committed = Place(self.binlog.file, event.end, gtids, server_id=self.server.id)
         self._tables.by_number.clear()
 
     def _release(self, transaction: Transaction) -> None:
@@ -247,7 +242,7 @@ class Stream:
         self.size += transaction.held_bytes
         self.records += transaction.release()
         while transaction.signals:
-            self._incremental.signal(transaction.signals.pop(0), self._catalog.captured())
+            self.incremental.signal(transaction.signals.pop(0), self._catalog.captured())
 
     def _on_incident(self, _: Event) -> None:
         raise Unreadable("the server reports changes that it could not log. Take a new snapshot")
@@ -257,7 +252,7 @@ class Stream:
         transaction = self._transaction
         if transaction is None:
             return
-        if self._settings.includes_query:
+        if self.settings.includes_query:
             transaction.query = event.body[event.kind == ROWS_QUERY :].decode(errors="replace")
         if event.kind == ANNOTATION and self._counts_annotations and transaction.event < transaction.written[0]:
             transaction.written = transaction.written[0] - 1, transaction.written[1]
@@ -276,12 +271,12 @@ class Stream:
             self._commit(event)
 
     def _parsed(self, query: Query) -> Statement:
-        folds_names = self._server.folds_names
+        folds_names = self.server.folds_names
         return parse_statement(query.text, query.database, is_strict=query.is_strict, folds_names=folds_names)
 
     def _on_statement(self, transaction: Transaction, event: Event, statement: Statement, text: str) -> None:
         """Handle a logged statement: a savepoint, a rollback, a change without row events, a GRANT, or DDL."""
-        settings, kind, named = self._settings, statement.kind, statement.tables
+        settings, kind, named = self.settings, statement.kind, statement.tables
         tables = [t for t in named if (settings.captures(t) if t.name else settings.captures_database(t.namespace))]
         if kind == "SAVEPOINT":
             transaction.set_savepoint(statement.rest)
@@ -295,7 +290,7 @@ class Stream:
                 why = f"a change of {changed[0]} was logged as a statement, without its rows"
                 raise self._unreadable_change(changed, f"{why}. Set binlog_format=ROW for all sessions")
             for table in named:
-                self._migrations.cascades.changed_by_statement(table)
+                self.migrations.cascades.changed_by_statement(table)
         elif kind == "TEMPORARY" and not settings.captures(statement.effects[0].table):
             # Ignore a temporary table, unless it has the name of a captured table. DDL normally makes an incremental
             # snapshot read its current chunk again. With frequent temporary tables, the snapshot would then never
@@ -303,16 +298,16 @@ class Stream:
             return
         elif kind == "GRANT":  # new privileges may make more foreign keys visible in the catalog
             self._tables.forget_definitions()
-            self._migrations.cascades.forget_keys()
+            self.migrations.cascades.forget_keys()
         elif (named or statement.effects) and not transaction.is_tentative:
             self._tables.forget_definitions()
-            self._incremental.discard_chunk()
+            self.incremental.discard_chunk()
             if settings.schema_changes and kind != "TRUNCATE":
                 transaction.add([self._schema_change(transaction, event, kind, table, text) for table in tables])
             if not transaction.is_written():
                 place, source = f"{self.binlog.file}:{event.start}", partial(self._source, transaction, event)
                 context = Context(place, source, self._is_unread, bool(event.flags & _THREAD_SPECIFIC))
-                transaction.add(self._migrations.apply(statement.effects, text, context))
+                transaction.add(self.migrations.apply(statement.effects, text, context))
                 transaction.has_migration = True
             if kind == "CREATE" and text.endswith("START TRANSACTION"):  # MySQL's CREATE TABLE ... SELECT
                 transaction.is_begun = True
@@ -322,7 +317,7 @@ class Stream:
 
         The binlog has rolled-back rows if their transaction also changed a non-transactional table.
         """
-        self._incremental.discard_chunk()
+        self.incremental.discard_chunk()
         is_undone = transaction.roll_back(savepoint)
         transaction.has_changes = bool(transaction.released or transaction.held)
         if not is_undone:
@@ -336,30 +331,30 @@ class Stream:
 
         Changes to such a table are skipped, because the snapshot will include them.
         """
-        if self._snapshot is None or not self._settings.snapshots(table) or self._settings.snapshot_select(table):
+        if self.snapshot is None or not self.settings.snapshots(table) or self.settings.snapshot_select(table):
             return False
-        return table != self._snapshot.progress.table and table not in self._snapshot.progress.done
+        return table != self.snapshot.progress.table and table not in self.snapshot.progress.done
 
     def _schema_change(
         self, transaction: Transaction, event: Event, kind: str, table: TableId, text: str
     ) -> SourceRecord:
         """Return a schema change record. It omits the table's definition if a later statement may have changed it."""
         after = self._catalog.describe(table) if kind in ("CREATE", "ALTER") else None
-        if after is not None and self._server.mentions_later(self.binlog.file, event.end, table.name):
+        if after is not None and self.server.mentions_later(self.binlog.file, event.end, table.name):
             after = None
-        return schema_change(self._settings, self._source(transaction, event, table), text, kind, table, after)
+        return schema_change(self.settings, self._source(transaction, event, table), text, kind, table, after)
 
     def _source(self, transaction: Transaction, event: Event, table: TableId) -> dict[str, Any]:
         """Return the `source` block for the records of an event."""
         logged: dict[str, Any] = {"gtid": transaction.gtid, "thread": transaction.thread, "query": transaction.query}
         time_us, file = _time_us(transaction, event), self.binlog.file
-        return source_block(self._settings, table, time_us, file, event.start, server_id=event.server_id, **logged)
+        return source_block(self.settings, table, time_us, file, event.start, server_id=event.server_id, **logged)
 
     def _on_table_map(self, event: Event) -> None:
         try:
             self._tables.map(event, self.binlog.file)
         except Unreadable as error:
-            tables = filter(self._settings.captures, [table_id(event.body)[0]])
+            tables = filter(self.settings.captures, [table_id(event.body)[0]])
             raise self._unreadable_change(list(tables), str(error)) from None
 
     def _on_rows(self, event: Event) -> None:
@@ -376,7 +371,7 @@ class Stream:
                 self._note_cascades(parent.reached(event, None))
             return
         table = mapped.captured.table
-        if transaction.is_xa and self._settings.xa_mode == "fail":
+        if transaction.is_xa and self.settings.xa_mode == "fail":
             raise ConfigError(
                 f"an XA transaction changes {table.id}, and its rows are logged before it commits. Set "
                 "xa.handling.mode=prepared to write such rows at once, as Debezium does. A rollback will not undo them"
@@ -390,7 +385,7 @@ class Stream:
         transaction.held_bytes += len(event.body)
         if mapped.is_signal and op == "c":
             self._note_signals(transaction, images)
-        if self._incremental.watched == table.id:
+        if self.incremental.watched == table.id:
             self._note_changes(mapped.captured, op, images)
         if mapped.is_captured:
             self._add_changes(transaction, event, mapped, op, images)
@@ -398,12 +393,12 @@ class Stream:
     def _note_cascades(self, tables: set[TableId]) -> None:
         """Schedule a re-read of these tables, except for tables that the running snapshot will read anyway."""
         if tables:
-            self._migrations.cascades.changed(filterfalse(self._is_unread, tables))
+            self.migrations.cascades.changed(filterfalse(self._is_unread, tables))
 
     def _note_signals(self, transaction: Transaction, images: list[list[Any]]) -> None:
         """Parse rows inserted into the signal table. The signals run when the transaction's records are output."""
         for row, (_, kind, data, *_) in enumerate(images):
-            if not transaction.is_written(row) and (signal := parse_signal(self._settings, str(kind), data)):
+            if not transaction.is_written(row) and (signal := parse_signal(self.settings, str(kind), data)):
                 transaction.signals.append(signal)
 
     def _note_changes(self, captured: CapturedTable, op: str, images: list[list[Any]]) -> None:
@@ -412,21 +407,21 @@ class Stream:
         Changed rows are dropped from the chunk or updated, so that no outdated values are sent.
         """
         try:
-            indexes = captured.table.indexes(self._chunks.identity)
+            indexes = captured.table.indexes(self.chunks.identity)
         except KeyError:  # the table was altered between this event and the reading of the chunk
-            self._incremental.discard_chunk()
+            self.incremental.discard_chunk()
             return
         identities = [tuple(image[at] for at in indexes) for image in images]
-        if not (self._settings.skips_unchanged or {"c", "u"} & {*self._settings.skipped_operations}) or op == "d":
+        if not (self.settings.skips_unchanged or {"c", "u"} & {*self.settings.skipped_operations}) or op == "d":
             for identity in identities:
-                self._incremental.changed(identity)
+                self.incremental.changed(identity)
             return
         # Update the row in the snapshot chunk instead of dropping it. The settings may filter out this change, and a
         # dropped row would then never be sent.
         for at in range(1, len(images), 2) if op == "u" else range(len(images)):
             if op == "u" and identities[at - 1] != identities[at]:
-                self._incremental.changed(identities[at - 1])
-            self._incremental.changed(identities[at], partial(_replaced, (captured, images[at])))
+                self.incremental.changed(identities[at - 1])
+            self.incremental.changed(identities[at], partial(_replaced, (captured, images[at])))
 
     def _add_changes(
         self, transaction: Transaction, event: Event, mapped: Mapped, op: str, images: list[list[Any]]
