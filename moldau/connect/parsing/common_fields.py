@@ -87,8 +87,8 @@ class CommonFields:
     ) -> None:
         self._read = read_time or times.read
         self._doubtful_times = _DOUBTFUL_TIMES if time_field is None else ()
-        self._times = _TIMES if time_field is None else (time_field,)
-        self._other_times = _OTHER_TIMES if time_field is None else ()
+        self._times = (*_TIMES, *_OTHER_TIMES) if time_field is None else (time_field,)
+        self._other_times = frozenset(_OTHER_TIMES if time_field is None else ())
         self._level_field = level_field
         self._later_removed = later_removed
 
@@ -121,6 +121,9 @@ class CommonFields:
             if name in fields and (timestamp := self._read(text := str(fields[name]).strip())) is not None:
                 if event_ms is not None and not self._may_replace(event_ms, name, text, timestamp):
                     continue
+                if name in self._other_times:
+                    nanoseconds = fields.get("instant.nanoOfSecond") if name == "instant.epochSecond" else None
+                    return timestamp + (nanoseconds // 1_000_000 % 1000 if type(nanoseconds) is int else 0)
                 if not (are_columns or name in self._doubtful_times or timestamp < _YEAR_2001_MS):
                     if _FINER_THAN_MS.match(text):
                         # Always store text: loggers write numbers or text, but a search index needs one type per field.
@@ -128,12 +131,6 @@ class CommonFields:
                     else:
                         del fields[name]
                 return timestamp
-        for name in self._other_times:
-            if name in fields and (timestamp := self._read(text := str(fields[name]).strip())) is not None:
-                if event_ms is not None and not self._may_replace(event_ms, name, text, timestamp):
-                    continue
-                nanoseconds = fields.get("instant.nanoOfSecond") if name == "instant.epochSecond" else None
-                return timestamp + (nanoseconds // 1_000_000 % 1000 if type(nanoseconds) is int else 0)
         return None
 
     def _may_replace(self, event_ms: int, name: str, text: str, timestamp: int) -> bool:
