@@ -87,9 +87,7 @@ class Expansion:
         """Return `source` with its named patterns expanded. `within` has the names that are being expanded."""
         self._size += len(source)
         if self._size > _LONGEST_EXPANSION or len(within) > _DEEPEST_EXPANSION:
-            raise BadSettings(
-                {self._setting: "the pattern is too large once its definitions are inserted; simplify them"}
-            )
+            raise self._invalid("the pattern is too large once its definitions are inserted; simplify them")
         if not within or LIBRARY.get(within[-1]) != source:
             self.own_sources.append(source)
             if self._is_onigmo:
@@ -104,9 +102,7 @@ class Expansion:
         if self._known is None and token[0].startswith("%"):
             return token[0]
         if token["malformed"]:
-            raise BadSettings(
-                {self._setting: f"expected %{{NAME:field:type}} at {token.string[token.start() :][:40]!r}"}
-            )
+            raise self._invalid(f"expected %{{NAME:field:type}} at {token.string[token.start() :][:40]!r}")
         if token["group"]:
             name, _, kind = token["group"].partition(":")
             return self._opening(name, kind)
@@ -121,16 +117,17 @@ class Expansion:
         if name not in self._known:
             close = difflib.get_close_matches(name.upper(), self._known, 1)
             hint = f"did you mean {close[0]}? Otherwise define" if close else "define"
-            raise BadSettings({self._setting: f"unknown pattern {name}; {hint} it in {_DEFINITIONS}"})
+            raise self._invalid(f"unknown pattern {name}; {hint} it in {_DEFINITIONS}")
         opening = self._opening(token["field"], token["type"]) if token["field"] else "(?:"
         return f"{opening}{self._expanded(self._known[name], (*within, name))})"
+
+    def _invalid(self, why: str) -> BadSettings:
+        return BadSettings({self._setting: why})
 
     def _opening(self, name: str, kind: str | None) -> str:
         """Register a field, and return the opening of the group that captures it."""
         if kind and kind not in TYPES:
-            raise BadSettings(
-                {self._setting: f"unknown type {kind} of the field {name}; use one of {', '.join(TYPES)}"}
-            )
+            raise self._invalid(f"unknown type {kind} of the field {name}; use one of {', '.join(TYPES)}")
         group = f"g{len(self.fields)}"
         self.fields[group] = name.strip("[]").replace("][", "."), kind or "string"
         return f"(?P<{group}>"
