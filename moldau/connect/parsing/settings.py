@@ -15,11 +15,12 @@ from moldau.connect.parsing.csv_header import DEFAULT_DELIMITER
 from moldau.connect.parsing.csv_lines import CsvFormat
 from moldau.connect.parsing.expressions import SYNTAXES, Expression, ExpressionParser
 from moldau.connect.parsing.grok import grok_definitions
+from moldau.connect.parsing.json_lines import json_object
 from moldau.connect.parsing.layouts import has_fields_in_next_lines
 from moldau.connect.parsing.nginx_format import NginxFormat
 from moldau.connect.parsing.time_formats import time_reader
 from moldau.connect.parsing.timestamps import TimestampParser
-from moldau.connect.parsing.values import CsvValueParser, JsonValueParser, ValueParser
+from moldau.connect.parsing.values import CsvValueParser, DataParser, ValueParser
 from moldau.connect.patterns import timeout_setting
 from moldau.connect.settings import BadSettings, Setting, checking, declared
 
@@ -186,7 +187,7 @@ class ParserSettings:
             return ValueParser(expressions.parse, counts, takes_record=lambda _: True)
         parse = parsers.LineParsers(times, common).get(self.parser)
         if self.parser == "json":
-            return JsonValueParser(parse, counts)
+            return DataParser(parse, json_object, lambda text: not text or text.isspace(), counts)
         batches = AccessBatches(times) if self.parser in ("auto", "nginx", "apache") else None
         if self.parser == "auto":
             return ValueParser(parse, counts, spans_lines=True, takes_record=has_fields_in_next_lines, batches=batches)

@@ -16,7 +16,6 @@ import msgspec
 
 from moldau.connect.parsing.access_batches import AccessBatches
 from moldau.connect.parsing.csv_lines import CsvFormat
-from moldau.connect.parsing.json_lines import json_object
 from moldau.connect.parsing.parsed_line import LineParser, ParsedLine, value_of
 from moldau.connect.parsing.repeated_hours import RepeatedHours
 from moldau.connect.patterns import PatternTimeout
@@ -159,13 +158,6 @@ class DataParser(ValueParser):
         if fields is None:
             self._counts["unparsed_lines"] += 1
         return fields
-
-
-class JsonValueParser(DataParser):
-    """The parser of JSON lines."""
-
-    def __init__(self, parse: LineParser, counts: Counter[str]) -> None:
-        super().__init__(parse, json_object, lambda text: not text or text.isspace(), counts)
 
 
 class CsvValueParser(DataParser):
