@@ -72,8 +72,8 @@ def may_be_copy(generations: FileGenerations, handle: int, stat: FileStat, curre
 def find_repeats(log: SearchedLog, stats: Mapping[str, FileStat], holder: str | None) -> Repeats:
     """Among a log's files with equal content, find the files that were written after the last read.
 
-    `stats` has the log's rotated files and its current file. `since_ns` is the time of the last read. `holder` is the
-    rotated file that was read last, if it is known.
+    `stats` has the log's rotated files and its current file. `holder` is the rotated file that was read last, if it is
+    known.
     """
     files, generations, key, since_ns = log.context.plain_files, log.context.generations, log.key, log.since_ns
     names = list(generations.by_key.get(key, ()))
@@ -157,7 +157,7 @@ def _original(log: SearchedLog, length: int, equal: Mapping[str, FileStat], curr
     """Among files with identical content, return the file that the connector read last, or its rotated copy.
 
     The content cannot tell them apart, so inodes and times decide. `equal` is ordered oldest first, and its newest file
-    must have been modified after `since_ns`.
+    must have been modified after the last read.
     """
     files, generations, key, since_ns = log.context.plain_files, log.context.generations, log.key, log.since_ns
     *earlier, last = generations.by_key[key]
