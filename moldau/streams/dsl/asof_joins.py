@@ -20,10 +20,9 @@ from typing import Any
 
 from moldau.streams.dsl.join_results import result_type
 from moldau.streams.dsl.stateless import SelectNode
-from moldau.streams.dsl.stream_joins import JoinKey, JoinSide, join_name, join_sides, keys_text
+from moldau.streams.dsl.stream_joins import JoinOptions, JoinSide, join_name, join_sides, keys_text
 from moldau.streams.dsl.tables import Register
 from moldau.streams.dsl.topology import (
-    REVISE_BYTES,
     TIMELESS,
     FilterNode,
     OperatorInput,
@@ -80,17 +79,12 @@ class AsofJoinNode(OperatorNode):
 
 def add_asof_join(
     steps: tuple[Step, Step],
-    keys: tuple[JoinKey, JoinKey],
+    options: JoinOptions,
     by: tuple[str | Expr | None, str | Expr | None],
     register: Register,
-    *,
     comparison: str,
-    how: str,
-    prefix: str,
-    name: str,
-    grace: timedelta | None,
     history: timedelta,
-    revise_bytes: int = REVISE_BYTES,
+    *,
     has_proven_times: bool = False,
 ) -> Step:
     """Check the arguments of an as-of join, add the join to the topology and return its step.
@@ -99,6 +93,7 @@ def add_asof_join(
     timestamp plus a constant, and the constant is the same on both sides.
     """
     left, right = steps
+    how, name, grace, revise_bytes = options.how, options.name, options.grace, options.revise_bytes
     if how not in ("inner", "left"):
         raise ValueError(f"how must be 'inner' or 'left' in an as-of join, not {how!r}")
     if comparison not in _COMPARISONS:
@@ -120,8 +115,8 @@ def add_asof_join(
         and not (type(field := as_expr(compared)) is FieldExpr and _is_event_time(field.name, step))
         for compared, step in zip((by[0], by[0] if by[1] is None else by[1]), steps, strict=True)
     ]
-    value, combine = result_type(left.value, right.value, how, prefix)
-    sides = join_sides(steps, keys, how, prefix)
+    value, combine = result_type(left.value, right.value, how, options.prefix)
+    sides = join_sides(steps, options)
     limits = None if grace is None else milliseconds(grace, "grace"), milliseconds(history, "history"), revise_bytes
     node = AsofJoinNode(join_name(name, steps, register), sides, how, order, comparison, *limits, combine, checks_times)
     inputs = [

@@ -12,10 +12,9 @@ from dataclasses import dataclass
 from typing import Any
 
 from moldau.streams.dsl.join_results import PairCondition, condition_text, pair_condition, result_type
-from moldau.streams.dsl.stream_joins import JoinKey, JoinSide, join_name, join_sides, keys_text
+from moldau.streams.dsl.stream_joins import JoinOptions, JoinSide, join_name, join_sides, keys_text
 from moldau.streams.dsl.tables import Register
 from moldau.streams.dsl.topology import OperatorInput, OperatorNode, Step, add_operator
-from moldau.streams.dsl.values.expressions import Expr
 
 
 @dataclass(frozen=True, eq=False)
@@ -39,22 +38,13 @@ class CurrentJoinNode(OperatorNode):
         return f"{kind} {self.name}: current rows on {keys_text(self.sides)}{condition_text(self.where)}"
 
 
-def add_current_join(
-    steps: tuple[Step, Step],
-    keys: tuple[JoinKey, JoinKey],
-    register: Register,
-    *,
-    how: str,
-    where: Expr | None,
-    prefix: str,
-    name: str,
-) -> Step:
+def add_current_join(steps: tuple[Step, Step], options: JoinOptions, register: Register) -> Step:
     """Add the step for `Stream.join_current` to the topology, and return it."""
     left, right = steps
-    value, combine = result_type(left.value, right.value, how, prefix)
-    condition = pair_condition(where, left.value, right.value, prefix)
-    sides = join_sides(steps, keys, how, prefix)
-    node = CurrentJoinNode(join_name(name, steps, register), sides, how, condition, combine)
+    value, combine = result_type(left.value, right.value, options.how, options.prefix)
+    condition = pair_condition(options.where, left.value, right.value, options.prefix)
+    sides = join_sides(steps, options)
+    node = CurrentJoinNode(join_name(options.name, steps, register), sides, options.how, condition, combine)
     inputs = [
         OperatorInput(step, side.by, keeps_null_keys=True, is_timed=False)
         for step, side in zip(steps, sides, strict=True)

@@ -697,9 +697,8 @@ class Stream:
         """
         if not isinstance(other, Stream):
             raise TypeError(f"join_current takes a stream or a table, not {other!r}")
-        steps = self._step, other._step
-        step = add_current_join(steps, (on, right_on), self._register, how=how, where=where, prefix=prefix, name=name)
-        return Stream(step, self._register)
+        options = JoinOptions(on, right_on, how, prefix=prefix, name=name, where=where)
+        return Stream(add_current_join((self._step, other._step), options, self._register), self._register)
 
     def join_asof(
         self,
@@ -757,19 +756,8 @@ class Stream:
         """
         if not isinstance(other, Stream):
             raise TypeError(f"join_asof takes a stream or a table, not {other!r}")
-        step = add_asof_join(
-            (self._step, other._step),
-            (on, right_on),
-            (by, right_by),
-            self._register,
-            comparison=comparison,
-            how=how,
-            prefix=prefix,
-            name=name,
-            grace=grace,
-            history=history,
-            revise_bytes=revise_bytes,
-        )
+        options = JoinOptions(on, right_on, how, prefix=prefix, name=name, grace=grace, revise_bytes=revise_bytes)
+        step = add_asof_join((self._step, other._step), options, (by, right_by), self._register, comparison, history)
         return Stream(step, self._register)
 
     def merge(self, *others: Stream, name: str = "", ordered: bool = True) -> Stream:

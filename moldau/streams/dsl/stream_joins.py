@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import KW_ONLY, dataclass, field
 from datetime import timedelta
 from enum import Enum
 from functools import partial
@@ -32,7 +32,16 @@ from moldau.streams.dsl.join_results import (
     result_type,
 )
 from moldau.streams.dsl.merging import registered_name
-from moldau.streams.dsl.topology import TIMELESS, OperatorInput, OperatorNode, Step, add_operator, fields_read_after
+from moldau.streams.dsl.topology import (
+    REVISE_BYTES,
+    REVISE_FOR,
+    TIMELESS,
+    OperatorInput,
+    OperatorNode,
+    Step,
+    add_operator,
+    fields_read_after,
+)
 from moldau.streams.dsl.values.expression_types import inferred
 from moldau.streams.dsl.values.expressions import Expr, as_expr
 from moldau.streams.dsl.values.field_types import DECLARABLE, RECORD_MARK
@@ -57,22 +66,23 @@ class NotGiven(Enum):
     NOT_GIVEN = 0
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(frozen=True)
 class JoinOptions:
-    """The arguments of `Stream.join`."""
+    """The arguments of `Stream.join`. The methods `join_current` and `join_asof` set only some of them."""
 
     on: JoinKey
     right_on: JoinKey
     how: str
-    prefix: str
-    name: str
-    within: timedelta | tuple[timedelta, timedelta] | None
-    window: Tumbling | None
-    ttl: timedelta | NotGiven | None
-    grace: timedelta | None
-    revise_for: timedelta
-    revise_bytes: int
-    history: HistoryLimits
+    _: KW_ONLY
+    prefix: str = ""
+    name: str = ""
+    within: timedelta | tuple[timedelta, timedelta] | None = None
+    window: Tumbling | None = None
+    ttl: timedelta | NotGiven | None = NotGiven.NOT_GIVEN
+    grace: timedelta | None = None
+    revise_for: timedelta = REVISE_FOR
+    revise_bytes: int = REVISE_BYTES
+    history: HistoryLimits = None, None
     where: Expr | None = None
     timestamp: str = "later"
     as_of: str | Expr | None = None
@@ -280,21 +290,16 @@ def join_key(on: JoinKey, value: ValueType, like: Sequence[FieldType] = ()) -> t
     return exprs, kinds
 
 
-def join_sides(
-    steps: tuple[Step, Step], keys: tuple[JoinKey, JoinKey], how: str, prefix: str
-) -> tuple[JoinSide, JoinSide]:
-    """Return the descriptions of a join's two inputs. Raise TypeError if their keys can never be equal.
-
-    `keys` holds the arguments `on` and `right_on`.
-    """
+def join_sides(steps: tuple[Step, Step], options: JoinOptions) -> tuple[JoinSide, JoinSide]:
+    """Return the descriptions of a join's two inputs. Raise TypeError if their keys can never be equal."""
     left, right = steps
-    right_on = keys[LEFT] if keys[RIGHT] is None else keys[RIGHT]
-    left_by, left_kinds = join_key(keys[LEFT], left.value, join_key(right_on, right.value)[1])
+    right_on = options.on if options.right_on is None else options.right_on
+    left_by, left_kinds = join_key(options.on, left.value, join_key(right_on, right.value)[1])
     right_by, right_kinds = join_key(right_on, right.value, left_kinds)
     _check_comparable((left_kinds, right_kinds), (left.value, right.value))
     return (
-        JoinSide(left.value, left_by, "", LEFT in OUTER_SIDES[how], left.is_updating),
-        JoinSide(right.value, right_by, prefix, RIGHT in OUTER_SIDES[how], right.is_updating),
+        JoinSide(left.value, left_by, "", LEFT in OUTER_SIDES[options.how], left.is_updating),
+        JoinSide(right.value, right_by, options.prefix, RIGHT in OUTER_SIDES[options.how], right.is_updating),
     )
 
 
@@ -316,7 +321,7 @@ def join_streams(left: Step, right: Step, options: JoinOptions, register: Callab
             f"{TIMELESS} have no event time, so within= and window= cannot pair them: "
             "give that table a window or that join a time bound, or join with ttl=None"
         )
-    sides = join_sides(steps, (options.on, options.right_on), how, prefix)
+    sides = join_sides(steps, options)
     value, combine = result_type(left.value, right.value, how, prefix)
     condition = pair_condition(options.where, left.value, right.value, prefix)
     has_int_key = all([type_of(key, side.value.schema) for key in side.by] == [FieldType.INT] for side in sides)

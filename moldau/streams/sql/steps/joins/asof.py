@@ -12,6 +12,7 @@ from sqlglot import exp
 from moldau.streams.dsl.asof_joins import ASOF_HISTORY, add_asof_join
 from moldau.streams.dsl.row_versions import topic_table
 from moldau.streams.dsl.stream import Stream
+from moldau.streams.dsl.stream_joins import JoinOptions
 from moldau.streams.dsl.topology import HISTORY
 from moldau.streams.dsl.values.expressions import Expr, lit, when
 from moldau.streams.dsl.values.field_types import FieldType
@@ -113,20 +114,11 @@ def build_asof_join(node: Join, needed: set[str], translation: Translation) -> R
     on, right_on = join_keys(match.equalities, translation)
     by = translation.compiled(translation.scalars.sort_key(order.left, translation.types))
     right_by = translation.compiled(translation.scalars.sort_key(order.right, translation.types))
-    step = add_asof_join(
-        (left.stream._step, right.stream._step),
-        (match.guarded(on), right_on),
-        (by, right_by),
-        left.stream._register,
-        prefix="",
-        comparison=order.operator,
-        how=node.kind,
-        name=translation.step_name("join"),
-        grace=right.grace if is_timed else None,
-        history=ASOF_HISTORY + left.grace,
-        has_proven_times=True,
-    )
-    stream = Stream(step, left.stream._register)
+    grace, history = right.grace if is_timed else None, ASOF_HISTORY + left.grace
+    options = JoinOptions(match.guarded(on), right_on, node.kind, name=translation.step_name("join"), grace=grace)
+    steps, register = (left.stream._step, right.stream._step), left.stream._register
+    step = add_asof_join(steps, options, (by, right_by), register, order.operator, history, has_proven_times=True)
+    stream = Stream(step, register)
     if is_timed:
         if match.equalities:
             translation.warn_of_growth(_LATEST_ROWS, node.at)
