@@ -8,12 +8,13 @@ node passes its input's fields on, except for `Aggregation`, `Lookup` and `Union
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Literal, NamedTuple, Protocol
+from typing import Literal, NamedTuple
 
-from duckdb.sqltypes import DuckDBPyType
 from sqlglot import exp
+
+from moldau.streams.sql.relations import Relation
 
 JoinKind = Literal["inner", "left", "right", "outer", "semi", "anti"]
 
@@ -24,18 +25,6 @@ def field(name: str) -> exp.Column:
 
 def fields_in(*expressions: exp.Expr | None) -> set[str]:
     return {column.name for value in expressions if value is not None for column in value.find_all(exp.Column)}
-
-
-class NamedTable(Protocol):
-    """A table that FROM can name: a declared table, a materialized view, or a Python program's stream."""
-
-    @property
-    def columns(self) -> Mapping[str, DuckDBPyType]:
-        """The columns of `SELECT *`."""
-
-    @property
-    def hidden_columns(self) -> Mapping[str, DuckDBPyType]:
-        """The columns that `SELECT *` leaves out, such as `_timestamp`."""
 
 
 class Ordering(NamedTuple):
@@ -75,10 +64,11 @@ class Node(ABC):
 
 @dataclass(frozen=True, eq=False)
 class Scan(Node):
-    """Reads a table. `columns` maps each field to a column of `source`."""
+    """Reads rows with the function `read`, which works like `Source.read`. `columns` maps each field to a column."""
 
-    source: NamedTable
+    read: Callable[..., Relation]
     columns: Mapping[str, str]
+    source: object = None  # the table that FROM names, if the scan reads that table's current rows
 
     @property
     def fields(self) -> list[str]:

@@ -15,13 +15,21 @@ from duckdb.sqltypes import DuckDBPyType
 from sqlglot import exp
 
 from moldau.streams.dsl.values.expressions import Expr, FieldExpr
-from moldau.streams.sql.nodes import NamedTable, Node, field
+from moldau.streams.sql.nodes import Node, field
 from moldau.streams.sql.relations import Relation
 from moldau.streams.sql.values.scalars import Scalars
 
 
-class Source(NamedTable, Protocol):
-    """A table that a `Scan` node can read."""
+class Source(Protocol):
+    """A table that FROM can name: a declared table, a materialized view, or a Python program's stream."""
+
+    @property
+    def columns(self) -> Mapping[str, DuckDBPyType]:
+        """The columns of `SELECT *`."""
+
+    @property
+    def hidden_columns(self) -> Mapping[str, DuckDBPyType]:
+        """The columns that `SELECT *` leaves out, such as `_timestamp`."""
 
     def read(self, columns: Mapping[str, str], needed: set[str], translation: Translation) -> Relation:
         """Return a relation with at least the `needed` fields. `columns` maps each field to its column."""

@@ -86,7 +86,7 @@ class Binder:
             Column(column, self.translation.new_field(column, kind), name, is_hidden=column in hidden)
             for column, kind in {**source.columns, **hidden}.items()
         ]
-        return Rows(Scan(source, {column.field: column.name for column in columns}), columns)
+        return Rows(Scan(source.read, {column.field: column.name for column in columns}, source), columns)
 
     def _with(self, clause: exp.With) -> Binder:
         """Return a binder that also knows the queries of a WITH clause."""

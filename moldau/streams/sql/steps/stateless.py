@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
-from typing import Any, cast
+from typing import Any
 
 import msgspec
 from sqlglot import exp
@@ -14,12 +14,12 @@ from moldau.streams.sql.nodes import Computation, Filter, Lookup, Scan, Unnest, 
 from moldau.streams.sql.relations import Relation
 from moldau.streams.sql.steps.over.extremes import as_top_rows
 from moldau.streams.sql.syntax.errors import SqlError
-from moldau.streams.sql.translation import Source, Translation
+from moldau.streams.sql.translation import Translation
 from moldau.streams.sql.values.types import field_type
 
 
 def build_scan(node: Scan, needed: set[str], translation: Translation) -> Relation:
-    return cast(Source, node.source).read(node.columns, needed, translation)
+    return node.read(node.columns, needed, translation)
 
 
 def build_filter(node: Filter, needed: set[str], translation: Translation) -> Relation:

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import replace
 from datetime import timedelta
 from math import gcd
 
-from duckdb.sqltypes import BIGINT, DuckDBPyType
+from duckdb.sqltypes import BIGINT
 from sqlglot import exp
 
 from moldau.streams.dsl.values.expressions import col
@@ -19,20 +18,9 @@ from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.translation import Translation
 
 
-class _BuiltSource:
-    """Presents an already built relation as a table that a `Scan` can read."""
-
-    def __init__(self, relation: Relation) -> None:
-        self.columns = self.hidden_columns = dict[str, DuckDBPyType]()
-        self._relation = relation
-
-    def read(self, columns: Mapping[str, str], needed: set[str], translation: Translation) -> Relation:  # noqa: ARG002
-        return self._relation
-
-
 def as_node(relation: Relation) -> Node:
     """Wrap an already built relation in a plan node, so that it can be the input of other nodes."""
-    return Scan(_BuiltSource(relation), {name: name for name in relation.fields})
+    return Scan(lambda *_: relation, {name: name for name in relation.fields})
 
 
 def window_of(node: TimeWindows, translation: Translation) -> Tumbling | Hopping | Session:

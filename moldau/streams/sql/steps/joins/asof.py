@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 from datetime import timedelta
+from functools import partial
 from typing import NamedTuple
 
 from sqlglot import exp
@@ -78,17 +79,6 @@ class _KeyedScan(NamedTuple):
         return self.columns.get(value.name) if isinstance(value, exp.Column) else None
 
 
-class _Versions:
-    """A `Source` that reads a keyed table with its history. `time_column` says when each row became valid."""
-
-    def __init__(self, table: DeclaredTable, time_column: str) -> None:
-        self.columns, self.hidden_columns = table.columns, table.hidden_columns
-        self._table, self._time_column = table, time_column
-
-    def read(self, columns: Mapping[str, str], needed: set[str], translation: Translation) -> Relation:
-        return self._table.versions(columns, needed, translation, self._time_column)
-
-
 def build_asof_join(node: Join, needed: set[str], translation: Translation) -> Relation:
     """Add the steps of an ASOF JOIN, and return its relation.
 
@@ -104,7 +94,7 @@ def build_asof_join(node: Join, needed: set[str], translation: Translation) -> R
     scan = _keyed_scan(right_node)
     if scan is not None and scan.column(uncast(match.order.right)) not in scan.table.primary_key:
         column = _version_time(match.order, left, scan, translation)
-        versions = translation.build(_with_source(right_node, _Versions(scan.table, column)), kept)
+        versions = translation.build(_with_versions(right_node, scan.table, column), kept)
         return _look_up(node, match, left, versions, scan, translation)
     right = translation.selected(replace(translation.build(right_node, kept), key=None), kept)
     order = match.order
@@ -188,12 +178,15 @@ def _keyed_scan(node: Node) -> _KeyedScan | None:
     return scan._replace(columns={**scan.columns, **aliases})
 
 
-def _with_source(node: Node, source: _Versions) -> Node:
-    """Return a copy of a chain of filters and computations in which the scan reads `source`."""
+def _with_versions(node: Node, table: DeclaredTable, time_column: str) -> Node:
+    """Return a copy of a chain of filters and computations in which the scan reads the history of `table`.
+
+    `time_column` says when each row became valid.
+    """
     if isinstance(node, Scan):
-        return replace(node, source=source)
+        return Scan(partial(table.versions, time_column=time_column), node.columns)
     assert isinstance(node, Computation | Filter)
-    return replace(node, input=_with_source(node.input, source))
+    return replace(node, input=_with_versions(node.input, table, time_column))
 
 
 def _version_time(order: Comparison, left: Relation, scan: _KeyedScan, translation: Translation) -> str:
