@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from moldau.streams.dsl.plan import ExecutionPlan
-from moldau.streams.dsl.topology import InputNode, JoinNode, OperatorNode, SinkNode, SourceNode, Step
+from moldau.streams.dsl.topology import InputNode, JoinNode, SinkNode, SourceNode, Step
 
 
 class GraphNode(NamedTuple):
@@ -18,17 +18,8 @@ class GraphNode(NamedTuple):
 
 def graph(plan: ExecutionPlan) -> list[GraphNode]:
     """Return a graph node for each step. A step with a single input is listed after that input."""
-    steps = plan.steps
-    places = {id(step): at for at, step in enumerate(steps)}
-    before = {id(following): places[id(step)] for step in steps for following in step.next}
-    nodes = []
-    for step in steps:
-        if isinstance(step.what, OperatorNode):
-            inputs = plan.operators[step.what.name].inputs
-            nodes.append(GraphNode(step, [places[id(inputs[index].step)] for index in sorted(inputs)]))
-        else:
-            nodes.append(GraphNode(step, [before[id(step)]] if id(step) in before else []))
-    return nodes
+    places = {step: at for at, step in enumerate(plan.steps)}
+    return [GraphNode(step, [places[sender] for sender in inputs]) for step, inputs in plan.step_inputs().items()]
 
 
 def as_text(plan: ExecutionPlan) -> str:

@@ -246,6 +246,14 @@ class ExecutionPlan:
     def steps(self) -> list[Step]:
         return [step for _, step in steps([root for roots in self.sources.values() for root in roots])]
 
+    def step_inputs(self) -> dict[Step, list[Step]]:
+        """Map each step to the steps that feed it, in the order of its inputs."""
+        inputs: dict[Step, list[Step]] = {step: [] for step in self.steps}
+        inputs |= {following: [step] for step in inputs for following in step.next}
+        for operator in self.operators.values():
+            inputs[operator.step] = [operator.inputs[index].step for index in sorted(operator.inputs)]
+        return inputs
+
     @property
     def outputs(self) -> list[str]:
         """The output topics, without dead letter topics.

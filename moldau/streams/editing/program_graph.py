@@ -32,16 +32,13 @@ class ProgramGraph:
         """Index a stream program's steps, so that their connections can be followed in both directions."""
         self.plan = plan
         self.stages: dict[Step, Stage] = {stage.step: stage for stage in plan.stages if topics_of(stage)}
-        self.inputs: dict[Step, list[Step]] = {step: [] for step in plan.steps}
+        self.inputs = plan.step_inputs()
         self.sinks: dict[str, list[Step]] = {}
         for step in plan.steps:
-            self.inputs |= {following: [step] for following in step.next}
             if isinstance(step.what, SinkNode):
                 self.sinks.setdefault(step.what.topic, []).append(step)
             elif isinstance(step.what, RouteNode) and not step.next:
                 self.sinks.setdefault(ANY_TOPIC, []).append(step)
-        for operator in plan.operators.values():
-            self.inputs[operator.step] = [operator.inputs[index].step for index in sorted(operator.inputs)]
 
     @property
     def input_topics(self) -> list[str]:
