@@ -19,10 +19,9 @@ from moldau.streams.dsl.merging import MergeNode
 from moldau.streams.dsl.over.step import OverNode
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.row_versions import GroupVersionsNode, KeyedVersionsNode, TopicVersionsNode
-from moldau.streams.dsl.sinks import EncodeNode
-from moldau.streams.dsl.stateless import BranchNode, KeyNode, RecordMapNode, RouteNode, SelectNode
+from moldau.streams.dsl.stateless import RecordMapNode, RouteNode, SelectNode
 from moldau.streams.dsl.tables import LatestRowsNode, TableJoinNode
-from moldau.streams.dsl.topology import AggregationNode, FilterNode, InputNode, MapNode, Step
+from moldau.streams.dsl.topology import AggregationNode, FilterNode, InputNode, MapNode, StatelessNode, Step
 from moldau.streams.dsl.values.expressions import Expr, RecordExpr, fields_of
 from moldau.streams.dsl.values.field_types import RECORD_MARK, TYPE_MARK
 
@@ -108,19 +107,10 @@ def _check_clock_columns(table: Step, step: Step, columns: set[str]) -> None:
 
 def selectors_of(step: Step) -> Iterable[object]:
     """Return a stateless step's expressions and functions. They compute its conditions, keys, topics or columns."""
-    match step.what:
-        case (
-            FilterNode(predicate=selector)
-            | KeyNode(key=selector)
-            | RouteNode(topic=selector, is_encoded=False)
-            | EncodeNode(output=RouteNode(topic=selector))
-        ):
-            return [selector]
-        case BranchNode(conditions=conditions):
-            return conditions
-        case SelectNode(computed=computed):
-            return computed.values()
-    return ()
+    if isinstance(what := step.what, FilterNode):
+        return [what.predicate]
+    is_already_routed = isinstance(what, RouteNode) and what.is_encoded
+    return what.selectors() if isinstance(what, StatelessNode) and not is_already_routed else ()
 
 
 def _columns_read(step: Step) -> set[str]:

@@ -10,7 +10,7 @@ Values are encoded first, so repartitioning does not change the bytes that the t
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta
 
@@ -47,9 +47,8 @@ class EncodeNode(StatelessNode):
     output: SinkNode | RouteNode
     sinks: Sequence[SinkNode]
 
-    @property
-    def calls_functions(self) -> bool:
-        return isinstance(self.output, RouteNode) and self.output.calls_functions
+    def selectors(self) -> Iterable[Selector]:
+        return self.output.selectors() if isinstance(self.output, RouteNode) else ()
 
     def fields_read(self, *_: object) -> None:
         """Return None, which means that this step needs whole values instead of single fields."""

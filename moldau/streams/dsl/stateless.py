@@ -14,7 +14,7 @@ from moldau.streams.dsl.topology import (
     function_name,
 )
 from moldau.streams.dsl.values.expression_types import inferred, type_of
-from moldau.streams.dsl.values.expressions import Expr, FieldExpr, as_expr, fields_of, lit
+from moldau.streams.dsl.values.expressions import Expr, FieldExpr, as_expr, lit
 from moldau.streams.dsl.values.field_annotations import is_stored_field
 from moldau.streams.dsl.values.field_types import RECORD_MARK, FieldSchema, FieldType, field_type
 from moldau.streams.dsl.values.schema import ValueType, column_name, struct_type, value_type
@@ -91,7 +91,10 @@ class SelectNode(StatelessNode):
             later = list(self.passed)
             if not all(given.schema[name].is_exact for name in self.passed.values()):
                 return None
-        return _with_fields_of(self.computed.values(), [self.passed[name] for name in later if name in self.passed])
+        return super().fields_read(given, result, [self.passed[name] for name in later if name in self.passed])
+
+    def selectors(self) -> Iterable[Selector]:
+        return self.computed.values()
 
     def __str__(self) -> str:
         return self.text
@@ -103,13 +106,8 @@ class KeyNode(StatelessNode):
 
     keeps_key = False
 
-    @property
-    def calls_functions(self) -> bool:
-        return not isinstance(self.key, Expr)
-
-    def fields_read(self, _given: ValueType, _result: ValueType, later: list[str] | None, /) -> list[str] | None:
-        """Return the input fields needed by this step and later steps. None means whole values."""
-        return _with_fields_of([self.key], later)
+    def selectors(self) -> Iterable[Selector]:
+        return [self.key]
 
     def __str__(self) -> str:
         return f"with_key {function_name(self.key)}"
@@ -140,13 +138,8 @@ class BranchNode(StatelessNode):
 
     conditions: Sequence[Selector]
 
-    @property
-    def calls_functions(self) -> bool:
-        return not all(isinstance(condition, Expr) for condition in self.conditions)
-
-    def fields_read(self, _given: ValueType, _result: ValueType, later: list[str] | None, /) -> list[str] | None:
-        """Return the input fields needed by this step and later steps. None means whole values."""
-        return _with_fields_of(self.conditions, later)
+    def selectors(self) -> Iterable[Selector]:
+        return self.conditions
 
     def __str__(self) -> str:
         return "branch"
@@ -195,21 +188,16 @@ class RouteNode(StatelessNode):
 
     is_filter = is_output = True
 
-    @property
-    def calls_functions(self) -> bool:
-        return not isinstance(self.topic, Expr)
+    def selectors(self) -> Iterable[Selector]:
+        return [self.topic]
 
-    def fields_read(self, given: ValueType, _result: ValueType, _later: list[str] | None, /) -> list[str] | None:
+    def fields_read(self, given: ValueType, result: ValueType, _later: list[str] | None, /) -> list[str] | None:
         """Return the fields needed to route and encode a record, or None if whole values are needed."""
-        return _with_fields_of([self.topic], list(given.schema) if self.format == JSON and given.json_names else None)
+        encoded = list(given.schema) if self.format == JSON and given.json_names else None
+        return super().fields_read(given, result, encoded)
 
     def __str__(self) -> str:
         return f"route by {function_name(self.topic)}"
-
-
-def _with_fields_of(exprs: Iterable[Any], later: list[str] | None) -> list[str] | None:
-    """Extend a list of field names with the fields used in the expressions. Return None if the list is None."""
-    return None if later is None else [*later, *(name for expr in exprs for name in fields_of(expr))]
 
 
 def add_select(step: Step, fields: Sequence[str], named: Mapping[str, object], *, keeps_others: bool) -> Step:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import timedelta
 from itertools import count
@@ -267,9 +267,13 @@ class StatelessNode:
     is_output = False
     is_filter = False  # whether the step drops or routes records depending on their values
 
+    def selectors(self) -> Iterable[Any]:
+        """Return the expressions and functions that compute this step's conditions, keys, topics or columns."""
+        return ()
+
     @property
     def calls_functions(self) -> bool:
-        return False
+        return not all(isinstance(selector, Expr) for selector in self.selectors())
 
     def fields_read(self, _given: ValueType, _result: ValueType, later: list[str] | None, /) -> list[str] | None:
         """Return the input fields needed by this step and later steps. None means whole values.
@@ -277,7 +281,7 @@ class StatelessNode:
         `later` lists the fields that later steps read from this step's output, and is None if they need whole values.
         This method is used only for steps that call no user function.
         """
-        return later
+        return None if later is None else [*later, *(name for expr in self.selectors() for name in fields_of(expr))]
 
 
 class NewTopic(NamedTuple):
