@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import builtins
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from typing import Any
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
@@ -15,6 +15,16 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 from moldau.streams.dsl.values.field_types import DECLARABLE, RECORD_MARK, TYPE_MARK, FieldType, field_type
 
 _INTERVAL = re.compile(r"[1-9][0-9]{0,8}(ms|s|m|h|d|w|mo|q|y)")
+
+
+def _operator(symbol: str) -> Callable[[Expr, object], Expr]:
+    """Return the method for a binary operator whose left operand is an expression."""
+    return lambda self, other: OperationExpr(symbol, (self, _expr(other)))
+
+
+def _reflected_operator(symbol: str) -> Callable[[Expr, object], Expr]:
+    """Return the method for a binary operator whose right operand is an expression, as in `1 - col("n")`."""
+    return lambda self, other: OperationExpr(symbol, (_expr(other), self))
 
 
 class Expr:
@@ -44,53 +54,22 @@ class Expr:
 
     __hash__ = None  # type: ignore[assignment]
 
-    def __lt__(self, other: object) -> Expr:
-        return OperationExpr("<", (self, _expr(other)))
-
-    def __le__(self, other: object) -> Expr:
-        return OperationExpr("<=", (self, _expr(other)))
-
-    def __gt__(self, other: object) -> Expr:
-        return OperationExpr(">", (self, _expr(other)))
-
-    def __ge__(self, other: object) -> Expr:
-        return OperationExpr(">=", (self, _expr(other)))
-
-    def __add__(self, other: object) -> Expr:
-        return OperationExpr("+", (self, _expr(other)))
-
-    def __radd__(self, other: object) -> Expr:
-        return OperationExpr("+", (_expr(other), self))
-
-    def __sub__(self, other: object) -> Expr:
-        return OperationExpr("-", (self, _expr(other)))
-
-    def __rsub__(self, other: object) -> Expr:
-        return OperationExpr("-", (_expr(other), self))
-
-    def __mul__(self, other: object) -> Expr:
-        return OperationExpr("*", (self, _expr(other)))
-
-    def __rmul__(self, other: object) -> Expr:
-        return OperationExpr("*", (_expr(other), self))
-
-    def __truediv__(self, other: object) -> Expr:
-        return OperationExpr("/", (self, _expr(other)))
-
-    def __rtruediv__(self, other: object) -> Expr:
-        return OperationExpr("/", (_expr(other), self))
-
-    def __floordiv__(self, other: object) -> Expr:
-        return OperationExpr("//", (self, _expr(other)))
-
-    def __mod__(self, other: object) -> Expr:
-        return OperationExpr("%", (self, _expr(other)))
-
-    def __and__(self, other: object) -> Expr:
-        return OperationExpr("&", (self, _expr(other)))
-
-    def __or__(self, other: object) -> Expr:
-        return OperationExpr("|", (self, _expr(other)))
+    __lt__ = _operator("<")
+    __le__ = _operator("<=")
+    __gt__ = _operator(">")
+    __ge__ = _operator(">=")
+    __add__ = _operator("+")
+    __radd__ = _reflected_operator("+")
+    __sub__ = _operator("-")
+    __rsub__ = _reflected_operator("-")
+    __mul__ = _operator("*")
+    __rmul__ = _reflected_operator("*")
+    __truediv__ = _operator("/")
+    __rtruediv__ = _reflected_operator("/")
+    __floordiv__ = _operator("//")
+    __mod__ = _operator("%")
+    __and__ = _operator("&")
+    __or__ = _operator("|")
 
     def __invert__(self) -> Expr:
         return OperationExpr("~", (self,))
