@@ -169,17 +169,16 @@ def diff(program: str, connection: Connection) -> int:
     require_streams_extra()
     from moldau.client.admin.admin_client import Admin
     from moldau.streams.editing.errors import with_commands
-    from moldau.streams.runtime.config import split_settings
     from moldau.streams.runtime.edits.edit_guard import EditGuard, EditPolicy
     from moldau.streams.runtime.output_topics import check_outputs
-    from moldau.streams.runtime.registry_gate import RegistryGate
+    from moldau.streams.runtime.worker_context import ProgramContext
     from moldau.worker.shutdown import ShutdownFlag
 
-    plan, stopping, (options, client) = app.plan(), ShutdownFlag(), split_settings(connection)
-    cluster = Admin(client)
-    check_outputs(cluster, plan)
-    with closing(RegistryGate(plan, connection, stopping, options.registry_wait_ms / 1000)) as registry:
-        report = EditGuard(plan, client, options, stopping, registry, EditPolicy()).report(cluster)
+    context = ProgramContext(app.plan(), connection, ShutdownFlag(), once=True)
+    with closing(context.registry):
+        cluster = Admin(context.connection)
+        check_outputs(cluster, context.plan)
+        report = EditGuard(context, EditPolicy()).report(cluster)
     columns = ("step", "action", "reason")
     emit_rows("table", columns, [dict(zip(columns, row, strict=True)) for row in report.rows])
     for note in report.notes:

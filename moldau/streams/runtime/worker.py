@@ -80,7 +80,7 @@ class StreamWorker(WorkerContext):
         self._strategy = checked_strategy(self.connection.settings)
         self._first_start = FirstStart(plan, self.connection, self.options.start_position)
         self._retention = RetentionWatch(lambda topic: self._quick_admin.topic_configs(topic), plan.internal_topics)
-        self.edits = EditGuard(plan, self.connection, self.options, stopping, self.registry, edits or EditPolicy())
+        self.edits = EditGuard(self, edits or EditPolicy())
         self._output_partitions = OutputPartitionWatch(
             self.edits.table_outputs,
             lambda topics: self._quick_admin.partition_counts(topics),

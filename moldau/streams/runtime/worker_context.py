@@ -17,8 +17,8 @@ from moldau.worker.shutdown import ShutdownFlag
 from moldau.worker.tracing import tracer_from_environment
 
 
-class WorkerContext:
-    """Holds a worker's settings, and the resources that are kept when the worker rejoins its group.
+class ProgramContext:
+    """Holds a program's plan, its settings and its access to the schema registry.
 
     The constructor raises ConfigError if a setting is invalid.
     """
@@ -28,10 +28,17 @@ class WorkerContext:
         self.plan = plan
         self.stopping = stopping
         self.once = once
-        self.ends_itself = True  # whether a `once` run stops by itself; otherwise the process pool stops it
         wait_s = self.options.registry_wait_ms / 1000 if once else math.inf
         self.registry = RegistryGate(plan, connection, stopping, wait_s)
         self.directory = self.options.directory(plan.app, tenant=self.connection.tenant)
+
+
+class WorkerContext(ProgramContext):
+    """Holds a worker's settings, and the resources that are kept when the worker rejoins its group."""
+
+    def __init__(self, plan: ExecutionPlan, connection: Connection, stopping: ShutdownFlag, *, once: bool) -> None:
+        super().__init__(plan, connection, stopping, once=once)
+        self.ends_itself = True  # whether a `once` run stops by itself; otherwise the process pool stops it
         self.snapshots = StateSnapshotManager(
             self.directory, self.options.snapshot_interval_ms, fingerprints=partial(fetch_identities, self.connection)
         )

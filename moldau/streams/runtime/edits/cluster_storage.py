@@ -13,7 +13,6 @@ import numpy as np
 from confluent_kafka import KafkaException, TopicPartition
 
 from moldau.client.admin.admin_client import Admin
-from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition
 from moldau.client.consumer.position_check import forced_epochs
 from moldau.client.diagnostics.permission_check import (
@@ -28,7 +27,6 @@ from moldau.client.model import EARLIEST, LATEST
 from moldau.client.producer.batch_limit import batch_settings
 from moldau.core.protocol.batch import RecordBatch
 from moldau.streams.columnar.records import columns
-from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.editing.errors import REBUILD, RebuildInterrupted
 from moldau.streams.editing.manifest import Manifest
 from moldau.streams.editing.program_graph import ANY_TOPIC, ProgramGraph
@@ -46,7 +44,7 @@ from moldau.streams.runtime.rejected_records import RejectedRecords
 from moldau.streams.runtime.state_restorer import pieces
 from moldau.streams.runtime.transaction_timeout import TransactionTimeout
 from moldau.streams.runtime.transactional_writer import TransactionalWriter
-from moldau.worker.shutdown import ShutdownFlag
+from moldau.streams.runtime.worker_context import ProgramContext
 
 logger = logging.getLogger("moldau.streams")
 
@@ -60,26 +58,14 @@ _RECORD_BYTES = 100  # the estimated overhead per record, in addition to its key
 
 
 class ClusterStorage:
-    """Reads and writes a program's topics, offsets and manifest in a cluster.
+    """Reads and writes a program's topics, offsets and manifest in a cluster."""
 
-    `admits` is called with schema ids. It tries to fetch those schemas, and returns whether it succeeded. `wait_s` is
-    how long the method `exclusive` waits for the program's other processes to stop.
-    """
-
-    def __init__(
-        self,
-        plan: ExecutionPlan,
-        connection: Connection,
-        cluster: Admin,
-        stopping: ShutdownFlag,
-        admits: Callable[[SchemaIds], bool] = lambda _: True,
-        wait_s: float = 0.0,
-    ) -> None:
-        self._plan, self._connection, self._cluster = plan, connection, cluster
-        self._stopping, self._admits = stopping, admits
-        self.manifests = ManifestTopic(plan.app, connection, cluster)
-        self._lock = GroupLock(plan.app, next(iter(plan.sources)), connection, cluster, stopping, wait_s)
-        self._graph = ProgramGraph(plan)
+    def __init__(self, program: ProgramContext, cluster: Admin) -> None:
+        self._plan, self._connection, self._cluster = program.plan, program.connection, cluster
+        self._stopping, self._registry = program.stopping, program.registry
+        self.manifests = ManifestTopic(self._plan.app, self._connection, cluster)
+        self._lock = GroupLock(program, cluster)
+        self._graph = ProgramGraph(self._plan)
         self._is_exclusive = False
         self._may_checkpoint = True
         # Whether the internal topics were already scanned for this program's earlier producer ids. The scan runs at
@@ -216,7 +202,7 @@ class ClusterStorage:
         return self._lock.has_processes()
 
     def fetch_schemas(self, ids: SchemaIds) -> None:
-        while not self._admits(ids):
+        while not self._registry.admits(ids):
             self.check_stop()
 
     def check_stop(self) -> None:

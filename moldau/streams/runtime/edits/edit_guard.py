@@ -13,10 +13,8 @@ from threading import Event
 from confluent_kafka import KafkaException
 
 from moldau.client.admin.admin_client import Admin
-from moldau.client.config import Connection
 from moldau.client.pipeline.reports import RestoreProgress
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
-from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.editing.decision import OnEdit
 from moldau.streams.editing.editor import ProgramEditor
 from moldau.streams.editing.errors import KEEP_STATE, REBUILD, RebuildInterrupted, with_commands
@@ -26,13 +24,11 @@ from moldau.streams.editing.report import EditReport, edit_report
 from moldau.streams.engine.stream_time import EngineClock
 from moldau.streams.engine.user_loop import UserLoop
 from moldau.streams.errors import StateMismatch, WriteFailed
-from moldau.streams.runtime.config import StreamsConfig
 from moldau.streams.runtime.edits.cluster_storage import ClusterStorage
-from moldau.streams.runtime.registry_gate import RegistryGate
 from moldau.streams.runtime.route_targets import RouteTargets
 from moldau.streams.runtime.state_restorer import RestoreDisplay
+from moldau.streams.runtime.worker_context import ProgramContext
 from moldau.streams.state.size_limit import SizeLimit
-from moldau.worker.shutdown import ShutdownFlag
 
 logger = logging.getLogger("moldau.streams")
 
@@ -63,18 +59,9 @@ class EditGuard:
     known to be compatible.
     """
 
-    def __init__(
-        self,
-        plan: ExecutionPlan,
-        connection: Connection,
-        options: StreamsConfig,
-        stopping: ShutdownFlag,
-        registry: RegistryGate,
-        policy: EditPolicy,
-    ) -> None:
-        self._plan, self._connection, self._options = plan, connection, options
-        self._stopping, self._registry, self._policy = stopping, registry, policy
-        self._editor = ProgramEditor(plan)
+    def __init__(self, program: ProgramContext, policy: EditPolicy) -> None:
+        self._program, self._policy = program, policy
+        self._editor = ProgramEditor(program.plan)
         self._mode = policy.mode
         self._rebuilds = 0
         self.forced_epoch = 0  # the leader epoch of the latest forced promotion that needs no more repair
@@ -170,16 +157,16 @@ class EditGuard:
 
     def _connect(self, cluster: Admin, user_loop: UserLoop) -> ReplayResources:
         """Connect to the program's stored state, and return the resources that a rebuild would use."""
-        options, connection, registry = self._options, self._connection, self._registry
-        wait_s, limit = options.rebuild_wait_ms / 1000, SizeLimit.from_settings(connection.settings)
-        self._storage = ClusterStorage(self._plan, connection, cluster, self._stopping, registry.admits, wait_s)
+        options, registry = self._program.options, self._program.registry
+        limit = SizeLimit.from_settings(self._program.connection.settings)
+        self._storage = ClusterStorage(self._program, cluster)
         self._is_recorded = False
         registry.formats.topic_exists = self._route_check()
         return ReplayResources(
             registry.formats,
             lambda: EngineClock(time.time_ns() // 1_000_000, user_loop=user_loop, size_limit=limit),
             options.memory_bytes,
-            options.directory(self._plan.app, tenant=connection.tenant),
+            self._program.directory,
             checkpoint_s=options.rebuild_checkpoint_ms / 1000,
         )
 
@@ -189,7 +176,7 @@ class EditGuard:
         A rebuild of the state must know all output topics. If a stateful program does not declare them, the returned
         function therefore saves each topic's name.
         """
-        targets, graph = RouteTargets(self._connection), self._editor.graph
+        targets, graph = RouteTargets(self._program.connection), self._editor.graph
 
         def exists(topic: str) -> bool:
             if is_present := targets.exists(topic):

@@ -17,13 +17,12 @@ from threading import Event, Thread
 from confluent_kafka import Consumer, TopicPartition
 
 from moldau.client.admin.admin_client import Admin
-from moldau.client.config import Connection
 from moldau.client.errors import NotFound
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.base.log_limiter import LogLimiter
 from moldau.streams.editing.errors import ProgramIsRunning, RebuildInterrupted
 from moldau.streams.runtime.assignors import STRATEGY
-from moldau.worker.shutdown import ShutdownFlag
+from moldau.streams.runtime.worker_context import ProgramContext
 
 logger = logging.getLogger("moldau.streams")
 
@@ -34,16 +33,13 @@ _CLIENT_ID = "moldau-rebuild"
 
 
 class GroupLock:
-    """A lock on a program, held by being the only member of its consumer group.
+    """A lock on a program, held by being the only member of its consumer group."""
 
-    `topic` is any topic that the program may read. `wait_s` is how long to wait for running processes to stop.
-    """
-
-    def __init__(
-        self, app: str, topic: str, connection: Connection, cluster: Admin, stopping: ShutdownFlag, wait_s: float
-    ) -> None:
-        self._app, self._topic, self._cluster, self._stopping, self._wait_s = app, topic, cluster, stopping, wait_s
-        self._connection = connection.with_settings({STRATEGY: "roundrobin", "client.id": _CLIENT_ID})
+    def __init__(self, program: ProgramContext, cluster: Admin) -> None:
+        self._app, self._cluster, self._stopping = program.plan.app, cluster, program.stopping
+        self._topic = next(iter(program.plan.sources))  # any topic that the program may read
+        self._wait_s = program.options.rebuild_wait_ms / 1000
+        self._connection = program.connection.with_settings({STRATEGY: "roundrobin", "client.id": _CLIENT_ID})
         self._member = ""
         self.consumer: Consumer  # set while the lock is held
 
