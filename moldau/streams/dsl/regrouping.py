@@ -19,14 +19,32 @@ from moldau.streams.dsl.values.schema import ValueType, value_type
 
 
 @dataclass(frozen=True, eq=False)
-class StoredAggregationNode(OperatorNode):
+class AggregatingNode(OperatorNode):
+    """Base class of the operators that compute an aggregation."""
+
+    aggregation: AggregationNode
+
+    @property
+    def calls_functions(self) -> bool:
+        return self.aggregation.calls_functions
+
+    def __str__(self) -> str:
+        return str(self.aggregation)
+
+    def _grouping_text(self) -> str:
+        """Describe the group's columns, and the expressions that compute them."""
+        group = self.aggregation.group
+        return f"by ({group.shape}) from ({', '.join(map(repr, group.by.values())) or 'key'})"
+
+
+@dataclass(frozen=True, eq=False)
+class StoredAggregationNode(AggregatingNode):
     """Describes an aggregation that receives single records instead of partial aggregates.
 
     `row` is the type of its results. `takes_retractions`, `has_event_time` and `becomes_final` describe its input; see
     `Step`.
     """
 
-    aggregation: AggregationNode
     row: ValueType
     takes_retractions: bool
     has_event_time: bool
@@ -36,8 +54,6 @@ class StoredAggregationNode(OperatorNode):
     def shape(self) -> str:
         """A description of this aggregation, which is stored with its state to detect incompatible edits."""
         what = self.aggregation
-        groups = what.group.shape
-        by = ", ".join(map(repr, what.group.by.values())) or "key"
         # Complex types are described only by their family, such as "list". Their details may then change, as long as
         # the stored values can still be read.
         kinds = {
@@ -48,7 +64,7 @@ class StoredAggregationNode(OperatorNode):
         window = "" if what.group.window is None else f" in {what.group.window!r}"
         early = " with early results" if what.group.early_ms == 0 else ""
         updates = ("", " of updates", " of timed updates")[self.takes_retractions * (1 + self.has_event_time)]
-        return f"{columns} by ({groups}) from ({by}){window}{early}{updates}"
+        return f"{columns} {self._grouping_text()}{window}{early}{updates}"
 
     @property
     def is_total(self) -> bool:
@@ -57,16 +73,9 @@ class StoredAggregationNode(OperatorNode):
         value = group.by.get("group")
         return group.window is None and len(group.by) == 1 and isinstance(value, LiteralExpr) and value.value == TOTAL
 
-    @property
-    def calls_functions(self) -> bool:
-        return self.aggregation.calls_functions
-
     def awaits_table(self, input: int, step: Step) -> bool:  # noqa: ARG002
         """Return whether a later step needs to know how far the input table of this step has been read."""
         return self.aggregation.group.window is None and is_awaited(step)
-
-    def __str__(self) -> str:
-        return str(self.aggregation)
 
 
 def needs_store(source: Step, what: AggregationNode) -> bool:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from datetime import timedelta
 from typing import Any
 
 from moldau.streams.dsl.aggregates import Aggregate
-from moldau.streams.dsl.regrouping import StoredAggregationNode, needs_store, stored_aggregation
+from moldau.streams.dsl.regrouping import AggregatingNode, needs_store, stored_aggregation
 from moldau.streams.dsl.topology import (
     AggregationNode,
     Grouping,
@@ -23,28 +23,16 @@ from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.dsl.windows import ON_RECORD, ON_UPDATE, DynamicWindow, Session, milliseconds
 
 
-@dataclass(frozen=True, eq=False)
-class DynamicWindowNode(OperatorNode):
+class DynamicWindowNode(AggregatingNode):
     """Describes an aggregation with session or sliding windows, whose bounds depend on the records."""
-
-    aggregation: AggregationNode
 
     @property
     def shape(self) -> str:
         """A description of this aggregation, which is stored with its state to detect incompatible edits."""
         what = self.aggregation
-        groups = what.group.shape
-        by = ", ".join(map(repr, what.group.by.values())) or "key"
         columns = ", ".join(f"{name}={call!r}" for name, call in what.aggregates.items())
         held = f"a reduced {what.of.type.__name__}" if what.reduces else columns
-        return f"{held} by ({groups}) from ({by}) in {what.group.window!r}"
-
-    @property
-    def calls_functions(self) -> bool:
-        return self.aggregation.calls_functions
-
-    def __str__(self) -> str:
-        return str(self.aggregation)
+        return f"{held} {self._grouping_text()} in {what.group.window!r}"
 
 
 class SessionNode(DynamicWindowNode):
@@ -130,7 +118,7 @@ def late_step(source: Step, group: Grouping) -> Step:
 
 def aggregation_of(step: Step) -> AggregationNode | None:
     """Return the aggregation that a step computes, or None if the step does not aggregate."""
-    what = step.what.aggregation if isinstance(step.what, DynamicWindowNode | StoredAggregationNode) else step.what
+    what = step.what.aggregation if isinstance(step.what, AggregatingNode) else step.what
     return what if isinstance(what, AggregationNode) else None
 
 
