@@ -103,6 +103,15 @@ def counts_by_group(groups: Iterable[int], elements: Iterable[Any], signs: Itera
     return by_group
 
 
+def added(all_counts: Sequence[dict[Any, int]]) -> list[tuple[Any, int]]:
+    """Add up the counts of each element, and return the totals sorted by element."""
+    total = dict(all_counts[0])
+    for counts in all_counts[1:]:
+        for element, count in counts.items():
+            total[element] = total.get(element, 0) + count
+    return sorted(total.items())
+
+
 class Arguments:
     """Selects the records that an aggregate takes, and reads their values."""
 

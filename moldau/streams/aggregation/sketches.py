@@ -15,7 +15,7 @@ import numpy as np
 import numpy.typing as npt
 import polars as pl
 
-from moldau.streams.aggregation.elements import GROUP, SIGN, Arguments, GroupedRows, counts_by_group, sort_keys
+from moldau.streams.aggregation.elements import GROUP, SIGN, Arguments, GroupedRows, added, counts_by_group, sort_keys
 from moldau.streams.dsl.aggregates import Aggregate
 
 _REGISTER_BITS = 14
@@ -122,11 +122,8 @@ class DDSketch:
         return {group: msgspec.msgpack.encode(counts) for group, counts in by_group.items()}
 
     def merge(self, states: Sequence[bytes]) -> bytes:
-        total: dict[int, int] = {}
-        for state in states:
-            for bucket, count in _decode_buckets(state).items():
-                total[bucket] = total.get(bucket, 0) + count
-        return msgspec.msgpack.encode({bucket: count for bucket, count in sorted(total.items()) if count})
+        totals = added(list(map(_decode_buckets, states)))
+        return msgspec.msgpack.encode({bucket: count for bucket, count in totals if count})
 
     def result(self, state: bytes | None) -> float | None:
         """Return the estimated quantile, or None if the sketch is empty."""

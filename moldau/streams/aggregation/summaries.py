@@ -24,6 +24,7 @@ from moldau.streams.aggregation.elements import (
     Counts,
     Elements,
     GroupedRows,
+    added,
     interpolated,
     json_decoder,
     key_float,
@@ -103,15 +104,6 @@ def bounded(state: bytes, aggregate: Aggregate) -> bytes:
         hint = "keep fewer or smaller values"
         raise OverflowError(f"the state of {aggregate!r} for one group exceeds {STATE_BYTES_MAX >> 10} KiB: {hint}")
     return state
-
-
-def added(all_counts: Sequence[Counts]) -> list[tuple[bytes, int]]:
-    """Add up the counts of each element, and return the totals sorted by element."""
-    total = dict(all_counts[0])
-    for counts in all_counts[1:]:
-        for element, count in counts.items():
-            total[element] = total.get(element, 0) + count
-    return sorted(total.items())
 
 
 class BestElements:

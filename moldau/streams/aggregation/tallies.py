@@ -39,11 +39,12 @@ from moldau.streams.aggregation.elements import (
     Counts,
     Elements,
     GroupedRows,
+    added,
     interpolated,
     key_float,
     value_counts,
 )
-from moldau.streams.aggregation.summaries import Accumulation, added, create_summary
+from moldau.streams.aggregation.summaries import Accumulation, create_summary
 from moldau.streams.columnar.batch import ROW, TIME
 from moldau.streams.columnar.column_reader import read_column
 from moldau.streams.columnar.frames import set_columns
