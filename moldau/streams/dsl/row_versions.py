@@ -20,7 +20,7 @@ User functions are called twice, once by the original steps and once by the copy
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import Any, NamedTuple
 
@@ -226,19 +226,15 @@ def _has_versions(step: Step) -> bool:
     return isinstance(step.what, _OTHERS) and all(map(_has_versions, _sources(step)))
 
 
+@dataclass
 class _Builder:
     """Copies the steps that compute a table. The copy emits every version of the table's rows."""
 
-    def __init__(
-        self, name: str, register: Callable[[str], None], history: tuple[int, int], *, is_exact: bool = False
-    ) -> None:
-        self._is_exact = is_exact
-        self._name = name
-        self._register = register
-        # Keep at least the default history, even if the lookup asks for less. It is needed for out-of-order versions.
-        self._history_ms = max(history[0], milliseconds(HISTORY, "history"))
-        self._history_rows = max(history[1], HISTORY_ROWS)
-        self._built: dict[tuple[Step, Backdating], Versions] = {}
+    _name: str
+    _register: Callable[[str], None]
+    _history: tuple[int, int]
+    is_exact: bool = False
+    _built: dict[tuple[Step, Backdating], Versions] = field(default_factory=dict)
 
     def versions(self, step: Step, backdating: Backdating) -> Versions:
         """Return the copy of `step` that emits row versions, building it on first use."""
@@ -311,9 +307,10 @@ class _Builder:
         return {
             "backdating": backdating,
             "timed_inputs": [index for index, rows in enumerate(inputs) if rows.is_timed],
-            "history_ms": self._history_ms,
-            "history_rows": self._history_rows,
-            "is_exact": self._is_exact,
+            # Out-of-order versions need the default history, even if the lookup asks for less.
+            "history_ms": max(self._history[0], milliseconds(HISTORY, "history")),
+            "history_rows": max(self._history[1], HISTORY_ROWS),
+            "is_exact": self.is_exact,
         }
 
 
