@@ -11,6 +11,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import timedelta
+from functools import cached_property
 from itertools import count
 from typing import Any, NamedTuple
 
@@ -271,7 +272,7 @@ class StatelessNode:
         """Return the expressions and functions that compute this step's conditions, keys, topics or columns."""
         return ()
 
-    @property
+    @cached_property
     def calls_functions(self) -> bool:
         return not all(isinstance(selector, Expr) for selector in self.selectors())
 
