@@ -14,10 +14,11 @@ from moldau.eventstore.decider import Decider
 from moldau.eventstore.errors import Conflict, StreamDeleted
 from moldau.eventstore.events.metadata import encode_metadata
 from moldau.eventstore.logs.log import EncodedEvent, StoredEvent, StreamQuery
-from moldau.eventstore.states.loader import evolve
+from moldau.eventstore.parts import StoreParts
+from moldau.eventstore.states.loader import StateLoader, evolve
 from moldau.eventstore.writing.arguments import check_append, text_of, writable_stream
-from moldau.eventstore.writing.stream_writer import StreamWriter, decide
-from moldau.eventstore.writing.transaction_cache import Guess
+from moldau.eventstore.writing.stream_writer import decide
+from moldau.eventstore.writing.transaction_cache import Guess, TransactionCache
 
 S = TypeVar("S")
 C = TypeVar("C")
@@ -41,14 +42,22 @@ class Transaction:
     function has returned, the methods raise `RuntimeError`.
     """
 
-    def __init__(self, writer: StreamWriter, metadata: Mapping[str, Any] | None, *, may_guess: bool) -> None:
-        self._parts = writer.parts
-        self._loader = writer.loader
+    def __init__(
+        self,
+        parts: StoreParts,
+        loader: StateLoader,
+        metadata: Mapping[str, Any] | None,
+        cache: TransactionCache,
+        *,
+        may_guess: bool,
+    ) -> None:
+        self._parts = parts
+        self._loader = loader
         self._metadata = metadata or {}
         # Each stream has a lock, because the transaction's function may make concurrent calls.
         self._locks: dict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._touched: dict[str, TouchedStream] = {}
-        self._cache = writer.transactions
+        self._cache = cache
         self._may_guess = may_guess
         self._guessed: list[str] = []
         # The oldest cached state used in each partition. Each cached state comes from an earlier commit, which wrote a

@@ -143,7 +143,7 @@ class TransactionRun:
     async def _call_function(self, may_guess: bool) -> Any:
         """Call the user's function with a new `Transaction`, and record which streams it has read and written."""
         self._history = self._parts.log.history
-        transaction = Transaction(self._writer, self._metadata, may_guess=may_guess)
+        transaction = Transaction(self._parts, self._writer.loader, self._metadata, self._cache, may_guess=may_guess)
         token = _RUNNING.set(transaction)
         try:
             called = self._function(transaction)
