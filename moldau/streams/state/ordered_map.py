@@ -10,8 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from enum import Enum
-from itertools import chain, compress, islice, repeat
-from operator import is_not, ne, not_
+from itertools import islice
 from threading import RLock
 
 import polars as pl
@@ -23,7 +22,6 @@ from moldau.streams.state.sorted_keys import SortedKeys
 _FIRST_READ, _LARGEST_READ = 8, 4096  # how many keys a range scan reads in its first step, and at most
 _ENTRY_BYTES = 170  # the overhead per entry: two bytes objects, a dict slot and an index slot
 _SKIPS_MAX = 1024
-_UNSCANNED_MIN = 4096
 SNAPSHOT_ROWS = 1 << 13  # Snapshot frames are kept this small so that other threads get the GIL between them.
 _SNAPSHOT_BYTES = 8 << 20
 _SNAPSHOT_COLUMNS = {"key": pl.Binary, "value": pl.Binary}
@@ -57,7 +55,6 @@ class OrderedMap:
         self._is_logged = logged
         self._values: dict[bytes, bytes | None] = {}
         self._sorted: SortedKeys | None = None  # the sorted live keys of `_values`; built by the first range scan
-        self._unscanned = 0  # the number of changes since the last range scan
         self._before: dict[bytes, _Stored] = {}
         # The old values of the changes that `take_changes` has returned. Queries see these values until the commit.
         self._taken: dict[bytes, _Stored] = {}
@@ -89,17 +86,11 @@ class OrderedMap:
 
     def put_many(self, keys: Sequence[bytes], values: Sequence[bytes | None]) -> None:
         """Store a value for each of the distinct `keys`. None deletes its key."""
-        if not all(is_put := list(map(is_not, values, repeat(None)))):
-            for key in compress(keys, map(not_, is_put)):
+        for key, value in zip(keys, values, strict=True):
+            if value is None:
                 self.delete(key)
-            keys, values = list(compress(keys, is_put)), list(compress(values, is_put))
-        olds = list(map(self._values.get, keys, repeat(_ABSENT)))
-        list(map(self._before.setdefault, keys, olds))
-        self._values.update(zip(keys, values, strict=True))
-        if self._sorted is not None:
-            for key, old in zip(keys, olds, strict=True):
-                if old is _ABSENT or old is None:
-                    self._sorted.add(key)
+            else:
+                self.put(key, value)
 
     def delete(self, key: bytes) -> None:
         if self.get(key) is None:
@@ -118,7 +109,7 @@ class OrderedMap:
         if self._sorted is None:
             self._sorted = SortedKeys(key for key, value in self._values.items() if value is not None)
         read, get = self._sorted.last if reverse else self._sorted.first, self._values.get
-        most, self._unscanned = _FIRST_READ, 0
+        most = _FIRST_READ
         while True:
             keys = read(start, stop, most)
             if self._disk is None:
@@ -164,14 +155,22 @@ class OrderedMap:
         with self.lock:
             self._publish()
             self._taken, self._before = self._before, {}
-        keys, olds = list(self._taken), list(self._taken.values())
-        news = list(map(self._values.get, keys, repeat(_ABSENT)))
-        self.memory_bytes += _size(keys, news) - _size(keys, olds)
-        self._unscanned += len(keys)
-        if self._unscanned > _UNSCANNED_MIN + len(self._values) // 2:
-            self._sorted = None  # Sorting again for the next scan costs less than keeping the index up to date.
-        keys = list(compress(keys, is_changed := list(map(ne, olds, news))))
-        return keys, [None if new is _ABSENT else new for new in compress(news, is_changed)]
+        keys, values = list[bytes](), list[bytes | None]()
+        get, grown = self._values.get, 0
+        for key, old in self._taken.items():
+            new = get(key, _ABSENT)
+            if new == old:
+                continue
+            if new is _ABSENT:
+                grown -= _ENTRY_BYTES + len(key)
+                new = None
+            elif old is _ABSENT:
+                grown += _ENTRY_BYTES + len(key)
+            grown += (len(new) if new else 0) - (len(old) if old and old is not _ABSENT else 0)
+            keys.append(key)
+            values.append(new)
+        self.memory_bytes += grown
+        return keys, values
 
     def committed(self) -> None:
         """Make the changes of the transaction that has just committed visible to queries."""
@@ -334,13 +333,6 @@ def _frames(values: dict[bytes, bytes | None]) -> Iterator[pl.DataFrame]:
         for start in range(0, len(page), rows):
             part = page[start : start + rows]
             yield pl.DataFrame([list(islice(keys, len(part))), part], _SNAPSHOT_COLUMNS, orient="col")
-
-
-def _size(keys: list[bytes], values: list[_Stored]) -> int:
-    """Estimate the memory that these entries take, not counting the absent ones."""
-    is_kept = list(map(is_not, values, repeat(_ABSENT)))
-    parts = chain(compress(keys, is_kept), filter(None, compress(values, is_kept)))
-    return _ENTRY_BYTES * sum(is_kept) + sum(map(len, parts))  # type: ignore[arg-type]
 
 
 def _update(index: SortedKeys, changes: Iterable[_KeyChange]) -> None:

@@ -142,7 +142,7 @@ def _places(pages: Numbers, rows: pl.Series, count: int) -> Numbers:
     codes = (rows.to_frame().hash_rows().to_numpy().view(np.int64) ^ pages) & len(is_wanted) - 1
     is_wanted[codes[-count:]] = True
     (at,) = is_wanted[codes].nonzero()
-    return at[first_indexes(pages[at], taken(rows, at))[-count:]]
+    return np.asarray(at[first_indexes(pages[at], taken(rows, at))[-count:]])
 
 
 def _hashes(rows: pl.Series) -> Numbers:

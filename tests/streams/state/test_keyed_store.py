@@ -22,7 +22,6 @@ from tests.support.scale import amount, seed_range
 def test_a_store_equals_a_dict(packed, seed, limit, monkeypatch, tmp_path):
     monkeypatch.setattr(sorted_keys, "_BUCKET", 20 if seed % 4 else 2)
     monkeypatch.setattr(keyed_store, "PIECE_BYTES", 8)
-    monkeypatch.setattr(ordered_map, "_UNSCANNED_MIN", 0)
     for module in keyed_store, packed_map:
         monkeypatch.setattr(module, "COLUMN_MIN", 2)
     monkeypatch.setattr(packed_entries, "hash", lambda key: zlib.crc32(key) % 199 * 7919, raising=False)

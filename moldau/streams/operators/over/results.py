@@ -48,7 +48,7 @@ class Results:
         """Return each row's value, combined with the results of the window functions."""
         with stored_values(self._node.name):
             values = self._values.decode([row.value for row in rows])
-            added = self._columns.decode([row.results for row in rows])
+            added = self._columns.decode([row.results or b"" for row in rows])
         return list(map(self._node.row.combine, values, added))
 
     def _key(self, group_key: bytes, stored_key: bytes, row: Row) -> bytes:
