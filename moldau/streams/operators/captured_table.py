@@ -6,13 +6,13 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import Any
 
+import numpy as np
 import polars as pl
 
-from moldau.streams.columnar.batch import HEADERS, KEY, TIME, concat_rows
-from moldau.streams.columnar.binary import binary, column_of, nulls, spans_of
+from moldau.streams.columnar.batch import HEADERS, KEY, ROW, TIME, concat_rows, row_numbers
+from moldau.streams.columnar.binary import are_null, binary, column_of, first_indexes, nulls, spans_of
 from moldau.streams.columnar.encoded_rows import EncodedRows
-from moldau.streams.columnar.frames import drop_columns, frame_of
-from moldau.streams.columnar.records import ValueSpans
+from moldau.streams.columnar.frames import drop_columns, frame_of, select_columns, set_columns, take_rows
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.engine.stream_time import TimeProgress
@@ -31,7 +31,7 @@ from moldau.streams.state.formats.captured_format import (
 )
 from moldau.streams.state.formats.metadata_format import metadata_prefixes, plain_value
 
-RUN_MIN = 64  # Shorter runs of ordinary events are faster one by one.
+RUN_MIN = 64  # Fewer events than this are faster one by one.
 _BATCH_ROWS = 1 << 13
 
 
@@ -49,9 +49,10 @@ class CapturedTable(StoredTable):
         self._results = RowChanges(context)
         self._frames: list[pl.DataFrame] = []
         self._changes: list[pl.DataFrame] = []
-        self._versions: list[tuple[Any, ...]] = []  # the latest single changes, each followed by its `_is_initial`
+        self._versions: list[tuple[Any, ...]] = []  # single changes, each followed by `_is_initial` and `_number`
         self._headers: bytes | None = None  # the headers of the event that is being applied
         self._is_initial = False  # whether that event belongs to the initial snapshot
+        self._number = 0  # that event's position in its frame
         self._waiting_since_ms: int | None = None
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
@@ -88,13 +89,16 @@ class CapturedTable(StoredTable):
         return frame.height
 
     def _apply(self, frame: pl.DataFrame) -> None:
-        """Apply a frame of change events, and emit the changes. Long runs of ordinary events are applied by column."""
-        done, values = 0, spans_of(frame[VALUE])
-        for before, stop in pairwise([-1, *msgpack_indexes(values).tolist(), frame.height]):
+        """Apply a frame of change events, and emit the changes.
+
+        An event without a key concerns all rows. Between such events, only the order within each key matters.
+        """
+        done, frame = 0, set_columns(frame, [row_numbers(ROW, frame.height)])
+        for before, stop in pairwise([-1, *are_null(frame[GROUP_KEY]).nonzero()[0].tolist(), frame.height]):
             if stop - before > RUN_MIN:
-                run = slice(before + 1, stop)
-                self._apply_singly(frame[done : run.start])
-                done = stop if self._replace(frame[run], values.taken(run)) else run.start
+                self._apply_singly(frame[done : before + 1])
+                self._apply_singly(self._replace(frame[before + 1 : stop]))
+                done = stop
         self._apply_singly(frame[done:])
         self._emit()
 
@@ -103,8 +107,8 @@ class CapturedTable(StoredTable):
         cells = frame[HEADERS].to_list() if HEADERS in frame.columns else [None] * frame.height
         parts = self._results.metadata_parts
         prefixes = metadata_prefixes(frame, parts) if parts else [b""] * frame.height
-        for index, (key, value) in enumerate(zip(frame[GROUP_KEY].to_list(), frame[VALUE].to_list(), strict=True)):
-            message, self._headers = decode_message(value), cells[index]
+        for index, (key, value, number) in enumerate(select_columns(frame, (GROUP_KEY, VALUE, ROW)).rows()):
+            self._number, message, self._headers = number, decode_message(value), cells[index]
             self._is_initial = getattr(message, "is_initial", False)
             try:
                 self._rows.apply(key, message, prefixes[index])
@@ -112,19 +116,21 @@ class CapturedTable(StoredTable):
                 self._context.fail(0, frame.row(index, named=True) | {VALUE: message.row}, error)
         self._headers = None
 
-    def _replace(self, frame: pl.DataFrame, values: ValueSpans) -> bool:
-        """Apply ordinary events by column and buffer the changes, if that is possible. Return whether it was."""
-        keys, (heads, rows) = frame[GROUP_KEY], decode_columns(values)
+    def _replace(self, events: pl.DataFrame) -> pl.DataFrame:
+        """Apply by column the events of the keys that have only ordinary events. Return the remaining events."""
+        values, firsts = spans_of(events[VALUE]), first_indexes(events[GROUP_KEY])
+        is_left = np.isin(firsts, firsts[msgpack_indexes(values)])
+        frame = take_rows(events, at := (~is_left).nonzero()[0])
+        keys, (heads, rows) = frame[GROUP_KEY], decode_columns(values.taken(at))
         if parts := self._results.metadata_parts:
             rows = spans_of(binary(metadata_prefixes(frame, parts)) + column_of(rows))
-        if (olds := self._rows.replace(keys, heads, rows)) is None:
-            return False
+        if not len(at) or (olds := self._rows.replace(keys, heads, rows)) is None:
+            return events
         times, marks = pl.Series(TIME, heads["timestamp"].copy()), pl.Series(SNAPSHOT, heads["is_initial"].copy())
         headers = frame[HEADERS] if HEADERS in frame.columns else nulls(frame.height).alias(HEADERS)
-        self._buffered().append(
-            frame_of([keys.alias(KEY), times, olds.alias(OLD), column_of(rows).alias(NEW), headers, marks])
-        )
-        return True
+        change = keys.alias(KEY), times, olds.alias(OLD), column_of(rows).alias(NEW), headers
+        self._changes.append(frame_of([*change, marks, frame[ROW]]))
+        return take_rows(events, is_left.nonzero()[0])
 
     def _complete_snapshots(self, progress: InputProgress, now_ms: int) -> None:
         """Stop waiting for snapshot rows that will not arrive.
@@ -149,18 +155,17 @@ class CapturedTable(StoredTable):
 
     def _note_version(self, key: bytes, time: int, old: bytes | None, new: bytes | None) -> None:
         """Buffer the change of a row from `old` to `new`."""
-        self._versions.append((key, time, old, new, self._headers, self._is_initial and new is not None))
-
-    def _buffered(self) -> list[pl.DataFrame]:
-        """Move the single changes into the list of buffered frames, and return that list."""
-        versions, self._versions = self._versions, []
-        if versions:
-            self._changes.append(change_columns(versions).hstack([pl.Series(SNAPSHOT, [row[-1] for row in versions])]))
-        return self._changes
+        self._versions.append((key, time, old, new, self._headers, self._is_initial and new is not None, self._number))
 
     def _emit(self) -> None:
-        if self._buffered():
-            frame, self._changes = pl.concat(self._changes), []
+        """Emit the buffered changes in the order of their events."""
+        frames, versions, self._changes, self._versions = self._changes, self._versions, [], []
+        if versions:
+            *_, marks, numbers = zip(*versions, strict=True)
+            added = pl.Series(SNAPSHOT, marks), pl.Series(ROW, numbers, pl.UInt32)
+            frames.append(set_columns(change_columns(versions), added))
+        if frames:
+            frame = take_rows(frame := pl.concat(frames), frame[ROW].to_numpy().argsort(kind="stable"))
             self._results.emit_stored(frame if frame[SNAPSHOT].any() else drop_columns(frame, SNAPSHOT), self._values)
 
     def _decoded(self, stored: Sequence[bytes]) -> list[Any]:

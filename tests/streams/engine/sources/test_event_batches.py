@@ -36,6 +36,7 @@ from moldau.streams.engine.sources.change_events import StreamChanges, TableChan
 from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.operators import captured_table
 from moldau.streams.sql.topics.rows import SqlRows
+from moldau.streams.state.captured_rows import CapturedRows
 from moldau.streams.testing import TestDriver
 from tests.support.scale import seed_range
 
@@ -350,3 +351,16 @@ def test_the_avro_kernel_rejects_values_that_its_json_would_lose(kind: Any, valu
     assert writer is not None
     with pytest.raises(ValueError, match="cannot be converted"):
         avro_as_json(writer, lines_of(binary([schema_id.to_bytes(5) + buffer.getvalue()])), ((),), ())
+
+
+def test_an_omitted_value_takes_only_its_own_key_off_the_column_path() -> None:
+    app = App("harbour")
+    app.table("rows", value=dict, changes="debezium").to("out")
+    driver = TestDriver(app)
+    for at in range(100):
+        after = {"town": PLACEHOLDER if at == 50 else "a", "at": at}
+        driver.put("rows", {"after": after, "source": {}, "op": "u"}, key=f'{{"id":{at % 50}}}')
+    with patch.object(CapturedRows, "apply", autospec=True, side_effect=CapturedRows.apply) as single:
+        driver.run()
+    assert [record.json() for record in driver.read("out")] == [{"town": "a", "at": at} for at in range(100)]
+    assert single.call_count == 2
