@@ -26,7 +26,7 @@ class ChangeRun(NamedTuple):
 
     first: SinkRecord
     has_row: Sequence[bool]  # one item for each following event; False for a delete
-    has_updates: bool  # whether any following event is an update
+    is_update: Sequence[bool]  # one item for each row in `rows`
     keys: Columns  # the keys of the following events
     rows: Columns  # the new rows of the following events that are not deletes
     records: Callable[[], Sequence[SinkRecord]]  # decodes the following events and their tombstones as normal records

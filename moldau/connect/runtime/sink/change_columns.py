@@ -7,7 +7,7 @@ record: all other messages are decoded as normal records.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from functools import lru_cache, partial
+from functools import cache, lru_cache, partial
 from itertools import chain, compress, groupby
 from operator import attrgetter, not_
 from typing import Any, Literal
@@ -22,16 +22,19 @@ from moldau.connect.converters.types_header import BINARY_HEADER, unpack_types
 from moldau.connect.json_numbers import exact_number
 from moldau.connect.records import Schema, SinkRecord
 from moldau.serialization.changes.headers import TYPES_HEADER
+from moldau.serialization.changes.placeholder import PLACEHOLDER, Placeholder
 from moldau.serialization.changes.snapshot_marks import RENAMES_HEADER, SNAPSHOT_HEADER
 
 _Decode = Callable[[Sequence[Message], Sequence[Headers]], list[SinkRecord]]
 
 _RUN_MESSAGES_MIN = 200  # Each run needs its own statements, which cost more than a shorter run saves.
-_LEADING_MESSAGES_MAX = 20  # how many messages are searched for an event with a row, which can begin a run
+_LEADING_MESSAGES_MAX = 20  # how many messages are searched for an event with a complete row, which can begin a run
 # The prefixes of the headers that describe a table or a connector. Any other header may change a single row.
 _TABLE_HEADERS = ("__debezium.context.", TYPES_HEADER, BINARY_HEADER, SNAPSHOT_HEADER, RENAMES_HEADER)
 # The types whose JSON values need no conversion, so the decoder can check them.
 _PLAIN_TYPES: dict[str, Any] = {"boolean": bool, "string": str, "int8": int, "int16": int, "int32": int, "int64": int}
+
+_omitted_fields = Placeholder(PLACEHOLDER).fields
 
 
 def share_headers(messages: Sequence[Message]) -> None:
@@ -71,7 +74,8 @@ def _runs(
     """
     for start in range(span.start, span.stop - _RUN_MESSAGES_MIN + 1)[:_LEADING_MESSAGES_MAX]:
         (first,) = decode([messages[start]], [headers[start]])
-        if first.untyped_rows and first.value.get("after") and first.key_schema:
+        row = first.value.get("after") if first.untyped_rows else None
+        if row and isinstance(row, dict) and first.key_schema and not _omitted_fields(row):
             try:
                 run = _run(first, messages[start + 1 : span.stop], headers[start + 1 : span.stop], decode)
             except MISMATCH:
@@ -88,7 +92,11 @@ def _run(first: SinkRecord, messages: Sequence[Message], headers: Sequence[Heade
     keys: list[Any] = list(map(Message.key, messages))
     values: list[Any] = list(map(Message.value, messages))
     tombstones = list(compress(range(len(values)), map(not_, values)))
-    _require(all(name.startswith(_TABLE_HEADERS) for name, _ in first.headers))
+    # Check what needs no decoding first, because both halves of a rejected span are decoded again.
+    _require(all(keys) and all(name.startswith(_TABLE_HEADERS) for name, _ in first.headers))
+    for index in tombstones:
+        _require(index and values[index - 1] and values[index] is None and keys[index] == keys[index - 1])
+        _require(headers[index] == headers[tombstones[0]])
     _require(list(compress(headers, values)).count(first.headers) + len(tombstones) == len(values))
     source = tuple((name, first.value["source"].get(name)) for name in SOURCE_NAMES)
     key_schema, value_schema, decode_key, decode_event = _decoders(dict(first.headers)[TYPES_HEADER], source)
@@ -98,10 +106,8 @@ def _run(first: SinkRecord, messages: Sequence[Message], headers: Sequence[Heade
     operations, old_rows, rows = kept[::3], kept[1::3], kept[2::3]
     has_row = [operation != "d" for operation in operations]
     _require(list(map(bool, rows)) == has_row)
-    for earlier, index in enumerate(tombstones):
-        follows_delete = index and values[index - 1] and not has_row[index - 1 - earlier]
-        _require(follows_delete and values[index] is None and keys[index] == keys[index - 1])
-        _require(headers[index] == headers[tombstones[0]])
+    # Each tombstone must follow a delete event.
+    _require(not any(has_row[index - 1 - earlier] for earlier, index in enumerate(tombstones)))
     for index in tombstones[:1]:  # The headers of a tombstone may differ only in that they give no type for the value.
         _require(decode([messages[index]], [headers[index]])[0].key_schema == key_schema)
         _require(dict(headers[index]) | {TYPES_HEADER: None} == dict(first.headers) | {TYPES_HEADER: None})
@@ -109,7 +115,8 @@ def _run(first: SinkRecord, messages: Sequence[Message], headers: Sequence[Heade
     _require(key_columns and not any(None in column for column in key_columns.values()))
     _columns(value_schema.fields["before"], filter(None, old_rows))  # only checks the types
     row_columns = _columns(value_schema.fields["after"], filter(None, rows))
-    return ChangeRun(first, has_row, "u" in operations, key_columns, row_columns, partial(decode, messages, headers))
+    is_update = [operation == "u" for operation in compress(operations, has_row)]
+    return ChangeRun(first, has_row, is_update, key_columns, row_columns, cache(partial(decode, messages, headers)))
 
 
 def _require(condition: object) -> None:

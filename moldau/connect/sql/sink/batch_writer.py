@@ -68,20 +68,23 @@ class BatchWriter:
             self.gone.lock(())
             self.rows.write_rows(records)
             return
-        parts = [(list(self._by_table(part)), run) for part, run in parts_of(records)]
-        self.gone.lock(group for groups, _ in parts for group in groups)
-        for groups, run in parts:
-            self._write_groups(groups)
-            if run is not None and not self._write_run(self.tables.name(run.first), run):
-                self._write_groups(self._by_table(run.records()))
+        parts = [(part, list(self._by_table(part)), run) for part, run in parts_of(records)]
+        self.gone.lock(group for _, groups, _ in parts for group in groups)
+        # If a run needs normal records, they share the statements of the next part. The last part never has a run.
+        unwritten: Sequence[SinkRecord] = ()
+        for part, groups, run in parts:
+            self._write_groups(self._by_table([*unwritten, *part]) if unwritten else groups)
+            unwritten = () if run is None or self._write_run(self.tables.name(run.first), run) else run.records()
 
     def _write_run(self, name: TableName, run: ChangeRun) -> bool:
         """Write the events after a run's first event from their columns. Return False if they need normal records."""
-        for values in run.rows.values() if run.has_updates else ():  # Only an update can omit an unchanged value.
-            if any(form in values for kind in set(map(type, values)) for form in self._placeholder.forms.get(kind, ())):
-                return False
+        unchanged = {}
+        for field, values in run.rows.items() if any(run.is_update) else ():  # Only an update can omit a value.
+            forms = [form for kind in set(map(type, values)) for form in self._placeholder.forms.get(kind, ())]
+            if present := [form for form in forms if form in values]:
+                unchanged[field] = [i for i, value in enumerate(values) if value in present and run.is_update[i]]
         has_one_table = set(self.tables.source_fields).issubset(SOURCE_NAMES)
-        return has_one_table and self.gone.can_bypass(name, run.first) and self.rows.write_run(name, run)
+        return has_one_table and self.gone.can_bypass(name, run.first) and self.rows.write_run(name, run, unchanged)
 
     def _write_groups(self, groups: Iterable[tuple[TableName, list[SinkRecord]]]) -> None:
         """Write each group of records to its table, tracking the snapshots of captured tables."""

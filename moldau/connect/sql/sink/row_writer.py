@@ -226,8 +226,11 @@ class RowWriter:
             problem = f"the keys of records for {name} have different fields: list the fields to use"
             raise BadSettings({options.names.pk_fields: problem})
 
-    def write_run(self, name: TableName, run: ChangeRun) -> bool:
+    def write_run(self, name: TableName, run: ChangeRun, unchanged: Mapping[str, Sequence[int]]) -> bool:
         """Write the events after a run's first event from their columns, directly after `write` got that first event.
+
+        `unchanged` maps a field to the indexes in `run.rows` at which it holds the placeholder for an unchanged value.
+        These rows are written without that field.
 
         Return False, without writing a row, if the events must be written as normal records. For example, that is the
         case if the sink has skipped or changed the first event, because it may have to do the same with the others.
@@ -243,7 +246,10 @@ class RowWriter:
             return False
         row, key = change_of(options, first)
         fields, schemas = tuple(row or ()), field_schemas(options, first, key)
-        columns = {field: (run.keys if field in key else run.rows)[field] for field in fields}
+        columns = {field: list((run.keys if field in key else run.rows)[field]) for field in fields}
+        omitted = [(field, index) for field in fields if field not in key for index in unchanged.get(field, ())]
+        for field, index in omitted:  # The checks below may reject a placeholder, but accept the first event's value.
+            columns[field][index] = first.value[field]
         for field, read in self._readers(table, fields, schemas, True).items():
             columns[field] = [None if value is None else read(value) for value in columns[field]]
         if self._widening.widened(table, fields, columns.__getitem__, [schemas], is_from_mysql=self._is_from_mysql):
@@ -252,6 +258,10 @@ class RowWriter:
         new_rows = zip(*written, strict=True)
         rows = list(new_rows) if all(run.has_row) else [next(new_rows) if has_row else () for has_row in run.has_row]
         forms = [fields if has_row else None for has_row in run.has_row]
+        event_indexes = list(compress(range(len(rows)), run.has_row)) if omitted else []
+        for field, index in omitted:
+            cells = zip(forms[event := event_indexes[index]] or (), rows[event], strict=True)
+            forms[event], rows[event] = zip(*(cell for cell in cells if cell[0] != field), strict=True)
         self._apply(table, forms, rows, tuple(key), columns.__getitem__)
         return True
 

@@ -6,6 +6,7 @@ import json
 import random
 from collections.abc import Sequence
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from confluent_kafka import Message
@@ -85,7 +86,7 @@ def random_events(chance: random.Random) -> list[Event]:
         key, operation = chance.randrange(15), chance.choice("rcuuud")
         fields = {
             "a": chance.choice([None, 2**40, *range(60)]),
-            "note": chance.choices([None, "", "ä'\\\n", PLACEHOLDER], [9, 9, 9, 1])[0],
+            "note": chance.choices([None, "", "ä'\\\n", PLACEHOLDER], [3, 3, 3, 2])[0],
             "price": chance.choice([None, 5, -0.1, 12.34]),
             "day": chance.choice([None, -1, 20_000]),
         }
@@ -159,9 +160,12 @@ def test_both_paths_store_and_reject_the_same(target: Target, case: str, written
     assert any(written_runs)
 
 
-def test_an_omitted_large_value_is_kept(postgresql: Target) -> None:
-    events = [event("c", 1, note="long"), event("c", 2), event("u", 1, a=5, note=PLACEHOLDER)]
-    assert outcome(postgresql, PLAIN, DEBEZIUM, events, True)[0][0][:3] == (1, 5, "long")
+def test_an_omitted_large_value_is_kept(postgresql: Target, written_runs: list[bool]) -> None:
+    events = [event("u", 2, note=PLACEHOLDER), event("c", 1, note="long"), event("d", 2)]
+    events += [event("u", 1, note="longer"), event("u", 1, a=5, note=PLACEHOLDER), event("c", 3, note=PLACEHOLDER)]
+    rows = outcome(postgresql, PLAIN, DEBEZIUM, events, True)[0]
+    assert [row[:3] for row in rows] == [(1, 5, "longer"), (3, None, PLACEHOLDER)]
+    assert written_runs == [True]
 
 
 def test_a_new_snapshot_deletes_only_the_rows_that_it_lacks(postgresql: Target, written_runs: list[bool]) -> None:
@@ -194,6 +198,20 @@ def test_an_unusual_event_stays_a_normal_record(kind: str) -> None:
     assert with_runs
     assert normal[-1].offset == len(messages) - 1
     assert list(records) == converted(messages, DEBEZIUM, by_column=False).records
+
+
+@pytest.mark.parametrize("kind", ["lone tombstone", "truncate", "changed key"])
+def test_a_span_is_split_before_its_events_are_decoded(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    decoders = Mock(wraps=change_columns._decoders)
+    monkeypatch.setattr(change_columns, "_decoders", decoders)
+    *with_runs, _ = parts_of(converted(messages_of([*[event("c", 5)] * 10, *UNUSUAL[kind]]), DEBEZIUM).records)
+    assert decoders.call_count == len(with_runs)
+
+
+def test_a_retry_reuses_the_records_of_a_run() -> None:
+    (_, run), _ = parts_of(converted(messages_of([event("c", 5)] * 10), DEBEZIUM).records)
+    assert run is not None
+    assert run.records() is run.records()
 
 
 @pytest.mark.parametrize("value", [b"", b"{", event("c", 1)[1].replace(b'"version": null', b'"version": "\xff"')])
