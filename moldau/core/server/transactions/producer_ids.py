@@ -11,13 +11,12 @@ from moldau.core.base.pending import Pending, completed
 class ProducerIdManager:
     """Hands out ids from the current block. When it is used up, callers wait for the next block."""
 
-    __slots__ = ("_allocate", "_asked", "_block", "_waiting")
+    __slots__ = ("_allocate", "_block", "_waiting")
 
     def __init__(self, allocate: Callable[[], Pending[range | Refusal]]) -> None:
         self._allocate = allocate
         self._block: list[int] = []
         self._waiting: list[Pending[int | Refusal]] = []
-        self._asked = False
 
     def next(self) -> Pending[int | Refusal]:
         """Issue an unused producer id. The result is an error if no new block can be allocated."""
@@ -25,28 +24,17 @@ class ProducerIdManager:
             return completed(self._block.pop())
         pending: Pending[int | Refusal] = Pending()
         self._waiting.append(pending)
-        if not self._asked:
-            self._ask()
+        if len(self._waiting) == 1:  # only the first waiting caller requests a block
+            self._allocate().then(self._on_block_allocated)
         return pending
-
-    def _ask(self) -> None:
-        """Ask the controller for the next block of producer ids."""
-        self._asked = True
-        self._allocate().then(self._on_block_allocated)
 
     def _on_block_allocated(self, block: range | Refusal) -> None:
         """Give ids from a new block to the waiting callers, or pass the allocation error to all of them."""
-        self._asked = False
         waiting, self._waiting = self._waiting, []
         if isinstance(block, Refusal):
             for pending in waiting:
                 pending.complete(block)
             return
         self._block = list(reversed(block))
-        for at, pending in enumerate(waiting):
-            if not self._block:
-                self._waiting = waiting[at:] + self._waiting
-                if not self._asked:
-                    self._ask()
-                return
-            pending.complete(self._block.pop())
+        for pending in waiting:
+            self.next().then(pending.complete)
