@@ -45,7 +45,7 @@ class StatePersister:
     clock: Clock
     timeout_ms: int
     retries: list[_Call] = field(default_factory=list)
-    is_creating_topic: bool = False
+    topic_creation: Pending[Any] | None = None
 
     def run(self, operation: StateOperation, key: SharePartitionKey, request: Any) -> Pending[Any]:
         """Run an operation on one share-partition's state. Abandoning the result stops the retries.
@@ -70,8 +70,8 @@ class StatePersister:
         """Send a call to its share coordinator, and create the state topic if it is missing."""
         operation, key, peers = call.operation, call.key, self.replicas.peers
         partition = self.own.image.partition(SHARE_STATE, self.own.partition_for(key))
-        if partition is None:
-            self._create_topic()
+        if partition is None and (self.topic_creation is None or self.topic_creation.done):
+            self.topic_creation = self.controller.ensure_topics([SHARE_STATE])
         if partition is None or peers is None or partition.leader == self.replicas.node_id:
             when_complete(self.own.run(operation, key, call.request), partial(self._finish, call))
         else:
@@ -98,14 +98,6 @@ class StatePersister:
             self.retries.append(call)
         else:
             call.result.complete(result)
-
-    def _create_topic(self) -> None:
-        def created(_outcome: object) -> None:
-            self.is_creating_topic = False
-
-        if not self.is_creating_topic:
-            self.is_creating_topic = True
-            self.controller.ensure_topics([SHARE_STATE]).then(created)
 
 
 def refusal_of(result: Any) -> Refusal:
