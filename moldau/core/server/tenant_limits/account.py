@@ -18,6 +18,7 @@ from typing import Any
 
 from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode, Refusal
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.core.metadata.tenants.limits_config import LOGIN_RATE, MUTATION_RATE, TenantLimitsConfig
 from moldau.core.server.quotas.rates import TokenBucket
 from moldau.core.server.tenant_limits.pacer import LOGIN_NS, BurstPacer
@@ -80,7 +81,7 @@ class TenantAccount:
         "_granted",
         "_has_warned_of_unsized",
         "_held",
-        "_log_due_ms",
+        "_log_limiter",
         "_logins",
         "_measure_storage",
         "_measured_ms",
@@ -139,7 +140,7 @@ class TenantAccount:
         self._storage_refusal: LimitReached | None = None
         self._rejections: dict[str, int] = {}
         self._throttle_ms: dict[str, int] = {}
-        self._log_due_ms: dict[str, int] = {}
+        self._log_limiter = LogLimiter(log, LOG_INTERVAL_MS)
         self._unsized_since_ms: int | None = None
         self._has_warned_of_unsized = False
         self.set_tenant(tenant)
@@ -416,7 +417,7 @@ class TenantAccount:
     def rejected(self, reached: LimitReached) -> str:
         """Count a rejection and return its message. Also log it, because many responses have no message field."""
         self._rejections[reached.setting] = self._rejections.get(reached.setting, 0) + 1
-        if self._log_is_due(reached.setting):
+        if self._log_limiter.allow(reached.setting, self._clock.monotonic_ms()):
             log.warning("%s", reached.message)
             self.on_logged(reached, self._rejections[reached.setting])
         return reached.message
@@ -426,7 +427,7 @@ class TenantAccount:
         wait_ms = min(wait_ms, self.config.throttle_max_ms)
         if wait_ms:
             self._throttle_ms[setting] = self._throttle_ms.get(setting, 0) + wait_ms
-            if self._log_is_due(f"throttled by {setting}"):
+            if self._log_limiter.allow(f"throttled by {setting}", self._clock.monotonic_ms()):
                 log.info("%s", LimitReached(self.tenant.name, setting, value, "its clients are throttled").message)
         return wait_ms
 
@@ -449,10 +450,3 @@ class TenantAccount:
                 "manifests from the store",
                 *(self.tenant.name, MAX_REMOTE_STORAGE, limit, unsized),
             )
-
-    def _log_is_due(self, subject: str) -> bool:
-        now_ms = self._clock.monotonic_ms()
-        if now_ms < self._log_due_ms.get(subject, now_ms):
-            return False
-        self._log_due_ms[subject] = now_ms + LOG_INTERVAL_MS
-        return True
