@@ -18,6 +18,7 @@ import ssl
 import threading
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from concurrent.futures import Future
+from dataclasses import dataclass
 from email.utils import formatdate
 from queue import SimpleQueue
 from typing import Any
@@ -105,7 +106,7 @@ class RestServer:
         self._connections_max = CONNECTIONS_MAX if keep_alive else REQUESTS_MAX
         self._connections: set[asyncio.Task[None]] = set()  # including those in the TLS handshake
         names = {"", "localhost", host, socket.gethostname().lower(), *map(str.lower, names)}
-        self._app = _RestApplication(routes, names, json_depth_max, self._may_keep_alive)
+        self._app = _RestApplication(tuple(routes), names, json_depth_max, self._may_keep_alive)
         self._config = uvicorn.Config(
             self._app, ws="none", lifespan="off", log_config=None, proxy_headers=False, timeout_keep_alive=INACTIVITY_S
         )
@@ -268,20 +269,16 @@ class _HttpConnection(H11Protocol):
             self.abort()
 
 
+@dataclass(eq=False, repr=False)
 class _RestApplication:
     """The ASGI application. A request holds one of REQUESTS_MAX slots from reading its body to writing its response."""
 
-    def __init__(
-        self,
-        routes: Sequence[RestRoute],
-        names: Collection[str],
-        json_depth_max: int,
-        may_keep_alive: Callable[[], bool],
-    ) -> None:
-        self._routes = tuple(routes)
-        self._names = names
-        self._json_depth_max = json_depth_max
-        self._may_keep_alive = may_keep_alive
+    _routes: Sequence[RestRoute]
+    _names: Collection[str]
+    _json_depth_max: int
+    _may_keep_alive: Callable[[], bool]
+
+    def __post_init__(self) -> None:
         self._slots = asyncio.Semaphore(REQUESTS_MAX)
         self.threads = _HandlerThreads()
 

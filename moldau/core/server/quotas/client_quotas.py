@@ -7,6 +7,7 @@ of its own.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
 from time import perf_counter_ns
 from typing import Any, TypeVar
 
@@ -169,33 +170,23 @@ class ClientMeters:
         return self._meters[key]
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class ClientQuotaManager:
     """The configured quotas, and the meters of the clients they apply to."""
 
-    __slots__ = (
-        "_buckets",
-        "_config",
-        "_connection_rates",
-        "_limits",
-        "_meters",
-        "_quotas",
-        "epoch",
-        "tenants",
-        "timing",
-        "window_ms",
-    )
+    _config: QuotaConfig
+    window_ms: int = field(init=False)
+    _quotas: Mapping[QuotaEntity, Mapping[str, float]] = field(default_factory=dict)
+    _connection_rates: dict[str | None, float] = field(default_factory=dict)  # by address; None is the default
+    _limits: dict[tuple[str, str, str], QuotaLimit | None] = field(default_factory=dict)
+    _meters: dict[tuple[str, str | None, str | None], WindowedRate] = field(default_factory=dict)
+    _buckets: dict[tuple[str, str | None, str | None], TokenBucket] = field(default_factory=dict)
+    epoch: int = 0  # incremented to invalidate cached lookups
+    tenants: Callable[[], Mapping[str, Tenant]] = dict  # returns the current tenants
+    timing: bool = False  # whether any request quota exists
 
-    def __init__(self, config: QuotaConfig) -> None:
-        self._config = config
-        self.window_ms = config.window_s * 1000
-        self._quotas: Mapping[QuotaEntity, Mapping[str, float]] = {}
-        self._connection_rates: dict[str | None, float] = {}  # by address; None is the default
-        self._limits: dict[tuple[str, str, str], QuotaLimit | None] = {}
-        self._meters: dict[tuple[str, str | None, str | None], WindowedRate] = {}
-        self._buckets: dict[tuple[str, str | None, str | None], TokenBucket] = {}
-        self.epoch = 0  # incremented to invalidate cached lookups
-        self.tenants: Callable[[], Mapping[str, Tenant]] = dict  # returns the current tenants
-        self.timing = False  # whether any request quota exists
+    def __post_init__(self) -> None:
+        self.window_ms = self._config.window_s * 1000
 
     def update(self, quotas: Mapping[QuotaEntity, Mapping[str, float]]) -> bool:
         """Replace the quotas, keeping the recorded usage. Return whether any quota is defined."""

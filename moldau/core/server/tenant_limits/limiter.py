@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 
 from moldau.core.base.clock import Clock
 from moldau.core.metadata.image.metadata_image import MetadataImage
@@ -18,6 +19,7 @@ _NOTHING = Holdings()
 TICK_SLACK_MS = 20  # the interval is shortened by this much, so that a slightly early tick is not skipped
 
 
+@dataclass(eq=False, repr=False)
 class TenantLimiter:
     """Holds a usage account for each tenant that has connected to this broker or has data on it.
 
@@ -25,21 +27,15 @@ class TenantLimiter:
     None on a controller-only node.
     """
 
-    def __init__(
-        self,
-        config: TenantLimitsConfig,
-        clock: Clock,
-        image: Callable[[], MetadataImage],
-        meter: HoldingsMeter,
-        identity: tuple[int, str],
-        send: Send | None,
-    ) -> None:
-        self.config = config
-        self._clock = clock
-        self._image = image
-        self._meter = meter
-        self._asks = send is not None
-        self.exchange = UsageExchange(*identity, send or (lambda *_: None), self._learned)
+    config: TenantLimitsConfig
+    _clock: Clock
+    _image: Callable[[], MetadataImage]
+    _meter: HoldingsMeter
+    identity: tuple[int, str]
+    send: Send | None
+
+    def __post_init__(self) -> None:
+        self.exchange = UsageExchange(*self.identity, self.send or (lambda *_: None), self._learned)
         self._accounts: dict[str, TenantAccount] = {}
         self._due_ms = 0
         self.on_logged: Callable[[LimitReached, int], None] = lambda *_: None  # called when a rejection is logged
@@ -101,7 +97,7 @@ class TenantLimiter:
         for name, account in self._accounts.items():
             if account.measured(held.get(name, _NOTHING), now_ms):
                 self.exchange.publish(key_of(account.tenant), account.usage)
-        if self._asks:
+        if self.send is not None:
             self.exchange.ask(image)
 
     def _learned(self, key: str, more: tuple[int, int, int]) -> None:
