@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from typing import overload
+from collections.abc import Sequence
 
 import msgspec
 
 from moldau.connect.converters.base import Converter
 from moldau.connect.converters.json_converter import JsonConverter
-from moldau.connect.records import SameKeyRecords
+from moldau.connect.records import SameKeyRecords, Utf8Values
 
 
 class EncodedSameKeyRecords(SameKeyRecords):
@@ -22,28 +21,12 @@ class EncodedSameKeyRecords(SameKeyRecords):
         self.plain_key = plain_key  # the key before encoding, which transforms need
 
 
-class JsonValues(Sequence[msgspec.Raw]):
+class JsonValues(Utf8Values[msgspec.Raw]):
     """A sequence of JSON-encoded values, for transforms that can work without decoding them."""
 
-    __slots__ = ("utf8",)
+    __slots__ = ()
 
-    def __init__(self, utf8: Sequence[bytes]) -> None:
-        self.utf8 = utf8
-
-    def __len__(self) -> int:
-        return len(self.utf8)
-
-    @overload
-    def __getitem__(self, index: int) -> msgspec.Raw: ...
-
-    @overload
-    def __getitem__(self, index: slice) -> JsonValues: ...
-
-    def __getitem__(self, index: int | slice) -> msgspec.Raw | JsonValues:
-        return JsonValues(self.utf8[index]) if isinstance(index, slice) else msgspec.Raw(self.utf8[index])
-
-    def __iter__(self) -> Iterator[msgspec.Raw]:
-        return map(msgspec.Raw, self.utf8)
+    _convert = msgspec.Raw
 
 
 def writes_plain_json(converters: tuple[Converter, Converter] | None) -> bool:

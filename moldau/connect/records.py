@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Any, Literal, NamedTuple, overload
+from typing import Any, Literal, NamedTuple, Self, TypeVar, overload
 
 import msgspec
+
+_T = TypeVar("_T")
 
 TOPIC_NAME = re.compile(r"[a-zA-Z0-9._-]{1,249}")
 
@@ -100,10 +102,12 @@ class SourceRecord(msgspec.Struct, frozen=True, gc=False):
     partition: int | None = None
 
 
-class Texts(Sequence[str]):
-    """Strings held as UTF-8, which a UTF-8 converter writes without re-encoding."""
+class Utf8Values(Sequence[_T]):
+    """Values held as UTF-8. A subclass sets `_convert`, which turns the bytes into a value on access."""
 
     __slots__ = ("utf8",)
+
+    _convert: Callable[[bytes], _T]
 
     def __init__(self, utf8: Sequence[bytes]) -> None:
         self.utf8 = utf8
@@ -112,16 +116,24 @@ class Texts(Sequence[str]):
         return len(self.utf8)
 
     @overload
-    def __getitem__(self, index: int) -> str: ...
+    def __getitem__(self, index: int) -> _T: ...
 
     @overload
-    def __getitem__(self, index: slice) -> Texts: ...
+    def __getitem__(self, index: slice) -> Self: ...
 
-    def __getitem__(self, index: int | slice) -> str | Texts:
-        return Texts(self.utf8[index]) if isinstance(index, slice) else self.utf8[index].decode()
+    def __getitem__(self, index: int | slice) -> _T | Self:
+        return type(self)(self.utf8[index]) if isinstance(index, slice) else self._convert(self.utf8[index])
 
-    def __iter__(self) -> Iterator[str]:
-        return map(bytes.decode, self.utf8)
+    def __iter__(self) -> Iterator[_T]:
+        return map(self._convert, self.utf8)
+
+
+class Texts(Utf8Values[str]):
+    """Strings held as UTF-8, which a UTF-8 converter writes without re-encoding."""
+
+    __slots__ = ()
+
+    _convert = staticmethod(bytes.decode)
 
 
 class SameKeyRecords(Sequence[SourceRecord]):
