@@ -41,6 +41,11 @@ LOAD_RETRY_MS = 1000
 # On a stalled log, a read waits this long for a commit. It is then served from the committed records only.
 READ_WAIT_MS = 500
 
+# These errors mean that a coordinator is missing, has moved or is still loading.
+UNAVAILABLE = frozenset(
+    (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
+)
+
 # Maps errors of the log to the errors that clients get. Other codes are passed on unchanged.
 APPEND_ERRORS = {
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: ErrorCode.COORDINATOR_NOT_AVAILABLE,

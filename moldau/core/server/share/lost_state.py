@@ -16,13 +16,14 @@ from typing import Any
 from moldau.core.base.errors import ErrorCode
 from moldau.core.coordinators.group.coordinator import GroupCoordinator
 from moldau.core.coordinators.group.shard import GroupShard
+from moldau.core.coordinators.runtime import UNAVAILABLE
 from moldau.core.coordinators.share.operations import INITIALIZE, READ
 from moldau.core.coordinators.share.state import UNSET, SharePartitionKey
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.metadata.topics.topic_names import SHARE_STATE
 from moldau.core.protocol.messages import initialize_share_group_state as initialize
 from moldau.core.protocol.messages import read_share_group_state as read
-from moldau.core.server.share.persister import UNAVAILABLE, StatePersister
+from moldau.core.server.share.persister import StatePersister
 
 log = logging.getLogger("moldau.groups")
 

@@ -10,6 +10,7 @@ from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.pending_results import when_complete
+from moldau.core.coordinators.runtime import UNAVAILABLE
 from moldau.core.coordinators.share.coordinator import ShareCoordinator
 from moldau.core.coordinators.share.operations import StateOperation
 from moldau.core.coordinators.share.state import SharePartitionKey
@@ -22,9 +23,6 @@ if TYPE_CHECKING:
 
 PURPOSE = "share-state"  # names the connections to other brokers that this module uses
 REQUEST_TIMEOUT_MS = 7000
-UNAVAILABLE = frozenset(
-    (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
-)
 
 
 class _Call(NamedTuple):

@@ -21,6 +21,7 @@ from moldau.core.base.executors import Executor
 from moldau.core.base.log_limiter import LogLimiter
 from moldau.core.base.options import INT_MAX
 from moldau.core.base.pending import Pending, completed
+from moldau.core.coordinators.runtime import UNAVAILABLE
 from moldau.core.coordinators.share.in_flight import TYPE_NAMES, Acknowledgement, Demand, InFlightRecords, by_type
 from moldau.core.coordinators.share.operations import INITIALIZE, READ, WRITE, StateOperation
 from moldau.core.coordinators.share.state import (
@@ -45,7 +46,7 @@ from moldau.core.replication.partition import Partition
 from moldau.core.server.share.batch_reader import BatchReader
 from moldau.core.server.share.dead_letter_topics import DeadLetterTopics
 from moldau.core.server.share.dead_letters import DeadLetterQueue
-from moldau.core.server.share.persister import UNAVAILABLE, StatePersister
+from moldau.core.server.share.persister import StatePersister
 
 log = logging.getLogger("moldau.groups")
 

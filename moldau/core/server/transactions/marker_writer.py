@@ -15,6 +15,7 @@ from moldau.core.base.pending import Pending, completed
 from moldau.core.coordinators.group.config import OFFSETS_TOPIC
 from moldau.core.coordinators.group.coordinator import GroupCoordinator
 from moldau.core.coordinators.pending_results import when_complete
+from moldau.core.coordinators.runtime import UNAVAILABLE
 from moldau.core.coordinators.transaction.markers import TxnMarker
 from moldau.core.coordinators.transaction.state_machine import EPOCH_MAX, TV2, TopicPartition
 from moldau.core.log.producer_state.transactions import build_marker
@@ -30,11 +31,6 @@ from moldau.core.replication.replica_manager import ReplicaManager
 
 PURPOSE = "transaction-markers"  # names the connections to other brokers that this module uses
 TIMEOUT_MS = 10_000
-NOT_READY = (
-    ErrorCode.COORDINATOR_NOT_AVAILABLE,
-    ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
-    ErrorCode.NOT_COORDINATOR,
-)
 
 
 class _RemoteMarker(NamedTuple):
@@ -138,7 +134,7 @@ def _as_partition_error(error: ErrorCode) -> ErrorCode:
 
     Apache Kafka does not retry a transaction marker after a coordinator error.
     """
-    return ErrorCode.NOT_LEADER_OR_FOLLOWER if error in NOT_READY else error
+    return ErrorCode.NOT_LEADER_OR_FOLLOWER if error in UNAVAILABLE else error
 
 
 def _to_request_marker(queued: _RemoteMarker) -> WritableTxnMarker:

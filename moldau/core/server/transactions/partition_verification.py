@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.coordinators.pending_results import when_complete
+from moldau.core.coordinators.runtime import UNAVAILABLE
 from moldau.core.coordinators.transaction.coordinator import TransactionCoordinator
 from moldau.core.coordinators.transaction.state_machine import TV2, ProducerIdAndEpoch
 from moldau.core.log.producer_state.state_manager import DuplicateBatch, ProducerTxnState
@@ -40,15 +41,10 @@ class VerificationFailure(Refusal):
 NOT_ADDED = "Partition was not added to the transaction"
 
 # Transient coordinator errors. Older clients may not retry them, but all clients retry NOT_ENOUGH_REPLICAS.
-_TRANSIENT_ERRORS = frozenset(
-    {
-        ErrorCode.CONCURRENT_TRANSACTIONS,
-        ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
-        ErrorCode.COORDINATOR_NOT_AVAILABLE,
-        ErrorCode.NOT_COORDINATOR,
-        ErrorCode.OPERATION_NOT_ATTEMPTED,  # the coordinator does not know another partition of the request yet
-    }
-)
+_TRANSIENT_ERRORS = UNAVAILABLE | {
+    ErrorCode.CONCURRENT_TRANSACTIONS,
+    ErrorCode.OPERATION_NOT_ATTEMPTED,  # the coordinator does not know another partition of the request yet
+}
 
 
 class _HeldBatch(NamedTuple):
