@@ -134,24 +134,16 @@ class Ownership:
             self._is_claiming, self._claimed_for = True, writer.takeover
             is_settled = now_ms - self._active_ms >= FIRST_STAMP_INTERVALS * config.claim_interval_ms
             stamp = max(wall_ms, writer.stamps[1] + 1) if is_settled else None
-            self._run(ClaimPrefix(writer), partial(self._claimed, writer, stamp, now_ms, config))
+            self._claim_ms = now_ms + config.task_interval_ms  # the time of the retry, if this attempt fails
+            self._run(ClaimPrefix(writer), partial(self._claimed, writer, stamp, now_ms + config.claim_interval_ms))
 
-    def _claimed(
-        self,
-        writer: Writer,
-        stamp: int | None,
-        now_ms: int,
-        config: RemoteConfig,
-        _: None,
-        failure: BaseException | None,
-    ) -> None:
+    def _claimed(self, writer: Writer, stamp: int | None, next_ms: int, _: None, failure: BaseException | None) -> None:
         """Record the result of claiming the remote store in the metadata, and schedule the next attempt.
 
         After a success, `stamp` is committed too. The next attempt writes that timestamp into the store's ownership
         file.
         """
         self._is_claiming = False
-        self._claim_ms = now_ms + config.task_interval_ms
         problem = "" if failure is None or isinstance(failure, Conflict | NotOwner | Superseded) else str(failure)
         if problem and problem != self.problem:
             log.warning("tiered storage cannot use its store: %s", problem)
@@ -162,7 +154,7 @@ class Ownership:
             return
         if failure is not None and not isinstance(failure, NotOwner | Superseded):
             return
-        self._claim_ms = now_ms + config.claim_interval_ms
+        self._claim_ms = next_ms
         records = [] if _has_seen_claim(latest) else [remote_record(CLAIMED, TAKEOVER, writer.takeover)]
         if isinstance(failure, Superseded):
             records.append(remote_record(RESTORED, TAKEOVER, writer.takeover))
