@@ -45,8 +45,10 @@ class Span:
 
     def end(self, error: BaseException | None = None) -> None:
         if error is not None:
+            from opentelemetry.trace import Status, StatusCode
+
             self._span.record_exception(error)
-            self._span.set_status(_error_status(error))
+            self._span.set_status(Status(StatusCode.ERROR, str(error)))
         self._span.end()
 
 
@@ -129,9 +131,3 @@ def _context(header: str | bytes | None) -> Any:
 
 def _dotted_names(attributes: Mapping[str, str | int]) -> dict[str, str | int]:
     return {name.replace("__", "."): value for name, value in attributes.items()}
-
-
-def _error_status(error: BaseException) -> Any:
-    from opentelemetry.trace import Status, StatusCode
-
-    return Status(StatusCode.ERROR, str(error))
