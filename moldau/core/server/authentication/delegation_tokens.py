@@ -11,9 +11,10 @@ import os
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING
 
+from moldau.core.base.clock import Clock
 from moldau.core.base.errors import Refusal
+from moldau.core.base.executors import Executor
 from moldau.core.base.options import MS_PER_DAY, MS_PER_HOUR, option
 from moldau.core.base.pending import Pending
 from moldau.core.metadata.controller.quorum_controller import QuorumController
@@ -21,6 +22,7 @@ from moldau.core.metadata.decision import Decision
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.metadata.security import delegation_tokens
 from moldau.core.metadata.security.delegation_tokens import DelegationTokenConfig, NewToken, Token
+from moldau.core.metadata.topics.topic_creation import RandomBytes
 from moldau.security.sasl.scram import (
     ITERATIONS_MIN,
     SALT_BYTES,
@@ -30,9 +32,6 @@ from moldau.security.sasl.scram import (
     credential,
     salted_password,
 )
-
-if TYPE_CHECKING:
-    from moldau.core.server.node.environment import NodeEnvironment
 
 CACHED_MAX = 10_000
 
@@ -75,14 +74,20 @@ class DelegationTokenManager:
     SCRAM credentials are derived in the `worker` thread, because that takes milliseconds and releases the GIL.
     """
 
-    def __init__(self, env: NodeEnvironment, controller: QuorumController) -> None:
-        config = env.configs.tokens
+    def __init__(
+        self,
+        config: DelegationTokenOptions,
+        controller: QuorumController,
+        clock: Clock,
+        random: RandomBytes,
+        worker: Executor,
+    ) -> None:
         self.terms = DelegationTokenConfig(config.secret, config.lifetime_max_ms, config.renewal_ms)
         self._interval_ms = config.check_interval_ms
         self._controller = controller
-        self._clock = env.clock
-        self._random = env.random
-        self._worker = env.worker("delegation")
+        self._clock = clock
+        self._random = random
+        self._worker = worker
         self._credentials: dict[tuple[str, ScramMechanism], ScramCredential] = {}
         self._due_ms = 0
 

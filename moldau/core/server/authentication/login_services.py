@@ -6,20 +6,24 @@ Threads are started only for the features that are enabled.
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 from functools import cached_property
 from typing import TYPE_CHECKING
 
+from moldau.core.base.clock import Clock
+from moldau.core.base.executors import Executor
 from moldau.core.metadata.controller.quorum_controller import QuorumController
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.metadata.security import scram
+from moldau.core.metadata.topics.topic_creation import RandomBytes
 from moldau.core.server.authentication.delegation_tokens import DelegationTokenManager
 from moldau.core.server.authentication.inter_node_login import node_principals, scram_logins
 from moldau.core.server.config.cluster_config import controller_listener
+from moldau.core.server.config.node_config import NodeConfig
 from moldau.security.sasl.failed_logins import FailedLoginLimiter
 
 if TYPE_CHECKING:
     from moldau.core.server.authentication.oauth_validator import OAuthTokenValidator
-    from moldau.core.server.node.environment import NodeEnvironment
 
 log = logging.getLogger("moldau.server")
 
@@ -30,9 +34,15 @@ class LoginServices:
     `make_worker` creates a named thread. The constructor raises ConfigError if a required package is not installed.
     """
 
-    def __init__(self, env: NodeEnvironment, controller: QuorumController) -> None:
+    def __init__(
+        self,
+        configs: NodeConfig,
+        controller: QuorumController,
+        clock: Clock,
+        random: RandomBytes,
+        make_worker: Callable[[str], Executor],
+    ) -> None:
         """Set up the SCRAM, delegation token and OAuth state that all connections of this node share."""
-        configs, clock = env.configs, env.clock
         self.failed = FailedLoginLimiter(configs.security.failures_per_ip_max)
         self.node_principals = node_principals(configs.given, configs.broker, configs.cluster)
         self._controller = controller
@@ -48,14 +58,14 @@ class LoginServices:
         self.tokens: DelegationTokenManager | None = None
         self.bearers: dict[str, OAuthTokenValidator] = {}  # by the listener's name
         if configs.tokens.secret:
-            self.tokens = DelegationTokenManager(env, controller)
+            self.tokens = DelegationTokenManager(configs.tokens, controller, clock, random, make_worker("delegation"))
         oauth_settings = {name: sasl.bearer for name, sasl in configs.sasl.items() if sasl.bearer is not None}
         if oauth_settings:
             from moldau.core.server.authentication.oauth_validator import (
                 OAuthTokenValidator,  # imported late, so that a node without OAuth starts faster
             )
 
-            workers = (env.worker("signatures"), env.worker("signature-keys"))
+            workers = (make_worker("signatures"), make_worker("signature-keys"))
             self.bearers = {
                 name: OAuthTokenValidator(bearer, clock, workers) for name, bearer in oauth_settings.items()
             }

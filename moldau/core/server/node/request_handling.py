@@ -62,7 +62,7 @@ class RequestHandling:
         table = self.table = DispatchTable()
         if config.authorizer_class_name:
             install_guards(table)
-        self.logins = LoginServices(env, controller)
+        self.logins = LoginServices(configs, controller, env.clock, env.random, env.worker)
         self.logins.stored = stored
         self.logins.initial = None if stored is None else controller.writer.initial(stored)
         services = self.services = BrokerServices(

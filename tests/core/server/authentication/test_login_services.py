@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
@@ -22,8 +21,7 @@ def logins(threads: list[str], **more: str) -> LoginServices:
         return InlineExecutor()
 
     configs = parse_node_config({"log.dirs": "/x", **more})
-    env: Any = SimpleNamespace(configs=configs, clock=ManualClock(), random=bytes, worker=worker)
-    return LoginServices(env, cast(Any, None))
+    return LoginServices(configs, cast(Any, None), ManualClock(), bytes, worker)
 
 
 def test_no_login_service_starts_without_settings() -> None:
