@@ -10,7 +10,7 @@ The sizes are i32 and the integers are i64, both little-endian. The first byte i
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from itertools import chain, count
+from itertools import chain
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -19,6 +19,7 @@ import polars as pl
 
 from moldau.streams.columnar.decompression import Octets
 from moldau.streams.columnar.frames import frame_of, take_columns
+from moldau.streams.columnar.grouping import first_rows
 from moldau.streams.columnar.records import SPANS_MIN, Numbers, ValueSpans, arrow_column, load_kernels
 
 Flags = npt.NDArray[np.bool_]
@@ -73,13 +74,8 @@ def are_true(flags: pl.Series) -> Flags:
 
 def first_indexes(*columns: pl.Series | Numbers) -> Numbers:
     """Return, for each row of the columns, the index of the first equal row. Null equals null."""
-    if len(columns[0]) < 4 * SPANS_MIN:
-        rows = zip(
-            *(cells.to_list() if isinstance(cells, pl.Series) else cells.tolist() for cells in columns), strict=True
-        )
-        return np.fromiter(map(dict[Any, int]().setdefault, rows, count()), np.int64)
     frame = frame_of([pl.Series(str(at), cells) for at, cells in enumerate(columns)])
-    return frame.with_row_index().select(pl.first("index").over(frame.columns)).to_series().to_numpy().astype(np.int64)
+    return first_rows(frame, frame.columns).to_numpy().astype(np.int64)
 
 
 def numbered(*columns: pl.Series | Numbers) -> tuple[Numbers, Numbers]:

@@ -111,12 +111,8 @@ class KeyedStore:
 
     def put_column(self, keys: pl.Series, values: ValueSpans, prefix: bytes = b"") -> None:
         """Do the same as `put_many` for a binary column."""
-        if (
-            isinstance(self._map, PackedMap)
-            and self._is_plain
-            and len(keys) >= COLUMN_MIN
-            and values.sizes.max() < PIECE_BYTES
-        ):
+        is_plain = self._is_plain and values.sizes.max(initial=0) < PIECE_BYTES
+        if isinstance(self._map, PackedMap) and is_plain and len(keys) >= COLUMN_MIN:
             self._map.put_column(binary([_VALUE + prefix]) + keys, values)
         else:
             self.put_many(keys.to_list(), values.to_list(), prefix)

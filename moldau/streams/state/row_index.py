@@ -17,15 +17,7 @@ from zlib import crc32
 import numpy as np
 import polars as pl
 
-from moldau.streams.columnar.binary import (
-    Flags,
-    first_indexes,
-    fixed_size,
-    numbered,
-    pack,
-    taken,
-    unpack,
-)
+from moldau.streams.columnar.binary import Flags, first_indexes, fixed_size, numbered, pack, taken, unpack
 from moldau.streams.columnar.frames import take_columns
 from moldau.streams.columnar.records import Numbers, ValueSpans
 from moldau.streams.state.keyed_store import KeyedStore

@@ -16,7 +16,7 @@ from moldau.streams.columnar.binary import Flags, are_null, last_indexes, pack, 
 from moldau.streams.columnar.frames import take_columns
 from moldau.streams.columnar.records import Numbers
 from moldau.streams.dsl.current_joins import CurrentJoinNode
-from moldau.streams.dsl.join_results import LEFT, RIGHT
+from moldau.streams.dsl.join_results import LEFT, RIGHT, PairCondition
 from moldau.streams.dsl.tables import Match, MatchNode
 from moldau.streams.engine.error_handling import EXPIRED, reported_row
 from moldau.streams.engine.stream_time import TimeProgress
@@ -25,18 +25,18 @@ from moldau.streams.operators.joins.old_state import Migration
 from moldau.streams.operators.joins.pairs import PairTest
 from moldau.streams.operators.joins.stored_values import Results, change_frame, signs
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender, optional_values
-from moldau.streams.state.row_index import Changes
+from moldau.streams.state.row_index import UNLIMITED, Changes
 from moldau.streams.state.row_queue import RowQueue
 
 
 class _JoinOperator(ABC):
     """Queues the changes of both sides, and applies as many of them as a commit has time for."""
 
-    def __init__(self, context: OperatorContext, join: ChangingJoin, *, has_condition: bool = False) -> None:
+    def __init__(self, context: OperatorContext, how: str, where: PairCondition | None, most: int) -> None:
         self._context = context
-        self._join = join
+        self._join = ChangingJoin(context.store, how, self._emit, most)
         self._queues = [RowQueue(context.store, name) for name in (b"0", b"1")]
-        self._migration = Migration(context.store, join, has_condition)
+        self._migration = Migration(context.store, self._join, has_condition=where is not None)
         self._now_ms = 0
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
@@ -58,9 +58,8 @@ class _JoinOperator(ABC):
         for side in RIGHT, LEFT:  # Apply the right side first, so that a left join emits fewer unmatched rows.
             queue = self._queues[side]
             if len(queue) and count < most:
-                frame = queue.peek(most - count)
+                frame = queue.take(most - count)
                 self._apply(side, frame)
-                queue.consume(frame.height)
                 count += frame.height
         return count
 
@@ -77,9 +76,7 @@ class CurrentJoin(_JoinOperator):
     """Keeps the join of two changing sets of rows up to date. A row is identified by its value."""
 
     def __init__(self, node: CurrentJoinNode, context: OperatorContext) -> None:
-        super().__init__(
-            context, ChangingJoin(context.store, node.how, self._emit), has_condition=node.where is not None
-        )
+        super().__init__(context, node.how, node.where, UNLIMITED)
         self._test = None if node.where is None else PairTest(node.where)
         self._results = Results(context, node.combine)
 
@@ -123,7 +120,7 @@ class MatchFinder(_JoinOperator):
     """
 
     def __init__(self, _node: MatchNode, context: OperatorContext) -> None:
-        super().__init__(context, ChangingJoin(context.store, "left", self._emit, most=1))
+        super().__init__(context, "left", None, most=1)
         self._side = LEFT  # the side whose changes are being applied
 
     def _apply(self, side: int, frame: pl.DataFrame) -> None:

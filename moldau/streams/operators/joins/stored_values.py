@@ -18,6 +18,8 @@ from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.operators.joins.changing_rows import Joined, summed
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, OperatorContext
 
+Sides = tuple[ValueType, ValueType]
+
 BATCH_ROWS = 1 << 13
 _SCHEMA: dict[str, Any] = dict.fromkeys(("left", "right", KEY), pl.Binary)
 _SCHEMA |= {TIME: pl.Int64, STREAM_TIME: pl.Int64, HEADERS: pl.Binary, "count": pl.Int64}
@@ -34,9 +36,8 @@ def signs(frame: pl.DataFrame) -> Numbers:
 
 def change_frame(keys: pl.Series, kinds: Numbers, time: int) -> pl.DataFrame:
     """Return the frame for emitting records with these keys and `ChangeKind`s, all with the same timestamp."""
-    return frame_of(
-        [keys.alias(KEY), pl.Series(TIME, np.full(len(keys), time)), pl.Series(CHANGE, kinds.astype(np.int8))]
-    )
+    times = pl.Series(TIME, np.full(len(keys), time))
+    return frame_of([keys.alias(KEY), times, pl.Series(CHANGE, kinds.astype(np.int8))])
 
 
 class Result(NamedTuple):
@@ -51,13 +52,7 @@ class Result(NamedTuple):
 class JoinOutput:
     """Emits the results of a join, given the encoded rows of both sides. A missing side is null."""
 
-    def __init__(
-        self,
-        context: OperatorContext,
-        combine: Callable[[Any, Any], Any],
-        sides: tuple[ValueType, ValueType] | None = None,
-    ) -> None:
-        sides = sides or (context.plan.inputs[LEFT].step.value, context.plan.inputs[RIGHT].step.value)
+    def __init__(self, context: OperatorContext, combine: Callable[[Any, Any], Any], sides: Sides) -> None:
         self.sides = [EncodedRows(context.plan.what.name, side) for side in sides]
         self._context = context
         self._types = sides
@@ -65,10 +60,8 @@ class JoinOutput:
 
     def combined(self, lefts: pl.Series, rights: pl.Series) -> list[Any]:
         """Return the joined values. Two dicts give a TypeError if they have different values for the same field."""
-        values = []
-        for left, right in zip(
-            self.sides[LEFT].decode(lefts.to_list()), self.sides[RIGHT].decode(rights.to_list()), strict=True
-        ):
+        values, (ours, theirs) = [], self.sides
+        for left, right in zip(ours.decode(lefts.to_list()), theirs.decode(rights.to_list()), strict=True):
             try:
                 values.append(self._combine(left, right))
             except TypeError as error:
@@ -81,9 +74,8 @@ class JoinOutput:
         if result is self._types[LEFT]:  # a semi or anti join
             self._context.emit(frame, left)
         elif result.is_struct:
-            self._context.emit(
-                frame, joined_values(left, self.sides[RIGHT].lazy(rights), self._types, result, self._combine)
-            )
+            right = self.sides[RIGHT].lazy(rights)
+            self._context.emit(frame, joined_values(left, right, self._types, result, self._combine))
         else:
             values, kinds, kept = self.combined(lefts, rights), frame[CHANGE].to_list(), []
             for at, value in enumerate(values):
@@ -93,16 +85,16 @@ class JoinOutput:
                     self._context.fail(LEFT, {GROUP_KEY: frame[KEY][at], VALUE: lefts[at]}, value)
                     if at and kinds[at - 1] == ChangeKind.UPDATE_BEFORE:
                         kinds[at - 1] = int(ChangeKind.DELETE)
-            self._context.emit(
-                set_columns(frame, [pl.Series(CHANGE, kinds, pl.Int8)])[kept], [values[at] for at in kept]
-            )
+            frame = set_columns(frame, [pl.Series(CHANGE, kinds, pl.Int8)])
+            self._context.emit(frame[kept], [values[at] for at in kept])
 
 
 class Results:
     """Collects changes, so that a result and its retraction cancel each other. Retractions are emitted first."""
 
     def __init__(self, context: OperatorContext, combine: Callable[[Any, Any], Any]) -> None:
-        self.output = JoinOutput(context, combine)
+        inputs = context.plan.inputs
+        self.output = JoinOutput(context, combine, (inputs[LEFT].step.value, inputs[RIGHT].step.value))
         self._single: list[tuple[Any, ...]] = []
         self._frames: list[pl.DataFrame] = []
 
