@@ -41,7 +41,7 @@ def test_a_store_equals_a_dict(packed, seed, limit, monkeypatch, tmp_path):
         entries = model if entries is None else entries
         return sorted(each for each in entries.items() if start <= each[0] and (stop is None or each[0] < stop))
 
-    for now in range(amount("store_steps", test=600, prove=2000)):
+    for now in range(amount("store_steps", test=1000, prove=2000)):
         key, stop, choice = some_key(), rng.choice([None, some_key(), some_key()]), rng.random()
         if choice < 0.2:
             batch = {some_key(): rng.choice([None, b"", rng.randbytes(7 if is_plain else 8)]) for _ in range(3)}
