@@ -95,7 +95,7 @@ class TransactionalWriter:
         """Return the producer's linger.ms, which is long but well below any delivery timeout.
 
         A long linger.ms adds no latency, because records stay invisible until the commit, which flushes them. A short
-        value wastes CPU: librdkafka's thread spins while records are ready to send but five requests are already in
+        value wastes CPU: librdkafka's thread spins while a batch is ready but its partition's last batch is still in
         flight. librdkafka requires linger.ms to be shorter than the delivery timeout.
         """
         timeouts = (str(self._connection.settings.get(name, "")) for name in _DELIVERY_TIMEOUTS)
