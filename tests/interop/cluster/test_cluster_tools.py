@@ -105,12 +105,12 @@ topics BROKERS --describe --under-replicated-partitions ~ single
 topics BROKERS --describe --at-min-isr-partitions
 topics BROKERS --describe --under-min-isr-partitions
 topics BROKERS --describe --unavailable-partitions
-cluster list-endpoints BROKERS --include-fenced-brokers
+cluster list-endpoints BROKERS --include-fenced-brokers ~ rack-3 +fenced
 elect BROKERS --election-type unclean --topic single --partition 0
 elect BROKERS --election-type preferred --all-topic-partitions
 offsets BROKERS --topic-partitions orders
 cluster unregister BROKERS --id 3
-cluster list-endpoints BROKERS --include-fenced-brokers
+cluster list-endpoints BROKERS --include-fenced-brokers ~ ^(?!.*rack-3)
 """
 FILES = {
     "MOVES": {"orders": [[2, 1], [1]]},
