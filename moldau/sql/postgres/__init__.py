@@ -1,0 +1,1 @@
+"""Serves read-only SQL queries over the protocol of PostgreSQL."""
