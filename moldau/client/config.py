@@ -27,6 +27,8 @@ if TYPE_CHECKING:
     from confluent_kafka import Consumer, KafkaException, Producer, ShareConsumer
     from confluent_kafka.admin import AdminClient
 
+    from moldau.client.net.broker_connection import BrokerConnection
+    from moldau.client.net.idle_links import IdleLinks
     from moldau.core.protocol.messages.metadata import MetadataResponse
 
 DEFAULT_HOST = "localhost"
@@ -100,12 +102,15 @@ class Connection:
 
     `settings` use librdkafka's names and include `bootstrap.servers`. If no bootstrap server responds, the connection
     falls back to other brokers that it has seen. Copies of a connection share that list of brokers.
+
+    If `idle_links` is set, the blocking connections of `open_link` are kept there and reused.
     """
 
     bootstrap: str
     settings: Mapping[str, str]
     timeout_s: float = 10.0
     known: KnownBrokers = field(default_factory=KnownBrokers, compare=False, repr=False)
+    idle_links: IdleLinks | None = field(default=None, compare=False, repr=False)
 
     @classmethod
     def build(
@@ -157,6 +162,21 @@ class Connection:
     def learn_brokers(self, response: MetadataResponse) -> None:
         """Remember the brokers in a Metadata response. They are fallbacks for the bootstrap servers."""
         self.known.learn(self.bootstrap, response.cluster_id, ((node.host, node.port) for node in response.brokers))
+
+    def open_link(self, address: tuple[str, int], connect_s: float | None = None) -> BrokerConnection:
+        """Return an idle or a new blocking connection to a broker. Raise Unreachable or LoginFailed on failure."""
+        from moldau.client.net.broker_connection import BrokerConnection  # slow to import
+
+        idle = self.idle_links.take((address, self.timeout_s, *self.settings.items())) if self.idle_links else None
+        client_id = self.settings.get("client.id", "moldau")
+        return idle or BrokerConnection(address, client_id, self.timeout_s, self.settings, connect_s=connect_s)
+
+    def release_link(self, address: tuple[str, int], link: BrokerConnection) -> None:
+        """Close a connection from `open_link`, or keep it for reuse. The caller must not use it afterwards."""
+        if self.idle_links and link.is_reusable():
+            self.idle_links.put((address, self.timeout_s, *self.settings.items()), link)
+        else:
+            link.close()
 
     def check(self) -> None:
         """Check that a broker accepts a connection and, if they are configured, TLS and the login.

@@ -5,8 +5,10 @@ from __future__ import annotations
 import tempfile
 import threading
 import time
+import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Self
 
@@ -15,6 +17,7 @@ import pyarrow as pa
 
 from moldau.client.config import Connection
 from moldau.client.errors import LoginFailed, NotFound, Unreachable, UnsupportedApi
+from moldau.client.net.idle_links import IdleLinks
 from moldau.core.base.errors import CorruptData, KafkaError
 from moldau.serialization.registry_client import RegistryClient, RegistryRejected, RegistryUnreachable
 from moldau.sql.catalog import Catalog, OpenTable, macro_of
@@ -62,7 +65,8 @@ class Database:
         programs: Sequence[PartAddress] = (),
         on_warning: Callable[[str], None] = lambda _text: None,
     ) -> None:
-        self.connection = connection
+        idle_links = IdleLinks()
+        self.connection = connection = replace(connection, idle_links=idle_links)
         self.registry = registry
         self.limits = limits or Limits()
         self._on_warning = on_warning
@@ -73,6 +77,7 @@ class Database:
         self._busy = threading.RLock()
         self._pending_locks = list(_LOCKS) if self.limits.is_locked else []
         self._resources = ExitStack()
+        self._resources.callback(weakref.finalize(self, idle_links.close))
         self.duckdb = self._resources.enter_context(duckdb.connect(config=self._configuration()))
         self.duckdb.execute("SET TimeZone = 'UTC'; SET python_enable_replacements = 0; SET enable_progress_bar = 0")
         # With the default buffer size, DuckDB would compute megabytes of rows beyond the row limit.

@@ -26,6 +26,8 @@ class Limits:
         commit_skew_s: The longest expected delay between the commit markers of one transaction in different partitions.
             If a query finds an idle open transaction, it waits this long for a marker.
         is_locked: Allow only a single query, without files, temporary files, networks, extensions or settings.
+        view_cache_bytes: The memory in which a database keeps the current rows of recently used views, in addition to
+            `memory_bytes`. Later queries read only the new records of those views. With 0, no rows are kept.
     """
 
     memory_bytes: int | None = None
@@ -38,3 +40,4 @@ class Limits:
     transaction_wait_s: float = 2
     commit_skew_s: float = 0.25
     is_locked: bool = False
+    view_cache_bytes: int = 0

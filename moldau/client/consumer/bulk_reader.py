@@ -153,6 +153,8 @@ class BulkReader:
         self._retry_at = 0.0
         self._failure: MoldauError | None = None  # an error to raise after the received data has been returned
         self.finds_gaps = False
+        # Nothing is prefetched from these offsets on. A connection with an unneeded fetch in flight cannot be reused.
+        self.prefetch_ends: Mapping[PartitionKey, int] = {}
         self.stops_at_new_history = False  # whether `read` raises KafkaError after a restore or a promotion
         self._epochs: dict[PartitionKey, int] = {}  # the leader epoch of each partition's first fetch
         self.problem = ""
@@ -192,6 +194,7 @@ class BulkReader:
         """Add partitions, or move to other offsets."""
         self._stale = self._stale or any(self._leaders.of(key) is None for key in positions)
         self._positions.update(positions)
+        self.prefetch_ends = {}
         for key in positions:
             self._ends.pop(key, None)
             self.empty_at_ms.pop(key, None)
@@ -206,6 +209,7 @@ class BulkReader:
 
     def forget_finished(self, ends: Mapping[PartitionKey, int]) -> bool:
         """Stop reading the partitions that have reached `ends`, and return whether any partitions are left."""
+        self.prefetch_ends = ends
         self.forget([key for key, position in self._positions.items() if position >= ends[key]])
         return bool(self._positions)
 
@@ -307,11 +311,11 @@ class BulkReader:
                 raise failure
             parts = []
             try:
-                self._send()
+                self._send({})
                 parts = self._receive(max(0.0, deadline - time.monotonic()))
                 if parts:
                     self.problem = ""
-                    self._send()  # the next responses arrive while the caller works
+                    self._send(self.prefetch_ends)  # the next responses arrive while the caller works
             except Unreachable as error:
                 self.problem = str(error)
                 self._retry_later()
@@ -346,8 +350,8 @@ class BulkReader:
         self.interruptions += 1
         self._retry_at = time.monotonic() + _RETRY_S
 
-    def _send(self) -> None:
-        """Send a Fetch request to each leader that has none in flight."""
+    def _send(self, ends: Mapping[PartitionKey, int]) -> None:
+        """Send a Fetch request to each leader that has none in flight. Omit partitions that have reached `ends`."""
         if not self._positions or time.monotonic() < self._retry_at:
             return
         if self._stale:
@@ -359,7 +363,7 @@ class BulkReader:
                 self._retry_later()
             elif self.stops_at_new_history and leader.epoch >= self._epochs.setdefault(key, leader.epoch) + HISTORY_GAP:
                 raise KafkaError(ErrorCode.FENCED_LEADER_EPOCH, f"topic {key[0]} was restored or promoted")
-            elif leader.address not in self._in_flight:
+            elif leader.address not in self._in_flight and self._positions[key] < ends.get(key, math.inf):
                 wanted.setdefault(leader.address, []).append((key, leader))
         for address, partitions in wanted.items():
             link = self._leaders.link(address)

@@ -52,6 +52,7 @@ def read_identities(
     """
     records: dict[PartitionKey, RecordIdentity] = {}
     reader.seek(offsets)
+    reader.prefetch_ends = offsets
     while reader.positions:
         try:
             parts = reader.read(_READ_S)

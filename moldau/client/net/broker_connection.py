@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import ctypes
+import select
 import socket
 import ssl
+import time
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, Self, TypeVar
@@ -18,6 +20,9 @@ R = TypeVar("R")
 
 # OpenSSL reports one of these reasons if the peer does not use TLS.
 _NO_TLS = frozenset({"WRONG_VERSION_NUMBER", "UNEXPECTED_EOF_WHILE_READING", "RECORD_LAYER_FAILURE"})
+
+# An older connection is not reused. A changed password then takes effect, and no firewall has dropped the connection.
+_REUSE_S = 60.0
 
 # Large responses are read into uninitialized memory. `bytearray(size)` would fill the buffer with zeros first, which
 # adds about 50% to the time for receiving the response.
@@ -48,6 +53,8 @@ class BrokerConnection:
         protocol = settings.get("security.protocol", "plaintext").lower()
         self._state = ClientProtocol(address, client_id)
         self.is_broken = False  # the connection ended, or a response was abandoned
+        self._in_flight = 0
+        self._opened_s, self._reuse_s = time.monotonic(), _REUSE_S
         try:
             self._socket = socket.create_connection(address, connect_s or timeout_s)
         except OSError as error:
@@ -57,7 +64,9 @@ class BrokerConnection:
             if protocol.endswith("ssl"):
                 self._start_tls(settings, address)
             if protocol.startswith("sasl"):
-                self._run(authenticate(mechanism_of(settings), sasl_dialogue(settings)))
+                login = self._run(authenticate(mechanism_of(settings), sasl_dialogue(settings)))
+                if login.session_lifetime_ms:
+                    self._reuse_s = min(_REUSE_S, login.session_lifetime_ms / 1000 / 2)
             self._socket.settimeout(timeout_s)
         except BaseException:
             self._socket.close()
@@ -85,13 +94,14 @@ class BrokerConnection:
             why = getattr(error, "reason", "") or error.strerror or error
             raise TlsFailed(f"TLS with {where} failed: {why}") from None
 
-    def _run(self, exchange: Exchange) -> None:
-        """Send each request that the generator `exchange` yields, and pass the response back to it."""
+    def _run(self, exchange: Exchange) -> Any:
+        """Send each request that `exchange` yields, and pass the response back to it. Return the last response."""
         result = None
         with suppress(StopIteration):
             while True:
                 request, response, version = exchange.send(result)
                 result = self.ask(request, response, version)
+        return result
 
     def ask(self, request: Any, response: type[R], version: int | None = None) -> R:
         """Send a request and return its response. Raise UnsupportedApi, Unreachable or CorruptData on failure."""
@@ -117,6 +127,7 @@ class BrokerConnection:
         if version is None and not self._state.versions:
             self.versions()
         frame, awaited = self._state.encode(request, version)
+        self._in_flight += 1
         try:
             self._socket.sendall(frame)
         except TimeoutError:
@@ -141,7 +152,16 @@ class BrokerConnection:
             raise ResponseTimeout(f"no response to {awaited.api.name} in time") from None
         except OSError as error:
             raise self._lost(error) from None
+        self._in_flight -= 1
         return awaited.decode(frame, response)
+
+    def is_reusable(self) -> bool:
+        """Return whether another task may use the connection: it is recent, open, and has no request in flight."""
+        if self._in_flight or self.fileno() < 0 or time.monotonic() - self._opened_s >= self._reuse_s:
+            return False
+        poller = select.poll()
+        poller.register(self, select.POLLIN)
+        return not poller.poll(0)  # an idle socket becomes readable when the broker closes it
 
     def _lost(self, error: OSError) -> Unreachable:
         """Mark the connection as broken, and return the exception to raise for a socket error."""

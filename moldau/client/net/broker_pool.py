@@ -32,8 +32,9 @@ class BrokerPool:
         self.close()
 
     def close(self) -> None:
-        for link in self._links.values():
-            link.close()
+        self._first = None
+        while self._links:
+            self._connection.release_link(*self._links.popitem())
 
     @property
     def any(self) -> BrokerConnection:
@@ -104,10 +105,7 @@ class BrokerPool:
             known.close()
             del self._links[address]
         if address not in self._links:
-            settings = self._connection.settings
-            client_id = settings.get("client.id", "moldau")
-            timeout_s = self._connection.timeout_s
-            self._links[address] = BrokerConnection(address, client_id, timeout_s, settings, connect_s=connect_s)
+            self._links[address] = self._connection.open_link(address, connect_s)
         return self._links[address]
 
 

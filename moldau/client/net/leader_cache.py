@@ -61,35 +61,34 @@ class LeaderCache:
     def link(self, address: Address) -> BrokerConnection:
         """Return the connection to a leader, and open it if necessary. Raise Unreachable or LoginFailed on failure."""
         if address not in self._links:
-            self._links[address] = self._connect(address)
+            self._links[address] = self._connection.open_link(address)
         return self._links[address]
 
     def drop(self, address: Address) -> None:
-        """Close a connection that is broken or has an abandoned request in flight."""
+        """Stop using a connection, for example because it is broken or has an abandoned request in flight."""
         link = self._links.pop(address, None)
         if link is not None:
-            link.close()
+            self._connection.release_link(address, link)
 
     def close(self) -> None:
         for address in list(self._links):
             self.drop(address)
 
-    def _connect(self, address: Address) -> BrokerConnection:
-        settings = self._connection.settings
-        return BrokerConnection(address, settings.get("client.id", "moldau"), self._connection.timeout_s, settings)
-
     def _ask_any(self, request: MetadataRequest) -> MetadataResponse:
         """Send a Metadata request to the first broker that responds.
 
-        A new connection is used, because the connections to the leaders may have requests in flight.
+        A separate connection is used, because the connections to the leaders may have requests in flight.
         """
         problem: Unreachable | None = None
         known = {leader.address: None for leader in self._by_key.values()}
         servers = [*self._connection.bootstrap.split(","), *self._connection.fallback_servers]
         for address in dict.fromkeys([*map(split_address, servers), *known]):
             try:
-                with self._connect(address) as link:
+                link = self._connection.open_link(address)
+                try:
                     return link.ask(request, MetadataResponse)
+                finally:
+                    self._connection.release_link(address, link)
             except Unreachable as error:
                 problem = problem or error
         raise problem or Unreachable("no bootstrap server is configured")

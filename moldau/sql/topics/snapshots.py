@@ -23,6 +23,7 @@ from moldau.sql.report import ScanReport
 from moldau.sql.topics.transaction_tail import TransactionTail
 
 _POLL_S = 0.005
+_WAIT_MS = 5
 _FETCH_BYTES = 4 << 20
 
 _Tails = Mapping[PartitionKey, TransactionTail]
@@ -96,7 +97,7 @@ class _Partitions:
             snapshot, partition, tail = topics[key[0]], key[1], tails[key]
             snapshot.ranges[partition], snapshot.skipped[partition] = range(starts[key], tail.end), tail.skipped
             snapshot.may_be_torn |= tail.may_be_torn
-            if tail.end < written[key]:
+            if tail.end < written[key] and (tail.hides_records or tail.may_be_torn):
                 snapshot.with_open_transaction.append(partition)
         return topics
 
@@ -124,17 +125,17 @@ class _Partitions:
         while left:
             self._report.check()
             sent_s, responses = time.monotonic(), dict(self._fetch(left))
+            for key, response in responses.items():
+                for batch in read_batches(response.records or b"", cut_tail=True):
+                    tails[key].add(batch)
+            TransactionTail.skip_shared_transactions(tails.values())
             for key, tail in list(left.items()):
                 data = responses.get(key)
-                for batch in read_batches(data.records, cut_tail=True) if data and data.records else ():
-                    tail.add(batch)
                 if tail.is_decided or (data and tail.position >= data.high_watermark and sent_s >= silent_at_s):
                     del left[key]
                 elif data is None or sent_s > max(deadline_s, silent_at_s):
                     left.pop(key).may_be_torn = True
             yield
-            if not any(data.records for data in responses.values()):
-                time.sleep(_POLL_S)
 
     def _wait_for_skipped(self, tails: _Tails) -> None:
         """Wait for the open transactions that block the query from reading later, committed records.
@@ -172,7 +173,8 @@ class _Partitions:
             topic.partitions.append(FetchPartition(partition, -1, tail.position, partition_max_bytes=_FETCH_BYTES))
         for leader, topics in by_leader.items():
             names = {topic.topic_id: name for name, topic in topics.items()}
-            request = FetchRequest(max_wait_ms=0, min_bytes=0, max_bytes=4 * _FETCH_BYTES, topics=list(topics.values()))
+            request = FetchRequest(max_wait_ms=_WAIT_MS, min_bytes=1, max_bytes=4 * _FETCH_BYTES)
+            request.topics = list(topics.values())
             with suppress(Unreachable):
                 for response in self._brokers.node(leader).ask(request, FetchResponse).responses:
                     name = response.topic or names[response.topic_id]

@@ -6,11 +6,13 @@ the high watermarks.
 
 A transaction that looks open in this partition may already have its commit marker in another partition. If the
 transaction writes another record, it is really open, because a commit starts only after all records are acknowledged.
-If it writes nothing, the caller must wait to see whether a marker arrives. This module does no I/O.
+If it is open in all partitions, the query reads no part of it. Otherwise the caller must wait to see whether a marker
+arrives. This module does no I/O.
 """
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import dataclass, field
 
 from moldau.core.protocol.batch import RecordBatch
@@ -25,7 +27,7 @@ class TransactionTail:
 
     `skipped` has the first offset of each transaction that is open at `end`, by producer id. `may_be_torn` is true if a
     transaction ended just after the high watermark. The query might then read that transaction in other partitions, but
-    not in this one.
+    not in this one. `hides_records` is true if records outside of transactions were written after `end`.
     """
 
     end: int
@@ -34,6 +36,7 @@ class TransactionTail:
     later_watermark: int
     skipped: dict[int, int] = field(default_factory=dict)
     may_be_torn: bool = False
+    hides_records: bool = False
     _open: dict[int, int] = field(default_factory=dict)
 
     @property
@@ -45,10 +48,21 @@ class TransactionTail:
         self.position = batch.next_offset
         if batch.is_control and batch.base_offset < self.high_watermark:
             self._open.pop(batch.producer_id, None)
-            self.end, self.skipped = batch.next_offset, dict(self._open)
+            self.end, self.skipped, self.hides_records = batch.next_offset, dict(self._open), False
         elif batch.is_control:
             self.may_be_torn |= batch.producer_id in self._open
         elif batch.base_offset >= self.later_watermark:
             self._open.pop(batch.producer_id, None)
         elif batch.is_transactional:
             self._open.setdefault(batch.producer_id, batch.base_offset)
+        else:
+            self.hides_records = True
+
+    @staticmethod
+    def skip_shared_transactions(tails: Collection[TransactionTail]) -> None:
+        """Stop waiting for the transactions that are open at the high watermarks of all partitions of a query."""
+        if all(tail.position >= tail.later_watermark for tail in tails):
+            producers = [{id_ for id_, first in tail._open.items() if first < tail.high_watermark} for tail in tails]
+            for producer_id in set.intersection(*producers):
+                for tail in tails:
+                    del tail._open[producer_id]

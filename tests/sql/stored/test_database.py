@@ -156,15 +156,26 @@ def test_several_threads_read_one_large_result(database) -> None:
 
 
 def test_scans_skip_a_bootstrap_server_that_is_not_in_the_cluster(topics, monkeypatch) -> None:
-    ports, connect = set(), LeaderCache._connect
-    monkeypatch.setattr(
-        LeaderCache, "_connect", lambda cache, address: ports.add(address[1]) or connect(cache, address)
-    )
+    ports, create = set(), LeaderCache.__init__
+
+    def note_first_server(cache, connection) -> None:
+        ports.add(int(connection.bootstrap.split(",")[0].rpartition(":")[2]))
+        create(cache, connection)
+
+    monkeypatch.setattr(LeaderCache, "__init__", note_first_server)
     with socket.socket() as dead:
         dead.bind(("127.0.0.1", 0))
         port = dead.getsockname()[1]
         assert sql.query(f"FROM {topics.new([{}])}", bootstrap_servers=f"127.0.0.1:{port},{topics.bootstrap}").row_count
     assert port not in ports
+
+
+def test_a_repeated_query_opens_no_connection(topics, monkeypatch) -> None:
+    text = f"FROM records('{topics.new([{}])}')"
+    with sql.connect(topics.bootstrap) as database:
+        database.query(text)
+        monkeypatch.delattr(socket, "create_connection")
+        assert database.query(text).row_count == 1
 
 
 @pytest.mark.parametrize("call", ["events('a', 'b')", "program_table('a')", "program_table('a', 'b', 'c')"])

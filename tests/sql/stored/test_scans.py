@@ -113,6 +113,7 @@ def test_an_open_transaction_is_reported(topics, database) -> None:
     producer.begin_transaction()
     producer.produce(topic, "2")
     producer.flush()
+    topics.append(topic, [3])
     assert "offset 1 of partition 0" in database.query(f"FROM {topic}").warnings[0]
     producer.abort_transaction()
 

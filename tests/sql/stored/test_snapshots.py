@@ -89,11 +89,36 @@ def test_an_open_transaction_does_not_hide_half_of_a_committed_one(topics, datab
 
 
 def test_a_commit_in_progress_moves_the_end_after_it(topics, database, monkeypatch) -> None:
-    first, second = topics.new(), topics.new()
+    first, second = topics.new(), topics.new(partitions=2)
     monkeypatch.setattr(database, "limits", sql.Limits(transaction_wait_s=60, commit_skew_s=60))
     after_first_call(monkeypatch, _Partitions, "_follow", open_transaction(topics, first, second).commit_transaction)
     result = database.query(COUNTS.format(first, second))
     assert (result.rows(), result.warnings) == ([(1, 1)], [])
+
+
+def test_a_transaction_that_is_open_in_all_partitions_causes_no_wait_and_no_warning(topics) -> None:
+    first, second = topics.new([{}]), topics.new([{}])
+    producer = open_transaction(topics, first, second)
+    with sql.connect(topics.bootstrap, limits=sql.Limits(commit_skew_s=3600, timeout_s=30)) as database:
+        result = database.query(COUNTS.format(first, second))
+    producer.abort_transaction()
+    assert (result.rows(), result.warnings) == ([(1, 1)], [])
+
+
+def tail_of(log: str) -> TransactionTail:
+    """A letter is a producer's batch, its capital the marker, a dot a plain batch, and a bar a watermark."""
+    tail = TransactionTail(0, 0, log.index("|"), log.rindex("|") - 1)
+    for offset, letter in enumerate(log.replace("|", "")):
+        kinds = {"is_control": letter.isupper(), "is_transactional": letter.isalpha()}
+        tail.add(SimpleNamespace(base_offset=offset, next_offset=offset + 1, producer_id=letter.lower(), **kinds))
+    return tail
+
+
+@pytest.mark.parametrize(("other", "is_decided"), [("a||", True), ("||", False), ("b||", False), ("aA|a|", False)])
+def test_a_tail_waits_if_another_partition_may_have_the_marker(other: str, is_decided: bool) -> None:
+    tails = [tail_of("a||"), tail_of(other)]
+    TransactionTail.skip_shared_transactions(tails)
+    assert tails[0].is_decided == is_decided
 
 
 @pytest.mark.parametrize(
@@ -108,11 +133,7 @@ def test_a_commit_in_progress_moves_the_end_after_it(topics, database, monkeypat
     ],
 )
 def test_a_tail_trusts_only_transactions_that_write_again(log: str, outcome) -> None:
-    """A letter is a producer's batch, its capital the marker, a dot a plain batch, and a bar a watermark."""
-    tail = TransactionTail(0, 0, log.index("|"), log.rindex("|") - 1)
-    for offset, letter in enumerate(log.replace("|", "")):
-        kinds = {"is_control": letter.isupper(), "is_transactional": letter.isalpha()}
-        tail.add(SimpleNamespace(base_offset=offset, next_offset=offset + 1, producer_id=letter.lower(), **kinds))
+    tail = tail_of(log)
     state = "torn" if tail.may_be_torn else "whole" if tail.is_decided else "undecided"
     assert (tail.end, tail.skipped, state) == outcome
 
