@@ -19,18 +19,16 @@ from starlette.routing import Mount, Route
 from starlette.staticfiles import StaticFiles
 from starlette.types import Receive, Scope, Send
 
-from moldau.client.config import Connection
 from moldau.client.errors import LoginFailed
 from moldau.client.grouping import grouped
-from moldau.client.net.sasl_mechanisms import most_specific
-from moldau.console.auth.clusters import TOKEN, ConsoleCluster, subject_of
+from moldau.client.net.user_logins import TOKEN, LoginTarget, first_accepted, subject_of
 from moldau.console.auth.request_guard import RequestGuard
 from moldau.console.auth.sessions import BrowserSession, ClusterLogin
 from moldau.console.errors import PageError, describe_error
 from moldau.console.monitoring.poller import poll_until
 from moldau.console.page import ConsolePage, PageContext, PageHandler
 from moldau.console.site import Site
-from moldau.core.base.errors import KafkaError, MoldauError
+from moldau.core.base.errors import MoldauError
 
 log = logging.getLogger("moldau.console")
 
@@ -153,7 +151,7 @@ async def _handle(
     return _with_cookie(site, request, response, session, before if existing else "")
 
 
-def _login(site: Site, session: BrowserSession, target: ConsoleCluster) -> ClusterLogin | None:
+def _login(site: Site, session: BrowserSession, target: LoginTarget) -> ClusterLogin | None:
     """Return the session's login for a cluster, or None if the user must log in first."""
     if target.name in session.logins:
         return session.logins[target.name]
@@ -219,7 +217,7 @@ async def _show_login(site: Site, request: Request) -> Response:
 
 
 def _login_page(
-    site: Site, target: ConsoleCluster, session: BrowserSession, then: str, user: str, problem: str
+    site: Site, target: LoginTarget, session: BrowserSession, then: str, user: str, problem: str
 ) -> Response:
     """Render the login form. `then` is the page to open after logging in."""
     mechanisms = target.mechanisms()
@@ -251,7 +249,7 @@ async def _log_in(site: Site, request: Request) -> Response:
     return _with_cookie(site, request, response, session, "")
 
 
-def _try_login(site: Site, target: ConsoleCluster, session: BrowserSession, form: Mapping[str, str]) -> Response:
+def _try_login(site: Site, target: LoginTarget, session: BrowserSession, form: Mapping[str, str]) -> Response:
     """Test the form's credentials at the broker. Log in and redirect, or show the form again with the error."""
     user, token = form.get("user", "").strip(), form.get("token", "").strip()
     then = _safe_redirect(site, target, form.get("next", ""))
@@ -259,28 +257,11 @@ def _try_login(site: Site, target: ConsoleCluster, session: BrowserSession, form
         if not token and not (user and form.get("password")):
             raise LoginFailed("a name and a password are needed" if target.mechanisms() != (TOKEN,) else "no token")
         ways = [target.with_token(token)] if token else target.with_password(user, form.get("password", ""))
-        connection = _accepted(ways)
+        connection = first_accepted(ways)
     except MoldauError as error:
         return _login_page(site, target, session, then, user, f"Not logged in: {error}")
     site.sessions.log_in(session, target, connection, subject_of(token) if token else user)
     return RedirectResponse(then, 303)
-
-
-def _accepted(candidates: Sequence[Connection]) -> Connection:
-    """Return the first connection that can log in.
-
-    If the broker rejects all of them, raise the most informative LoginFailed or KafkaError. Raise Unreachable at once
-    if no broker responds.
-    """
-    rejections: list[MoldauError] = []
-    for connection in candidates:
-        try:
-            connection.check()
-        except (LoginFailed, KafkaError) as error:
-            rejections.append(error)
-        else:
-            return connection
-    raise most_specific(rejections)
 
 
 async def _log_out(site: Site, request: Request) -> Response:
@@ -292,7 +273,7 @@ async def _log_out(site: Site, request: Request) -> Response:
     return RedirectResponse(site.url("c", target.name, "login"), 303)
 
 
-def _to_login(site: Site, target: ConsoleCluster, request: Request) -> Response:
+def _to_login(site: Site, target: LoginTarget, request: Request) -> Response:
     then = _request_path(request) if request.method == "GET" else ""
     address = site.url("c", target.name, "login", next=then)
     if request.headers.get("hx-request"):  # redirect the whole page, not the fragment
@@ -306,7 +287,7 @@ def _request_path(request: Request) -> str:
     return f"{path}?{request.url.query}" if request.url.query else path
 
 
-def _safe_redirect(site: Site, target: ConsoleCluster, then: str) -> str:
+def _safe_redirect(site: Site, target: LoginTarget, then: str) -> str:
     """Return the URL to open after a login. The URL is never on another site.
 
     The argument `then` is the requested URL. If it is not a console page, the cluster's start page is used instead.
@@ -352,7 +333,7 @@ def _with_cookie(site: Site, request: Request, response: Response, session: Brow
     return response
 
 
-def _target(site: Site, request: Request) -> ConsoleCluster:
+def _target(site: Site, request: Request) -> LoginTarget:
     name = request.path_params["cluster"]
     if name not in site.targets:
         raise PageError(f"There is no cluster named {name!r}.", 404)

@@ -8,8 +8,8 @@ from collections.abc import Callable, Sequence
 
 import uvicorn
 
+from moldau.client.net.user_logins import TOKEN, LoginTarget
 from moldau.console.app import build
-from moldau.console.auth.clusters import TOKEN, ConsoleCluster
 from moldau.console.navigation import PAGES
 from moldau.console.site import ConsoleOptions, Site
 from moldau.core.base.errors import ConfigError, MoldauError
@@ -23,7 +23,7 @@ Say = Callable[[str], None]
 
 
 def run(
-    targets: Sequence[ConsoleCluster],
+    targets: Sequence[LoginTarget],
     host: str,
     port: int,
     options: ConsoleOptions,
@@ -58,7 +58,7 @@ def run(
     uvicorn.Server(config).run([listening])
 
 
-def startup_notice(target: ConsoleCluster, options: ConsoleOptions) -> str:
+def startup_notice(target: LoginTarget, options: ConsoleOptions) -> str:
     """Return the startup message about a cluster's authentication, or an empty string if there is none.
 
     Raise ConfigError if a cluster without authentication would be exposed to other machines.

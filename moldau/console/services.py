@@ -5,22 +5,21 @@ Passwords and tokens are sent only over TLS or to a loopback address.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager
 
 from moldau.client.admin.metadata import ClusterState
 from moldau.client.connect_rest import ConnectClient, ConnectorStatus
 from moldau.client.connector_access import own_connectors
 from moldau.client.model import is_authorized
-from moldau.client.net.credentials import credentials, is_withheld
-from moldau.client.net.http_client import cluster_cas
+from moldau.client.net.credentials import is_withheld
 from moldau.console.auth.cache import CachedValue
 from moldau.console.errors import PageError
 from moldau.console.monitoring.cluster_monitor import latest_snapshot
 from moldau.console.page import PageContext
 from moldau.core.base.errors import MoldauError
 from moldau.security.acl import AclOperation
-from moldau.serialization.registry_client import RegistryClient, RegistryRejected
+from moldau.serialization.registry_client import RegistryClient, RegistryRejected, registry_client
 
 TIMEOUT_S = 5.0
 NOT_LOGGED_IN = 401
@@ -47,11 +46,6 @@ def registry(context: PageContext) -> Iterator[RegistryClient]:
         if refused.status != NOT_LOGGED_IN or not is_withheld(url, settings):
             raise
         raise PageError(WITHHELD, 403) from None
-
-
-def registry_client(url: str, settings: Mapping[str, str]) -> RegistryClient:
-    """Return a registry client with the CA and credentials from the user's cluster `settings`."""
-    return RegistryClient(url, **credentials(url, settings), **cluster_cas(settings), timeout_s=TIMEOUT_S)
 
 
 def connect(context: PageContext) -> ConnectClient:

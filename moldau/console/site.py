@@ -11,16 +11,17 @@ from urllib.parse import quote, urlencode
 import jinja2
 
 from moldau import __version__
+from moldau.client.net.user_logins import LoginTarget
 from moldau.client.pipeline.model import HEALTH_TIMEOUT_MS
 from moldau.client.pipeline.parts import PartAddress
-from moldau.console.auth.clusters import ConsoleCluster
 from moldau.console.auth.sessions import BrowserSessions, ClusterLogin
-from moldau.console.records.masking import MaskingRules
 from moldau.console.rendering import filters
-from moldau.console.sql.child_processes import ChildProcesses
-from moldau.console.sql.messages import SqlLimits
-from moldau.console.sql.query_process import QuerySlots
+from moldau.serialization.masking import MaskingRules
+from moldau.sql.service.limits import SqlLimits
+from moldau.sql.service.queries import QueryService
 
+SQL_HANDLER = "moldau.console.sql.query_child:ConsoleHandler"
+SQL_WAIT_S = 2.0  # how long a query waits for a slot, since a cancelled query may be about to free one
 REFRESHERS = 4
 
 
@@ -72,13 +73,12 @@ class ConsoleOptions:
 class Site:
     """The console's process-wide state: clusters, sessions, SQL processes and templates."""
 
-    def __init__(self, targets: Sequence[ConsoleCluster], options: ConsoleOptions) -> None:
+    def __init__(self, targets: Sequence[LoginTarget], options: ConsoleOptions) -> None:
         self.targets = {target.name: target for target in targets}
         self.options = options
         self.executor = ThreadPoolExecutor(REFRESHERS, "refresh")
         self.sessions = BrowserSessions(self.executor, options.idle_s)
-        self.sql_slots = QuerySlots(options.sql.queries_max)
-        self.sql_processes = ChildProcesses()
+        self.sql = QueryService(SQL_HANDLER, options.sql, options.masking, SQL_WAIT_S)
         self._templates = jinja2.Environment(
             loader=jinja2.PackageLoader("moldau.console"),
             autoescape=True,
@@ -113,7 +113,7 @@ class Site:
 
     def close(self) -> None:
         self.sessions.close()
-        self.sql_processes.close()
+        self.sql.close()
         self.executor.shutdown(wait=False, cancel_futures=True)
 
 

@@ -14,7 +14,8 @@ from urllib.parse import quote, urlencode
 
 import msgspec
 
-from moldau.client.net.http_client import add_trust, authorization_header, parse_base_url, trusting
+from moldau.client.net.credentials import credentials
+from moldau.client.net.http_client import add_trust, authorization_header, cluster_cas, parse_base_url, trusting
 from moldau.core.base.errors import ConfigError, MoldauError
 from moldau.core.net.http_client import HttpClient, HttpFailure, HttpResponse
 
@@ -353,3 +354,8 @@ def _versions_path(subject: str, version: int | str | None = None) -> str:
 
 def _scoped(what: str, subject: str | None) -> str:
     return f"/{what}" if subject is None else f"/{what}/{_quoted(subject)}"
+
+
+def registry_client(url: str, settings: Mapping[str, str], timeout_s: float = 5.0) -> RegistryClient:
+    """Return a registry client with the CA and credentials from the user's cluster `settings`."""
+    return RegistryClient(url, **credentials(url, settings), **cluster_cas(settings), timeout_s=timeout_s)

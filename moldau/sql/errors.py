@@ -16,6 +16,10 @@ class QueryCancelled(QueryError):
     """A query was cancelled, or has reached its time limit."""
 
 
+class LimitExceeded(QueryError):
+    """A query needs more memory, rows or processes than the server allows."""
+
+
 class ClusterError(QueryError):
     """The cluster or its registry cannot be reached, or has rejected the login or a request. See its `__cause__`."""
 

@@ -7,7 +7,7 @@ import socket
 import pytest
 
 from moldau.client.config import Connection
-from moldau.console.auth.clusters import ConsoleCluster
+from moldau.client.net.user_logins import LoginTarget
 from moldau.console.run import run, startup_notice
 from moldau.console.site import ConsoleOptions
 from moldau.core.base.errors import ConfigError
@@ -16,7 +16,7 @@ from tests.support.brokers.ports import refusing_port
 
 
 def test_a_cluster_without_logins_is_not_for_other_machines(broker: InProcessBroker) -> None:
-    target = ConsoleCluster("here", Connection.build(f"127.0.0.1:{broker.port}", ""))
+    target = LoginTarget("here", Connection.build(f"127.0.0.1:{broker.port}", ""))
     assert startup_notice(target, ConsoleOptions()) == ""
     with pytest.raises(ConfigError, match="anyone who reaches the console"):
         startup_notice(target, ConsoleOptions(login_always=True))
@@ -24,7 +24,7 @@ def test_a_cluster_without_logins_is_not_for_other_machines(broker: InProcessBro
 
 def test_a_cluster_that_is_away_does_not_stop_the_start() -> None:
     with refusing_port() as port:
-        said = startup_notice(ConsoleCluster("here", Connection.build(f"127.0.0.1:{port}", "")), ConsoleOptions())
+        said = startup_notice(LoginTarget("here", Connection.build(f"127.0.0.1:{port}", "")), ConsoleOptions())
     assert "will try again" in said
 
 

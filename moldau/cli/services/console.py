@@ -85,11 +85,11 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
     except ModuleNotFoundError as error:
         raise CliError(f"the console needs the package {error.name}", hint=install_command("console")) from None
     from moldau.cli.common.readiness import notify_ready
-    from moldau.console.auth.clusters import ConsoleCluster
-    from moldau.console.records.masking import MaskingRules
-    from moldau.console.records.masking import read as read_masking
+    from moldau.client.net.user_logins import LoginTarget
     from moldau.console.site import ConsoleOptions, TenantServices
-    from moldau.console.sql.messages import SqlLimits
+    from moldau.serialization.masking import MaskingRules
+    from moldau.serialization.masking import read as read_masking
+    from moldau.sql.service.limits import SqlLimits
 
     if flags["with_parent"] and not signal_when_orphaned(flags["with_parent"]):
         sys.exit(Exit.ERROR)
@@ -119,7 +119,7 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
     if separator:
         services = TenantServices(options.connect, options.programs, options.projections)
         options = replace(options, own_tenant=tenant, tenant_services={tenant: services, **options.tenant_services})
-    targets = [ConsoleCluster(*cluster) for cluster in clusters(connection)]
+    targets = [LoginTarget(*cluster) for cluster in clusters(connection)]
     run(targets, host, port, options, message, notify_ready)
 
 

@@ -5,13 +5,15 @@ The broker has to be asked, because a token or a certificate does not show the t
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from moldau.client.admin.configs import describe_configs
 from moldau.client.admin.features import describe_features
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.list_config_resources import ListConfigResourcesRequest, ListConfigResourcesResponse
 from moldau.security.tenants.settings import ID, SHARE, TENANT_RESOURCE, TENANT_VERSION
-from moldau.security.tenants.tenant import NAME_SEPARATOR
+from moldau.security.tenants.tenant import NAME_SEPARATOR, tenant_name_problem
 
 
 def own_tenant(brokers: BrokerPool) -> str:
@@ -32,6 +34,21 @@ def own_tenant(brokers: BrokerPool) -> str:
     if result.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
         return names[0]
     return names[0] if [config.value for config in result.configs] == [brokers.metadata().cluster_id] else ""
+
+
+def other_name(topic: str, tenant: str, list_tenants: Callable[[], list[str] | None]) -> str:
+    """Return a topic's alternative name, with the tenant prefix added or removed. `tenant` is the user's own tenant.
+
+    The tenant `red` sees `orders` where an operator sees `red.orders`. A topic outside any tenant keeps its name.
+    If `list_tenants` returns None, the prefix is guessed: any valid tenant name before the first dot counts.
+    """
+    if tenant:
+        return tenant + NAME_SEPARATOR + topic
+    prefix, _, unprefixed = topic.partition(NAME_SEPARATOR)
+    if not unprefixed or tenant_name_problem(prefix):
+        return topic
+    tenants = list_tenants()
+    return unprefixed if tenants is None or prefix in tenants else topic
 
 
 def may_be_foreign(brokers: BrokerPool, topic: str) -> bool:

@@ -21,14 +21,13 @@ from functools import cached_property
 from typing import Any, TypeVar
 
 from moldau.client.admin.admin_client import Admin
-from moldau.client.admin.tenancy import own_tenant, visible_tenants
+from moldau.client.admin.tenancy import other_name, own_tenant, visible_tenants
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable
 from moldau.client.net.authentication import for_librdkafka
 from moldau.client.net.broker_pool import BrokerPool
+from moldau.client.net.user_logins import LoginTarget
 from moldau.console.auth.cache import CachedValue, Clock, RefreshingCache
-from moldau.console.auth.clusters import ConsoleCluster
-from moldau.security.tenants.tenant import NAME_SEPARATOR, tenant_name_problem
 
 T = TypeVar("T")
 
@@ -41,7 +40,7 @@ STREAMS_MAX = 4
 class ClusterLogin:
     """One user's login to one cluster. Pages keep their per-login state in `store`."""
 
-    def __init__(self, target: ConsoleCluster, connection: Connection, user: str, executor: Executor) -> None:
+    def __init__(self, target: LoginTarget, connection: Connection, user: str, executor: Executor) -> None:
         self.target = target
         self.connection = connection
         self.user = user
@@ -64,18 +63,8 @@ class ClusterLogin:
             return own_tenant(brokers)
 
     def other_name(self, topic: str) -> str:
-        """Return a topic's alternative name, with the tenant prefix added or removed.
-
-        The tenant `red` sees `orders` where an operator sees `red.orders`. A topic outside any tenant keeps its name.
-        If the user may not list tenants, the prefix is guessed: any valid tenant name before the first dot counts.
-        """
-        if self.tenant:
-            return self.tenant + NAME_SEPARATOR + topic
-        prefix, _, unprefixed = topic.partition(NAME_SEPARATOR)
-        if not unprefixed or tenant_name_problem(prefix):
-            return topic
-        tenants = self.cached_with_brokers("tenant names", visible_tenants).value
-        return unprefixed if tenants is None or prefix in tenants else topic
+        """Return a topic's alternative name, with the tenant prefix added or removed."""
+        return other_name(topic, self.tenant, lambda: self.cached_with_brokers("tenant names", visible_tenants).value)
 
     def cached(self, key: str, load: Callable[[Connection], T]) -> CachedValue[T]:
         """Return the cached result of `load`, which is refreshed in the background.
@@ -191,9 +180,7 @@ class BrowserSessions:
             self._sessions[session.id] = session
         return session
 
-    def log_in(
-        self, session: BrowserSession, target: ConsoleCluster, connection: Connection, user: str
-    ) -> ClusterLogin:
+    def log_in(self, session: BrowserSession, target: LoginTarget, connection: Connection, user: str) -> ClusterLogin:
         """Store a login that the broker has accepted, and rotate the session id and CSRF token."""
         self.log_out(session, target)
         login = session.logins[target.name] = ClusterLogin(target, connection, user, self._executor)
@@ -203,13 +190,13 @@ class BrowserSessions:
             self._sessions[session.id] = session
         return login
 
-    def log_out(self, session: BrowserSession, target: ConsoleCluster) -> None:
+    def log_out(self, session: BrowserSession, target: LoginTarget) -> None:
         """Discard the credentials, and close everything that used them."""
         login = session.logins.pop(target.name, None)
         if login is not None:
             login.close()
 
-    def anonymous_login(self, target: ConsoleCluster) -> ClusterLogin:
+    def anonymous_login(self, target: LoginTarget) -> ClusterLogin:
         """Return the shared anonymous login for a cluster without authentication."""
         with self._lock:
             if target.name not in self._shared:

@@ -13,7 +13,6 @@ import msgspec
 
 from moldau.client.events.event_batches import METADATA_HEADER, TYPE_HEADER
 from moldau.console.records.display import DisplayDecoder, json_text
-from moldau.console.records.masking import TopicMask
 from moldau.console.rendering.filters import plain
 from moldau.console.rendering.json_markup import highlighted
 from moldau.core.base.decoding import prepared
@@ -22,6 +21,7 @@ from moldau.core.protocol.event_records import ID_HEADER
 from moldau.eventstore.events.personal import ENVELOPE
 from moldau.eventstore.logs.log import StoredEvent
 from moldau.eventstore.records import CAUSATION_ID, CORRELATION_ID
+from moldau.serialization.masking import TopicMask
 
 SHOWN_MAX = 2000  # longer texts are cut to this many characters; the record's own page shows the rest
 _UNREADABLE = (msgspec.MsgspecError, ValueError, RecursionError)

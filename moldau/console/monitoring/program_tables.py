@@ -25,13 +25,13 @@ from moldau.client.pipeline.reports import ColumnOrigin, ProgramReport, TableRep
 from moldau.console.errors import PageError
 from moldau.console.monitoring.pipeline import pipeline_view
 from moldau.console.page import PageContext
-from moldau.console.records.masking import FieldMask, TopicMask, mask_fields
 from moldau.console.rendering.filters import NONE, moment, number
 from moldau.console.services import TIMEOUT_S, registry
 from moldau.console.site import ConsoleOptions
 from moldau.console.sql.messages import ReadableTable
 from moldau.core.base.errors import MoldauError
 from moldau.serialization.masked_paths import FieldPaths
+from moldau.serialization.masking import FieldMask, TopicMask, mask_fields
 
 # Kafka Connect and Debezium wrap rows in these fields. A masking rule may start with one of them, although a program's
 # table has only the unwrapped fields.

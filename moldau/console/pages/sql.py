@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import time
+import threading
 from collections.abc import AsyncIterator
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from importlib.util import find_spec
 
+import msgspec
 from starlette.responses import Response, StreamingResponse
 
 from moldau.console.errors import PageError
@@ -14,14 +17,15 @@ from moldau.console.events.event_topics import TopicKind, topic_kinds
 from moldau.console.monitoring.cluster_monitor import latest_snapshot
 from moldau.console.monitoring.program_tables import readable_tables
 from moldau.console.page import ConsolePage, PageContext
-from moldau.console.sql.messages import QueryJob, QueryProgress, event_line
-from moldau.console.sql.query_process import QueryProcess
+from moldau.console.sql.messages import QueryEvent, QueryFailure, QueryJob, QueryProgress, event_line
+from moldau.core.base.errors import MoldauError
 from moldau.core.base.extras import install_command
+from moldau.sql.service.logins import QueryLogin
 
 PAGE = ConsolePage("/sql", "SQL")
 TOPICS_MAX = 500  # the most topics that are listed beside the editor
 _PACKAGES = ("duckdb", "sqlglot", "pyarrow", "polars")
-_POLL_S = 0.05
+_decode = msgspec.json.Decoder(QueryEvent).decode
 _PROGRESS_EVERY_S = 0.25
 
 
@@ -56,36 +60,48 @@ def run(context: PageContext) -> Response:
         raise PageError(problem, 404)
     if not (text := context.form.get("q", "")).strip():
         raise PageError("Type a query, such as SHOW TABLES.")
-    login, options = context.login, context.site.options
-    job = QueryJob(
-        text=text,
-        user=login.user,
-        bootstrap=login.connection.bootstrap,
-        settings=dict(login.connection.settings),
-        request_timeout_s=login.connection.timeout_s,
-        registry=context.registry,
-        masking=options.masking,
-        tables=readable_tables(context) if "program_table" in text.lower() else (),
-        limits=options.sql,
-    )
+    job = QueryJob(text, readable_tables(context) if "program_table" in text.lower() else ())
     headers = {"x-accel-buffering": "no"}  # stops nginx from buffering the progress events
     return StreamingResponse(_events(context, job), media_type="application/x-ndjson", headers=headers)
 
 
 async def _events(context: PageContext, job: QueryJob) -> AsyncIterator[bytes]:
     """Run a SQL query in a child process, and yield its progress and then its outcome as JSON lines."""
-    login, due_s = context.login, 0.0
-    process = QueryProcess(job, context.site.sql_processes, login.ended.is_set)
-    process.start(context.site.sql_slots, f"{login.tenant}/" if login.tenant else login.user)
+    login, progress, disconnected = context.login, QueryProgress(), threading.Event()
+
+    def on_progress(records: int, total: int) -> None:
+        progress.records, progress.total = records, total
+
+    def outcome() -> QueryEvent:
+        try:
+            output = context.site.sql.run(
+                _query_login(context), job, lambda: disconnected.is_set() or login.ended.is_set(), on_progress
+            )
+        except MoldauError as error:
+            return QueryFailure(str(error))
+        event: QueryEvent = _decode(output)
+        return event
+
+    executor = ThreadPoolExecutor(1, "sql query")  # long queries must not occupy the threads that serve pages
+    running = asyncio.wrap_future(executor.submit(outcome))
     try:
-        while isinstance(event := process.latest, QueryProgress):
-            if time.monotonic() >= due_s:
-                due_s = time.monotonic() + _PROGRESS_EVERY_S
-                yield event_line(event)
-            await asyncio.sleep(_POLL_S)
-        yield event_line(event)
+        while not running.done():
+            yield event_line(progress)
+            await asyncio.wait([running], timeout=_PROGRESS_EVERY_S)
+        yield event_line(running.result())
     finally:
-        process.cancel()
+        disconnected.set()
+        executor.shutdown(wait=False)
+
+
+def _query_login(context: PageContext) -> QueryLogin:
+    """Return the user's login for the query service. Logging out of the console ends that login's processes."""
+    login, programs = context.login, [address.url for address in context.options.programs]
+    new = QueryLogin(login.connection, login.user, context.registry, programs)
+    stored: QueryLogin = login.store.setdefault("sql", new)
+    if stored is new:
+        login.on_close.append(partial(context.site.sql.log_out, new))
+    return stored
 
 
 def _why_unavailable(context: PageContext) -> str:

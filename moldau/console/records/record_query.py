@@ -16,7 +16,7 @@ from moldau.console.records.filter_expressions import InvalidFilter, compile_exp
 from moldau.console.records.record_search import RecordSearch, SearchRequest
 from moldau.console.records.record_view import parse_view
 from moldau.console.records.schema_names import SchemaNames
-from moldau.console.services import registry_client
+from moldau.serialization.registry_client import registry_client
 from moldau.serialization.schema_decoder import DecodedValue, SchemaDecoder
 
 LIMIT = 50

@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 from moldau.client.config import Connection
-from moldau.console.auth.clusters import ConsoleCluster
+from moldau.client.net.user_logins import LoginTarget
 from moldau.console.auth.sessions import SESSIONS_MAX, STREAMS_MAX, BrowserSessions, ClusterLogin
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.security.certificates import OURS, authority, issued
 
-TARGET = ConsoleCluster("here", Connection.build("localhost:1", ""))
+TARGET = LoginTarget("here", Connection.build("localhost:1", ""))
 
 
 class Clock:
@@ -86,7 +86,7 @@ def test_streams_are_bounded() -> None:
 
 
 def test_connections_are_used_again(broker: InProcessBroker) -> None:
-    target = ConsoleCluster("here", Connection.build(f"127.0.0.1:{broker.port}", ""))
+    target = LoginTarget("here", Connection.build(f"127.0.0.1:{broker.port}", ""))
     kept = sessions(Clock())
     login = kept.anonymous_login(target)
     with login.brokers() as first:
@@ -117,7 +117,7 @@ def test_the_admin_client_trusts_the_same_ca_as_the_login(
     else:
         settings[trusted_by] = str(trusted)
     with InProcessBroker(tmp_path / "data", listener) as broker, ThreadPoolExecutor(1) as executor:
-        target = ConsoleCluster("c", Connection.build(f"127.0.0.1:{broker.port}", "", "", settings))
+        target = LoginTarget("c", Connection.build(f"127.0.0.1:{broker.port}", "", "", settings))
         admin = ClusterLogin(target, target.with_password("alice", "secret")[0], "alice", executor).admin()
         admin.create_topic("t", 2, 1, {})
         assert len(admin.new_topics(["t"])[0].partitions) == 2

@@ -7,7 +7,7 @@ from threading import Event
 import pytest
 
 from moldau.client.config import Connection
-from moldau.console.auth.clusters import ConsoleCluster
+from moldau.client.net.user_logins import LoginTarget
 from moldau.console.auth.sessions import ClusterLogin
 from moldau.console.monitoring import poller
 from moldau.console.site import ConsoleOptions, Site
@@ -25,7 +25,7 @@ def test_every_login_in_use_is_polled_despite_errors_until_the_stop(monkeypatch:
 
     monkeypatch.setattr(poller, "latest_snapshot", fail)
     monkeypatch.setattr(poller, "EVERY_S", 0.0)
-    targets = [ConsoleCluster(name, Connection.build("localhost:1", "")) for name in ("a", "b", "unused")]
+    targets = [LoginTarget(name, Connection.build("localhost:1", "")) for name in ("a", "b", "unused")]
     site = Site(targets, ConsoleOptions())
     for target in targets[:2]:
         site.sessions.anonymous_login(target)

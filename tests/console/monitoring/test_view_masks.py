@@ -7,7 +7,7 @@ import pydantic
 import pytest
 
 from moldau.console.monitoring.program_tables import masked_row
-from moldau.console.records.masking import FieldMask, TopicMask
+from moldau.serialization.masking import FieldMask, TopicMask
 from moldau.streams import App, col, count, record_key
 from moldau.streams.runtime.status import described
 

@@ -18,9 +18,9 @@ from playwright.sync_api import expect
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.console.events import timelines
-from moldau.console.records import masking
 from moldau.console.site import ConsoleOptions
 from moldau.eventstore import MemoryLog, Personal, Recorded, Store, Subscription, event_context
+from moldau.serialization import masking
 from tests.support.apps.event_store_connections import connection_to
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.process import BrokerProcess

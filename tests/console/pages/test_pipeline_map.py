@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from moldau.console.records import masking
 from moldau.console.site import ConsoleOptions
+from moldau.serialization import masking
 from tests.console.pages.conftest import Full
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import refusing_port

@@ -26,9 +26,9 @@ from moldau.console.auth.cache import CachedValue
 from moldau.console.monitoring.pipeline import PipelineView
 from moldau.console.monitoring.program_tables import masked_row
 from moldau.console.pages.programs import StepChain, chains
-from moldau.console.records import masking
 from moldau.console.site import ConsoleOptions
 from moldau.eventstore import Store
+from moldau.serialization import masking
 from moldau.streams.runtime.status import _table
 from tests.client.pipeline.local_program import running_here
 from tests.support.apps.accounts import EVENTS, Deposited

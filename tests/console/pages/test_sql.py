@@ -12,11 +12,11 @@ from playwright.sync_api import Page, expect
 
 from moldau.client.admin.admin_client import Admin
 from moldau.console.pages import sql
-from moldau.console.records import masking
 from moldau.console.site import ConsoleOptions
-from moldau.console.sql.messages import SqlLimits
 from moldau.eventstore import SyncStore
+from moldau.serialization import masking
 from moldau.serialization.changes.headers import VALUES_HEADER
+from moldau.sql.service.limits import SqlLimits
 from tests.support.apps.accounts import EVENTS, Deposited
 from tests.support.brokers.threaded_broker import SMALL_INTERNAL_TOPICS
 from tests.support.console.asgi_client import Web

@@ -12,7 +12,6 @@ from moldau.client.consumer.bulk_reader import FetchedPartition
 from moldau.client.model import EARLIEST, LATEST
 from moldau.console.records.display import DisplayDecoder
 from moldau.console.records.filter_expressions import compile_expression
-from moldau.console.records.masking import TopicMask
 from moldau.console.records.record_search import (
     ROWS_PER_S,
     RecordSearch,
@@ -23,6 +22,7 @@ from moldau.console.records.record_search import (
     filter_variables,
 )
 from moldau.core.protocol.batch import Record
+from moldau.serialization.masking import TopicMask
 
 Key = tuple[str, int]
 BATCH = 100

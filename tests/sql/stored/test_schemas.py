@@ -10,10 +10,10 @@ from decimal import Decimal
 import pytest
 
 from moldau import sql
-from moldau.console.records.masking import HIDDEN, FieldMask, TopicMask
-from moldau.console.sql.record_masks import record_mask
+from moldau.serialization.masking import HIDDEN, FieldMask, TopicMask
 from moldau.serialization.schemas import parse
 from moldau.serialization.wire_format import VALUE_HEADER, prefix
+from moldau.sql.service.record_masks import record_mask
 from tests.support.registry.memory_registry import MemoryTopic
 from tests.support.registry.registry_api import Api
 from tests.support.stored_topics import Sent, amid

@@ -12,8 +12,8 @@ from jinja2.bccache import Bucket, BytecodeCache
 from starlette.testclient import TestClient
 
 from moldau.client.config import Connection
+from moldau.client.net.user_logins import LoginTarget
 from moldau.console.app import build
-from moldau.console.auth.clusters import ConsoleCluster
 from moldau.console.navigation import PAGES
 from moldau.console.site import ConsoleOptions, Site
 
@@ -59,7 +59,7 @@ class Web:
         connections = {
             name: Connection.build(each, each) if isinstance(each, str) else each for name, each in clusters.items()
         }
-        self.site = Site([ConsoleCluster(name, each) for name, each in connections.items()], options)
+        self.site = Site([LoginTarget(name, each) for name, each in connections.items()], options)
         self.site._templates.bytecode_cache = _COMPILED
         self.cluster = next(iter(clusters))
         self.client = TestClient(

@@ -4,21 +4,24 @@ from __future__ import annotations
 
 import json
 import pickle
+from functools import partial
 from typing import Any
 from unittest.mock import patch
 
-from moldau.console.sql.query_child import open_database, outcome_of
-from moldau.console.sql.query_process import QueryProcess
+from moldau.console.sql.query_child import ConsoleHandler
+from moldau.sql.service.child import open_database
+from moldau.sql.service.logins import QueryLogin
 from tests.support.console.asgi_client import Web
 
 
 def run_query(web: Web, text: str) -> dict[str, Any]:
     """Return the result or failure as the browser gets it."""
 
-    def start(process: QueryProcess, *_: object) -> None:
-        job = pickle.loads(pickle.dumps(process._job))
-        with open_database(job, web.site.executor) as database:
-            process.latest = outcome_of(database, job)
+    def run(login: QueryLogin, job: object, *_: object) -> bytes:
+        options = web.site.options
+        handler = ConsoleHandler(partial(open_database, login.checked(True), options.sql, options.masking))
+        with handler.database:
+            return b"".join(handler.run(pickle.loads(pickle.dumps(job))))
 
-    with patch.object(QueryProcess, "start", start):
-        return json.loads(web.post("/sql/run", {"q": text}).source)
+    with patch.object(web.site.sql, "run", run):
+        return json.loads(web.post("/sql/run", {"q": text}).source.splitlines()[-1])

@@ -166,7 +166,7 @@ def _console(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
         _require("console", "jinja2")
         import_module("moldau.console.run")
     if masking := spec.values.get("masking"):
-        from moldau.console.records.masking import read
+        from moldau.serialization.masking import read
 
         with _blaming("console.masking"):
             read(masking)

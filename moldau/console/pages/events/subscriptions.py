@@ -22,11 +22,11 @@ from moldau.console.page import ConsolePage, PageContext
 from moldau.console.pages.events.streams import event_topic
 from moldau.console.pages.topics.listing import load_topics
 from moldau.console.pages.topics.topic import topic_page
-from moldau.console.records.masking import HIDDEN
 from moldau.console.rendering.tables import paginate
 from moldau.core.base.errors import KafkaError
 from moldau.eventstore.subscriptions.overview import parked_events, request_parked
 from moldau.eventstore.subscriptions.parking import PARKED_SUFFIX, Parked, Request
+from moldau.serialization.masking import HIDDEN
 
 PAGE = ConsolePage("/event-stores")
 COLUMNS = ("name", "kind", "lag", "parked")

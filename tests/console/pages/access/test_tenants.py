@@ -19,9 +19,9 @@ from moldau.client.pipeline.last_report import STATUS_DIR
 from moldau.client.pipeline.model import Health, NodeKind, PartHealth, PipelineError, PipelineGraph, PipelineNode
 from moldau.client.pipeline.parts import PartAddress
 from moldau.console.navigation import PAGES
-from moldau.console.records import masking
 from moldau.console.site import ConsoleOptions, TenantServices
 from moldau.security import acl_text
+from moldau.serialization import masking
 from moldau.worker.authentication import BrokerAuthenticator
 from moldau.worker.rest import RestError
 from tests.support.brokers.ports import refusing_port

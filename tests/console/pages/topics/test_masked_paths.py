@@ -7,9 +7,9 @@ from contextlib import closing
 
 import pytest
 
-from moldau.console.records import masking
 from moldau.console.site import ConsoleOptions
 from moldau.core.protocol.event_records import RECEIPT_PREFIX
+from moldau.serialization import masking
 from moldau.serialization.registry_client import RegistryClient, RegistryUnreachable
 from moldau.serialization.schemas import parse
 from moldau.serialization.wire_format import prefix

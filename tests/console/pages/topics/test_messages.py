@@ -12,8 +12,8 @@ import pytest
 from moldau.client.config import Connection
 from moldau.console.forms import produce_form
 from moldau.console.pages.topics.messages import as_cell
-from moldau.console.records.masking import MaskingRules, read
 from moldau.console.site import ConsoleOptions
+from moldau.serialization.masking import MaskingRules, read
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.console.asgi_client import Web
 

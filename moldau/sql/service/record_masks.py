@@ -1,8 +1,8 @@
-"""Applies the console's masking rules to records before a SQL query sees them."""
+"""Applies masking rules to records before a SQL query sees them."""
 
 from __future__ import annotations
 
-from moldau.console.records.masking import TopicMask, apply_rules
+from moldau.serialization.masking import TopicMask, apply_rules
 from moldau.sql.topics.decoding import DecodedRecord, RecordMask
 
 

@@ -1,20 +1,22 @@
-"""Describes the console's clusters and their SASL mechanisms. No user credentials are stored."""
+"""Lets a server, such as the console, log in to a cluster with the credentials of its users."""
 
 from __future__ import annotations
 
 import json
 from base64 import urlsafe_b64decode
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from moldau.client.config import Connection
-from moldau.client.net.sasl_mechanisms import PASSWORD_MECHANISMS, accepted_mechanisms, without_login
+from moldau.client.errors import LoginFailed
+from moldau.client.net.sasl_mechanisms import PASSWORD_MECHANISMS, accepted_mechanisms, most_specific, without_login
+from moldau.core.base.errors import KafkaError, MoldauError
 
 TOKEN = "OAUTHBEARER"
 
 
-class ConsoleCluster:
-    """One cluster. `connection` has no credentials, except possibly the console's own client certificate.
+class LoginTarget:
+    """A cluster to which users log in. `connection` has no credentials, except possibly a client certificate.
 
     `registry` is the URL of the cluster's own schema registry, if any.
     """
@@ -30,7 +32,7 @@ class ConsoleCluster:
     def mechanisms(self) -> tuple[str, ...]:
         """Return the SASL mechanisms that the cluster's listener accepts, if any. Raise Unreachable if it is down."""
         if self._mechanisms is None:
-            self._mechanisms = accepted_mechanisms(self.connection, "moldau-console")
+            self._mechanisms = accepted_mechanisms(self.connection, "moldau-login")
         return self._mechanisms
 
     def with_password(self, user: str, password: str) -> list[Connection]:
@@ -52,6 +54,23 @@ class ConsoleCluster:
         protocol = "sasl_ssl" if self.tls else "sasl_plaintext"
         settings = {**self.connection.settings, **credentials, "security.protocol": protocol}
         return replace(self.connection, settings=settings)
+
+
+def first_accepted(candidates: Sequence[Connection]) -> Connection:
+    """Return the first connection that can log in.
+
+    If the broker rejects all of them, raise the most informative LoginFailed or KafkaError. Raise Unreachable at once
+    if no broker responds.
+    """
+    rejections: list[MoldauError] = []
+    for connection in candidates:
+        try:
+            connection.check()
+        except (LoginFailed, KafkaError) as error:
+            rejections.append(error)
+        else:
+            return connection
+    raise most_specific(rejections)
 
 
 def subject_of(token: str) -> str:

@@ -1,4 +1,4 @@
-"""Loads and applies the masking rules that hide parts of records in the console.
+"""Loads and applies the masking rules that hide parts of records in the console and on the PostgreSQL port.
 
     [[mask]]
     topics = ["customers", "payments.*"]  # with the wildcards * and ?

@@ -1,0 +1,100 @@
+"""Runs the jobs of one login inside a query process. SQL sees only masked records."""
+
+from __future__ import annotations
+
+import json
+import os
+import pickle
+import resource
+import socket
+import threading
+import traceback
+from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from functools import lru_cache, partial
+from typing import Any, Protocol
+
+from moldau.client.admin.tenancy import other_name
+from moldau.client.config import Connection
+from moldau.serialization.masking import MaskingRules
+from moldau.serialization.registry_client import registry_client
+from moldau.sql import Database, Limits
+from moldau.sql.service.frames import HEADER, PAYLOAD_BYTES_MAX, Kind, frame
+from moldau.sql.service.limits import SqlLimits
+from moldau.sql.service.logins import ProcessLogin
+from moldau.sql.service.record_masks import record_mask
+
+THREADS = 2
+
+
+class Handler(Protocol):
+    """Runs the jobs of one kind of server. Its constructor gets a function that opens the user's database."""
+
+    database: Database
+
+    def run(self, job: Any) -> Iterable[bytes | memoryview]:
+        """Run a job, and return its output. The output also reports failures, except for a lack of memory."""
+
+
+def open_database(login: ProcessLogin, limits: SqlLimits, masking: MaskingRules, **options: Any) -> Database:
+    """Return a locked-down database with the login and the masking rules. `options` are passed to Database.
+
+    DuckDB gets half of the memory limit, and the cache of views gets an eighth. Python and decoding use the rest.
+    """
+    rules = masking.also_by(lambda topic: other_name(topic, login.tenant, lambda: login.tenants))
+    return Database(
+        Connection(login.bootstrap, login.settings, login.timeout_s),
+        registry_client(login.registry, login.settings) if login.registry else None,
+        limits=Limits(memory_bytes=limits.memory_bytes // 2, rows_max=limits.rows_max, threads=THREADS, is_locked=True),
+        masks=lru_cache(1000)(lambda topic: record_mask(rules.of(topic))),
+        **options,
+    )
+
+
+def is_out_of_memory(error: Exception) -> bool:
+    """Return whether an error means that a query or its result has reached the memory limit."""
+    return isinstance(error, MemoryError) or str(error).startswith("Out of Memory") or "File too large" in str(error)
+
+
+def serve(new_handler: Callable[[Callable[..., Database]], Handler]) -> None:
+    """Respond to the parent's frames, until the parent closes the socket that is this process's standard input."""
+    parent, sending = socket.socket(fileno=0), threading.Lock()
+
+    def send(kind: Kind, payload: bytes | memoryview = b"") -> None:
+        with sending:
+            parent.sendall(frame(kind, payload))
+
+    def run(job: Any) -> None:
+        try:
+            for piece in handler.run(job):
+                for start in range(0, len(piece), PAYLOAD_BYTES_MAX):
+                    send(Kind.OUTPUT, piece[start : start + PAYLOAD_BYTES_MAX])
+            send(Kind.DONE)
+        except BaseException as error:  # noqa: BLE001 - the parent must not wait for a job that has failed
+            if isinstance(error, Exception) and is_out_of_memory(error):
+                send(Kind.OUT_OF_MEMORY)
+            else:
+                traceback.print_exc()
+                os._exit(1)
+
+    _lower_limit(resource.RLIMIT_CORE, 0)  # disable core dumps, which would contain the password
+    with parent.makefile("rb") as frames, ThreadPoolExecutor(1) as executor:
+        while header := frames.read(HEADER.size):
+            kind, length = HEADER.unpack(header)
+            if kind == Kind.LOGIN:
+                login, limits, masking = pickle.loads(frames.read(length))
+                _lower_limit(resource.RLIMIT_FSIZE, limits.memory_bytes)  # limits the file that holds a result
+                handler = new_handler(partial(open_database, login, limits, masking))
+            elif kind == Kind.JOB:
+                executor.submit(run, pickle.loads(frames.read(length)))
+            elif kind == Kind.CANCEL:
+                handler.database.cancel()
+            else:
+                send(Kind.PROGRESS, json.dumps(handler.database.progress[:2]).encode())
+
+
+def _lower_limit(kind: int, most: int) -> None:
+    """Lower this process's resource limit `kind` to `most`, unless it is already lower."""
+    current, _ = resource.getrlimit(kind)
+    if current == resource.RLIM_INFINITY or most < current:
+        resource.setrlimit(kind, (most, most))

@@ -1,0 +1,82 @@
+"""Checks a user's login at the broker, and works out what that user's query process needs to access."""
+
+from __future__ import annotations
+
+import os
+import ssl
+import time
+import zoneinfo
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from urllib.parse import urlsplit
+
+from moldau.client.admin.tenancy import own_tenant, visible_tenants
+from moldau.client.config import Connection, split_address
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.client.net.tls_files import inline_pem_files, tls_files, with_current_pem
+from moldau.sql.service.sandbox import Access
+
+RECHECK_S = 15.0
+_DNS_PORT = 53
+_RESOLVER_FILES = ("/etc/hosts", "/etc/resolv.conf", "/etc/nsswitch.conf", "/etc/host.conf", "/etc/gai.conf")
+
+
+@dataclass(frozen=True, slots=True)
+class ProcessLogin:
+    """Everything that a query process is bound to. Two queries share a process only if all fields are equal.
+
+    `tenants` has the names of the cluster's tenants, or None if they are unknown. Masking rules need these names.
+    """
+
+    bootstrap: str
+    settings: dict[str, str] = field(repr=False)
+    timeout_s: float
+    registry: str
+    tenant: str
+    tenants: list[str] | None
+    access: Access
+
+
+class QueryLogin:
+    """A user's login for SQL queries. `user` is empty on a cluster without logins.
+
+    `programs` has the URLs of the stream programs that the user's queries may read.
+    """
+
+    def __init__(self, connection: Connection, user: str, registry: str = "", programs: Sequence[str] = ()) -> None:
+        self.user = user
+        self.latest: ProcessLogin | None = None
+        self._connection = connection
+        self._registry = registry
+        self._due_s = 0.0
+        urls = [urlsplit(url if "//" in url else f"//{url}") for url in (*registry.split(","), *programs) if url]
+        self._ports = {_DNS_PORT, *(url.port or (443 if url.scheme == "https" else 80) for url in urls)}
+        self._ports.update(split_address(server)[1] for server in connection.bootstrap.split(","))
+
+    def checked(self, needs_tenants: bool, now_s: Callable[[], float] = time.monotonic) -> ProcessLogin:
+        """Return the login for a query process. Log in at the broker again if the last check is RECHECK_S old.
+
+        A query process keeps its broker connections open. Without this check, a changed password would keep working.
+        Raise LoginFailed or KafkaError if the broker rejects the login, and Unreachable if no broker responds.
+        """
+        if self.latest is None or now_s() >= self._due_s:
+            connection = self._connection
+            with BrokerPool(connection) as brokers:
+                self._ports.update([port for _, port in brokers.nodes().values()])
+                tenant = self.latest.tenant if self.latest else own_tenant(brokers)
+                tenants = visible_tenants(brokers) if needs_tenants and not tenant else None
+            settings = with_current_pem(connection.settings)
+            self.latest = ProcessLogin(
+                connection.bootstrap, settings, connection.timeout_s, self._registry, tenant, tenants, self._access()
+            )
+            self._due_s = now_s() + RECHECK_S
+        return self.latest
+
+    def _access(self) -> Access:
+        """Return the files and ports that the user's query process needs, besides Python's libraries."""
+        settings, system_cas = self._connection.settings, ssl.get_default_verify_paths()
+        # Leave out a properties file with inline certificates, because it may also hold the operator's password.
+        certificates = set(tls_files(settings)) - set(inline_pem_files(settings).values())
+        paths = (*certificates, system_cas.cafile, system_cas.capath, *_RESOLVER_FILES, *zoneinfo.TZPATH)
+        files = {path: os.stat(path).st_ino for path in paths if path and os.path.exists(path)}
+        return Access(files, sorted(self._ports))
