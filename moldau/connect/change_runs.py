@@ -39,9 +39,11 @@ BatchPart = tuple[Sequence[SinkRecord], ChangeRun | None]
 class ChangeRecords(Sequence[SinkRecord]):
     """A batch that holds some of its change events as columns. Reading an item decodes all events as records."""
 
-    def __init__(self, parts: Sequence[BatchPart], size: int, after: Offsets) -> None:
+    def __init__(self, parts: Sequence[BatchPart], size: int, after: Offsets, without_runs: set[str]) -> None:
         self.parts = parts
         self.after = after  # the offsets after these records
+        # The sink adds the topics that it cannot write from columns. Their later batches get no runs.
+        self.without_runs = without_runs
         self._size = size
         self._records = cache(lambda: list(_all_records(parts)))
 

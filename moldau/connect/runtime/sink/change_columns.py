@@ -50,16 +50,19 @@ def share_headers(messages: Sequence[Message]) -> None:
             shared = own
 
 
-def batch_parts(messages: Sequence[Message], headers: Sequence[Headers], decode: _Decode) -> list[BatchPart]:
+def batch_parts(
+    messages: Sequence[Message], headers: Sequence[Headers], decode: _Decode, without_runs: set[str]
+) -> list[BatchPart]:
     """Decode a batch into normal records and runs of change events, keeping the order of the messages.
 
-    `decode` turns messages into normal records, and may raise ConversionFailed.
+    `decode` turns messages into normal records, and may raise ConversionFailed. The topics in `without_runs` get only
+    normal records.
     """
     parts: list[BatchPart] = []
     end = decoded_end = 0
-    for _, of_partition in groupby(zip(map(Message.topic, messages), map(Message.partition, messages), strict=True)):
-        start, end = end, end + sum(map(bool, of_partition))
-        for span, run in _runs(messages, headers, slice(start, end), decode):
+    for place, group in groupby(zip(map(Message.topic, messages), map(Message.partition, messages), strict=True)):
+        start, end = end, end + sum(map(bool, group))
+        for span, run in () if place[0] in without_runs else _runs(messages, headers, slice(start, end), decode):
             before, decoded_end = slice(decoded_end, span.start), span.stop
             parts.append(([*decode(messages[before], headers[before]), run.first], run))
     return [*parts, (decode(messages[decoded_end:], headers[decoded_end:]), None)]

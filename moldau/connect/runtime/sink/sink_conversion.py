@@ -96,6 +96,7 @@ class SinkConversion:
                 keep_cast_of_times(chain, config.value_converter)
             stop_unstarted(sink)
         self._takes_runs = self._types is not None and not (chain or takes_rows) and _reads_plain_json(config)
+        self._without_runs: set[str] = set()  # the topics that the sink cannot write from columns
 
     def expects_runs(self, first: Message) -> bool:
         """Return whether a batch that begins with this message may have change events that can become columns."""
@@ -109,8 +110,8 @@ class SinkConversion:
         headers = all_headers(messages)
         if messages and self.expects_runs(messages[0]):
             with suppress(ConversionFailed):  # The code below finds the bad messages.
-                parts = batch_parts(messages, headers, self._decoded)
-                return SinkBatch(ChangeRecords(parts, len(messages), after), messages)
+                parts = batch_parts(messages, headers, self._decoded, self._without_runs)
+                return SinkBatch(ChangeRecords(parts, len(messages), after, self._without_runs), messages)
         if self._repeated is None or not (skipped := self._repeated.skipped(messages, headers)):
             return self._converted(messages, headers, after)
         others = [message for index, message in enumerate(messages) if index not in skipped]

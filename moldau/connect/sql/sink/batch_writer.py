@@ -19,7 +19,7 @@ from typing import Any
 
 from msgspec import structs
 
-from moldau.connect.change_runs import SOURCE_NAMES, ChangeRun, parts_of
+from moldau.connect.change_runs import SOURCE_NAMES, ChangeRecords, ChangeRun, parts_of
 from moldau.connect.records import RowRecords, SinkRecord
 from moldau.connect.sql.database import Database, TableName
 from moldau.connect.sql.sink.envelopes import (
@@ -75,6 +75,9 @@ class BatchWriter:
         for part, groups, run in parts:
             self._write_groups(self._by_table([*unwritten, *part]) if unwritten else groups)
             unwritten = () if run is None or self._write_run(self.tables.name(run.first), run) else run.records()
+            if run and unwritten and (table := self.tables.get(self.tables.name(run.first))) and table.generated:
+                assert isinstance(records, ChangeRecords)
+                records.without_runs.add(run.first.topic)
 
     def _write_run(self, name: TableName, run: ChangeRun) -> bool:
         """Write the events after a run's first event from their columns. Return False if they need normal records."""

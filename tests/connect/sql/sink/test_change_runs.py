@@ -219,3 +219,22 @@ def test_only_an_unreadable_event_fails(value: bytes) -> None:
     key, _, headers = good = event("c", 1)
     batch = converted(messages_of([*[good] * 5, (key, value, headers), good]), DEBEZIUM)
     assert ([message.offset() for message, _ in batch.failures], len(batch.records)) == ([5], 6)
+
+
+@pytest.mark.parametrize(("column", "runs"), [("bigint", 2), ("bigint GENERATED ALWAYS AS (id) STORED", 1)])
+def test_generated_columns_end_the_decoding_of_runs(
+    postgresql: Target, column: str, runs: int, written_runs: list[bool]
+) -> None:
+    postgresql.sql(TABLE.format(column))
+    config = validate_config({"name": "sink", "connection.url": postgresql.url, **DEBEZIUM}, WorkerSettings({}))
+    conversion = SinkConversion(config, config.make_chain(), takes_rows=False, tolerates=False)
+    messages, place = messages_of([event("c", key, a=key) for key in range(10)]), TopicPartition("t", 0)
+    sink: Any = config.make()
+    try:
+        sink.start()
+        sink.open([place])
+        for end in (5, 10):
+            sink.put(conversion.convert(messages[end - 5 : end], {place: end}).records)
+    finally:
+        sink.stop()
+    assert (len(written_runs), postgresql.sql("SELECT sum(a) FROM t")) == (runs, [(45,)])
