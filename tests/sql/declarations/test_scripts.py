@@ -34,6 +34,8 @@ RECORDS = [
     ("prices", "a", {"since": 30, "cents": 3}, 503),
     ("prices", "b", {"since": 10, "cents": 4}, 10),
     ("prices", "b", None, 25),
+    *(("fees", str(number), {"fee": fee}, 1) for number, fee in enumerate([1.005, 0.125])),
+    *(("captured_fees", f'{{"id":{n}}}', change("c", n, id=n, fee=fee), 1) for n, fee in enumerate([1.005, 0.125])),
     ("captured", '{"id":1}', change("c", 1, id=1, note="old"), 1),
     ("captured", None, change("t", 2), 2),
     ("captured", '{"id":2}', change("c", 3, id=2, note="long"), 3),
@@ -182,3 +184,11 @@ def test_first_follows_the_event_time_and_a_dropped_table_is_a_topic_again(datab
     assert rows(database, 'DROP TABLE "Prices"; SELECT count(*) FROM prices') == [(6,)]
     with pytest.raises(QueryError, match="SQL cannot change"):
         rows(database, "DROP TABLE prices")
+
+
+@pytest.mark.parametrize("key", ["", "PRIMARY KEY"])
+@pytest.mark.parametrize("options", ["topic = 'fees'", "topic = 'captured_fees', changes = 'debezium'"])
+def test_a_number_is_rounded_to_its_decimal_column(connection, key, options):
+    with Database(connection) as database:
+        table = f"CREATE TABLE t (id INT {key}, fee DECIMAL(4, 2)) WITH ({options})"
+        assert rows(database, f"{table}; SELECT sum(fee)::TEXT FROM t") == [("1.14",)]

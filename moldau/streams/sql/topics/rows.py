@@ -77,8 +77,11 @@ class SqlRows:
         self.has_plain_names = list(columns) == [field.encode_name for field in self.value.fields]
         self.is_plain = self.has_plain_names and all(map(is_plain, columns.values()))
         zone = UTC if time_zone == "UTC" else ZoneInfo(time_zone)
+        # Rounding a key could merge two rows. Columns from a registry's schema have no scale that the user chose.
+        exact = key_columns if schema is None else columns
         self._readers = {
-            column: value_reader(kind, zone, has_json_text=form in _UNTYPED_TEXT) for column, kind in columns.items()
+            column: value_reader(kind, zone, has_json_text=form in _UNTYPED_TEXT, rounds=column not in exact)
+            for column, kind in columns.items()
         }
         self._key_readers = {
             column: value_reader(columns[column], zone, has_json_text=key_form in _UNTYPED_TEXT)

@@ -1,7 +1,7 @@
 """Converts decoded values of any format to the DSL's representation of their SQL types.
 
-As in DuckDB, FLOAT and DOUBLE values are rounded, and TIMESTAMP and TIMESTAMPTZ values lose their nanoseconds. In all
-other cases, a reader raises ValueError if the type cannot hold a value exactly.
+As in DuckDB, FLOAT, DOUBLE and DECIMAL values are rounded, and TIMESTAMP and TIMESTAMPTZ values lose their nanoseconds.
+In all other cases, a reader raises ValueError if the type cannot hold a value exactly.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import re
 import struct
 from collections.abc import Callable, Mapping
 from datetime import UTC, date, datetime, time, timedelta, tzinfo
-from decimal import Context, Decimal, DecimalException, Inexact, InvalidOperation
+from decimal import ROUND_HALF_UP, Context, Decimal, DecimalException, Inexact, InvalidOperation
 from functools import lru_cache, partial
 from typing import Any, cast
 from uuid import UUID
@@ -68,25 +68,26 @@ def integer_range(kind: DuckDBPyType) -> range:
     return range(1 << min(bits, 63)) if kind.id.startswith("u") else range(-(1 << bits - 1), 1 << bits - 1)
 
 
-def value_reader(kind: DuckDBPyType, zone: tzinfo, *, has_json_text: bool = False) -> ValueReader:
+def value_reader(kind: DuckDBPyType, zone: tzinfo, *, has_json_text: bool = False, rounds: bool = False) -> ValueReader:
     """Return a function that validates a decoded value and converts it for the SQL type `kind`.
 
     `zone` applies to a TIMESTAMPTZ value that has no time zone. `has_json_text` means that JSON values arrive as
-    strings.
+    strings. `rounds` means that a number is rounded to the scale of its DECIMAL, instead of being rejected.
     """
-    inner = {name: value_reader(member, zone, has_json_text=has_json_text) for name, member in members(kind).items()}
+    reader_of = partial(value_reader, zone=zone, has_json_text=has_json_text, rounds=rounds)
+    inner = {name: reader_of(member) for name, member in members(kind).items()}
     if kind.id in LISTS:
         return partial(_list, inner["child"], cast("int | None", dict(kind.children).get("size")))
     if kind.id in STRUCTS:
         return partial(read_fields, inner)
     if kind.id == "map":
         return partial(_map, inner)
-    return partial(_json, has_json_text) if is_json(kind) else _scalar_reader(kind, zone)
+    return partial(_json, has_json_text) if is_json(kind) else _scalar_reader(kind, zone, rounds)
 
 
-def _scalar_reader(kind: DuckDBPyType, zone: tzinfo) -> ValueReader:
+def _scalar_reader(kind: DuckDBPyType, zone: tzinfo, rounds: bool) -> ValueReader:
     """Return the reader for a scalar SQL type, with a fast path for values that need no conversion."""
-    read = partial(_scalar, _conversion(kind, zone), str(kind))
+    read = partial(_scalar, _conversion(kind, zone, rounds), str(kind))
     if kind.id in INTEGERS:
         bounds = integer_range(kind)
         low, high = bounds.start, bounds.stop
@@ -186,13 +187,14 @@ def _shown(value: Any) -> str:
     return f"{value!s:.60}" if isinstance(value, Decimal | date) else f"{value!r:.60}"
 
 
-def _conversion(kind: DuckDBPyType, zone: tzinfo) -> Callable[[Any], Any]:
+def _conversion(kind: DuckDBPyType, zone: tzinfo, rounds: bool) -> Callable[[Any], Any]:
     """Return the function that converts a non-null decoded value for a scalar SQL type."""
     if kind.id in (*INTEGERS, "null"):
         return partial(_integer, integer_range(kind))
     if kind.id == "decimal":
         precision, scale = precision_and_scale(kind)
-        return partial(_decimal, Context(prec=precision, traps=[Inexact, InvalidOperation]), Decimal(1).scaleb(-scale))
+        context = Context(precision, ROUND_HALF_UP, traps=[InvalidOperation] if rounds else [InvalidOperation, Inexact])
+        return partial(_decimal, context, Decimal(1).scaleb(-scale))
     if kind.id in (*LOCAL_TIMESTAMPS, TIMESTAMPTZ):
         if kind.id == "timestamp_ns":
             return _exact_timestamp
@@ -215,16 +217,15 @@ def _integer(bounds: range, value: Any) -> int:
     return int(number)
 
 
-def _decimal(exact: Context, unit: Decimal, value: Any) -> Decimal:
-    """Convert a value to a Decimal with the scale of `unit`. Raise ValueError instead of rounding."""
+def _decimal(context: Context, unit: Decimal, value: Any) -> Decimal:
+    """Convert a value to a Decimal with the scale of `unit`. Raise ValueError if `context` rejects it."""
     number = Decimal(str(value))
     if not number.is_finite():
         raise ValueError("it is not finite")
     try:
-        return (number or Decimal(0)).quantize(unit, context=exact)
+        return number.quantize(unit, context=context) or 0 * unit  # SQL has no negative zero
     except Inexact:
-        advice = "round it in the producer, or declare the column as DOUBLE and cast it in the query"
-        raise ValueError(f"it has too many decimal places; {advice}") from None
+        raise ValueError("it has too many decimal places; declare the column with a larger scale") from None
     except DecimalException:
         raise ValueError("it has too many digits; declare the column as a larger DECIMAL, or as DOUBLE") from None
 

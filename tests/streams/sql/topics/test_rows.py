@@ -43,6 +43,8 @@ def read(kind, text):
         ("BOOLEAN", "1", "true"),
         ("DOUBLE", '"-Infinity"', '"-Infinity"'),
         ("FLOAT", "0.1", "0.1"),
+        ("DECIMAL(4, 2)", "59.699999999999996", "59.70"),
+        ("DECIMAL(4, 2)[]", '[1.005, -0.125, -0.001, 1.0049, "5e-3"]', "[1.01,-0.13,0.00,1.00,0.01]"),
         ("DECIMAL(38, 9)", "0", "0.000000000"),
         ("DECIMAL(38, 2)", '"123456789012345678901234567890123456.7"', "123456789012345678901234567890123456.70"),
         ("TEXT", '{"a": [1]}', r'"{\"a\":[1]}"'),
@@ -73,7 +75,7 @@ def test_a_value_is_read_as_duckdb_reads_it_and_survives_being_written(kind, giv
     ("kind", "given"),
     [
         *(("TINYINT", given) for given in ("128", "1.5", '"x"', "true", "[]", "1e999999999", '"NaN"')),
-        *(("DECIMAL(4, 2)", given) for given in ("1.005", "100", '"NaN"')),
+        *(("DECIMAL(4, 2)", given) for given in ("99.995", "100", '"NaN"')),
         *(("TIMESTAMP", given) for given in ("1.5", "1e18", '"soon"')),
         ("TIMESTAMP_NS", '"2024-01-01T00:00:00.0000001Z"'),
         ("UBIGINT", "-1"),
@@ -93,10 +95,10 @@ def test_a_value_that_does_not_fit_fails_and_names_its_column(kind, given):
         read(kind, given)
 
 
-@pytest.mark.parametrize(("given", "advice"), [("59.699999999999996", "decimal places; round"), ("100", "larger")])
-def test_the_advice_for_a_decimal_depends_on_which_digits_do_not_fit(given, advice):
-    with pytest.raises(ValueError, match=advice):
-        read("DECIMAL(4, 2)", given)
+def test_a_decimal_key_is_not_rounded():
+    rows = SqlRows("Row", {"c": DuckDBPyType("DECIMAL(4, 2)")}, key_columns=["c"])
+    with pytest.raises(ValueError, match="larger scale"):
+        rows.row(json_payload(b'{"c":1.005}'))
 
 
 def test_an_interval_may_be_written_in_iso_8601():
