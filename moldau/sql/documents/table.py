@@ -53,10 +53,12 @@ class DocumentTable:
         self._bound: dict[str, Shape] = {}
         self._is_searched = False
         self._has_changed = False
+        self._declared: set[str] = set()  # the columns whose types come from a schema
 
     def open(self, declared: Shape = UNKNOWN, rows: int | None = None) -> ScannedTable:
         """Infer the first columns from the `declared` type and a sample, and return the table to scan."""
         self._columns.declare(declared)
+        self._declared = set(self._columns.shapes)
         self._learn_sample()
         if self._usage.may_mistake_for_row(self._name):
             while self._name.lower() not in map(str.lower, self.bind().names) and self.search():
@@ -152,6 +154,8 @@ class DocumentTable:
             self._warn(self._usage.other_warnings(self._columns.by_field))
         for column in scan.columns:
             self._warn(self._usage.type_warnings(column, self._bound.get(column, UNKNOWN)))
+            if column not in self._declared:
+                self._warn(self._usage.sum_warnings(column, self._bound.get(column, UNKNOWN)))
         return self._checked(scan, reads_all=self._bound.keys() <= set(scan.columns))
 
     def _checked(self, scan: Scan, *, reads_all: bool) -> Iterator[pa.Table]:

@@ -9,7 +9,7 @@ from typing import Any
 import pyarrow as pa
 
 from moldau.sql.documents.aliases import flow_of
-from moldau.sql.documents.scalars import INTEGER_TEXT, JSON, TIME_TEXT, Scalar
+from moldau.sql.documents.scalars import DOUBLE, INTEGER_TEXT, JSON, TIME_TEXT, Scalar
 from moldau.sql.documents.shapes import MapShape, Shape, StructShape
 
 # A connector's converter moves values that do not fit its inferred schema into this field.
@@ -22,6 +22,7 @@ _BEFORE_ORDERED = (
     r"((min|max|_by|median|quantile|greatest|least|sum|avg)\w*\s*\([^)]*"
     r"|order\s+by\b[^;]*|(<|(?<![<>-])>)=?\s*[\w.\"]*)"
 )
+_INSIDE_SUM = r"sum\s*\(([^()]|\([^()]*\))*(\([^()]*)*"
 _ORDER_WITHOUT_NAME = re.compile(r"\border\s+by\s+([^;()]*,\s*)?(all\b|\d)")
 
 
@@ -61,6 +62,18 @@ class FieldUsage:
             if isinstance(shape, MapShape) and self.names(field, after=r"\."):
                 yield f"{path} is a MAP, whose keys are case-sensitive; write {path}['KEY']"
             yield from self.type_warnings(field, shape.item, prefix)
+
+    def sum_warnings(self, field: str, shape: Shape) -> Iterator[str]:
+        """Yield a warning if the query sums a field, or a nested field, whose type was inferred as DOUBLE."""
+        if isinstance(shape, StructShape):
+            for name, sql_name in shape.sql_names.items():
+                yield from self.sum_warnings(sql_name, shape.fields[name])
+        elif not isinstance(shape, Scalar):
+            yield from self.sum_warnings(field, shape.item)
+        elif shape == DOUBLE and "sum" in self._text and self._without_casts(field).names(field):
+            names = flow_of(field.lower(), self._text).names
+            if any(self._without_casts(name).names(name, _INSIDE_SUM) for name in names):
+                yield f"{field} has no declared type, so its sum is an inexact DOUBLE; cast it to DECIMAL or DOUBLE"
 
     def name_warnings(self, sql_names: Mapping[str, str], prefix: str = "") -> Iterator[str]:
         """Yield a warning if the query names a field whose column had to be given a different name."""
@@ -121,6 +134,10 @@ class FieldUsage:
         Integers in quotes are usually ids, which work well as text. For them, return True only if the query also
         depends on their order.
         """
-        name = rf'"?(?<!\w){re.escape(field)}(?!\w)"?\s*'
-        rest = FieldUsage(re.sub(rf"{name}(::|->>?)|cast\s*\([^()]*{name}as\b|\bas\s+{name}", " ", self._text))
+        rest = self._without_casts(field)
         return rest.names(field) and (shape != INTEGER_TEXT or rest._may_order_by(field))
+
+    def _without_casts(self, field: str) -> FieldUsage:
+        """Return the query without the places where it casts the field, or uses the field's name as an alias."""
+        name = rf'"?(?<!\w){re.escape(field.lower())}(?!\w)"?\s*'
+        return FieldUsage(re.sub(rf"{name}(::|->>?)|cast\s*\([^()]*{name}as\b|\bas\s+{name}", " ", self._text))

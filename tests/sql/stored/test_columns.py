@@ -276,3 +276,17 @@ def test_the_revisions_in_a_compacted_topic_have_a_warning(topics, database, mon
         assert not database.query(f"FROM {table}").warnings
     monkeypatch.setattr(TopicLog, "is_compacted", lambda _: None)
     assert "latest('totals')" in database.query("FROM totals").warnings[0]
+
+
+@pytest.mark.parametrize(
+    ("query", "warns"),
+    [
+        ("SELECT sum(abs(n) * coalesce(price, 0)) FROM {}", True),
+        ("SELECT sum(paid) FROM (SELECT item.tax AS paid FROM {})", True),
+        ("SELECT sum(price::DECIMAL(9, 2)), sum(CAST(item.tax AS DOUBLE)) FROM {}", False),
+        ("SELECT sum(n), max(price) FROM {}", False),
+    ],
+)
+def test_the_sum_of_an_inferred_double_has_a_warning(topics, database, query: str, warns: bool) -> None:
+    topic = topics.new([{"n": 1, "Price": 1.25, "item": {"tax": 0.1}}])
+    assert ("inexact DOUBLE" in str(database.query(query.format(topic)).warnings)) == warns
