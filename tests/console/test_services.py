@@ -13,9 +13,9 @@ from moldau.client.connect_rest import ConnectorStatus
 from moldau.client.model import TopicDescription
 from moldau.client.net.credentials import credentials
 from moldau.console.errors import PageError
-from moldau.console.services import registry, registry_client, visible_connectors
+from moldau.console.services import registry, visible_connectors
 from moldau.security.acl import AclOperation
-from moldau.serialization.registry_client import RegistryRejected, RegistryUnreachable
+from moldau.serialization.registry_client import RegistryRejected, RegistryUnreachable, registry_client
 from moldau.worker.certificate import ReloadingCertificate
 from moldau.worker.rest import RestResponse, route
 from moldau.worker.rest_server import RestServer

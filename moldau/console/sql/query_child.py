@@ -21,7 +21,7 @@ _TABLES_HINT = "start the console with --program URL, and check that you may ope
 class ConsoleHandler:
     """Runs the queries of one login, and formats their results for the browser."""
 
-    def __init__(self, open_database: Callable[..., Database]) -> None:
+    def __init__(self, open_database: Callable[..., Database], _user: str) -> None:
         self._tables: list[ProgramTable] = []
         self.database = open_database()
         self.database.duckdb.execute("SET arrow_lossless_conversion = true")  # preserves the types BIT and TIMETZ

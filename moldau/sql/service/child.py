@@ -28,7 +28,7 @@ THREADS = 2
 
 
 class Handler(Protocol):
-    """Runs the jobs of one kind of server. Its constructor gets a function that opens the user's database."""
+    """Runs one server's jobs. Its constructor gets a function that opens the database, and the user's name."""
 
     database: Database
 
@@ -39,13 +39,19 @@ class Handler(Protocol):
 def open_database(login: ProcessLogin, limits: SqlLimits, masking: MaskingRules, **options: Any) -> Database:
     """Return a locked-down database with the login and the masking rules. `options` are passed to Database.
 
-    DuckDB gets half of the memory limit, and the cache of views gets an eighth. Python and decoding use the rest.
+    DuckDB gets half of the memory limit. The rest is for Python, for decoding records and for the cache of views.
     """
     rules = masking.also_by(lambda topic: other_name(topic, login.tenant, lambda: login.tenants))
     return Database(
         Connection(login.bootstrap, login.settings, login.timeout_s),
         registry_client(login.registry, login.settings) if login.registry else None,
-        limits=Limits(memory_bytes=limits.memory_bytes // 2, rows_max=limits.rows_max, threads=THREADS, is_locked=True),
+        limits=Limits(
+            memory_bytes=limits.memory_bytes // 2,
+            rows_max=limits.rows_max,
+            threads=THREADS,
+            is_locked=True,
+            view_cache_bytes=limits.cache_bytes,
+        ),
         masks=lru_cache(1000)(lambda topic: record_mask(rules.of(topic))),
         **options,
     )
@@ -56,7 +62,7 @@ def is_out_of_memory(error: Exception) -> bool:
     return isinstance(error, MemoryError) or str(error).startswith("Out of Memory") or "File too large" in str(error)
 
 
-def serve(new_handler: Callable[[Callable[..., Database]], Handler]) -> None:
+def serve(new_handler: Callable[[Callable[..., Database], str], Handler]) -> None:
     """Respond to the parent's frames, until the parent closes the socket that is this process's standard input."""
     parent, sending = socket.socket(fileno=0), threading.Lock()
 
@@ -84,7 +90,7 @@ def serve(new_handler: Callable[[Callable[..., Database]], Handler]) -> None:
             if kind == Kind.LOGIN:
                 login, limits, masking = pickle.loads(frames.read(length))
                 _lower_limit(resource.RLIMIT_FSIZE, limits.memory_bytes)  # limits the file that holds a result
-                handler = new_handler(partial(open_database, login, limits, masking))
+                handler = new_handler(partial(open_database, login, limits, masking), login.user)
             elif kind == Kind.JOB:
                 executor.submit(run, pickle.loads(frames.read(length)))
             elif kind == Kind.CANCEL:

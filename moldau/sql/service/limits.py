@@ -19,6 +19,7 @@ class SqlLimits:
     queries_max: int = 4
     sandbox: str = "auto"
     flag_prefix: str = "--sql-"
+    cache_bytes: int = 128 << 20  # for the current rows of views; it counts towards `memory_bytes`
 
     @property
     def memory_message(self) -> str:

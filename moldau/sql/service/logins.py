@@ -8,11 +8,11 @@ import time
 import zoneinfo
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from urllib.parse import urlsplit
 
 from moldau.client.admin.tenancy import own_tenant, visible_tenants
 from moldau.client.config import Connection, split_address
 from moldau.client.net.broker_pool import BrokerPool
+from moldau.client.net.http_client import parse_base_url
 from moldau.client.net.tls_files import inline_pem_files, tls_files, with_current_pem
 from moldau.sql.service.sandbox import Access
 
@@ -28,6 +28,7 @@ class ProcessLogin:
     `tenants` has the names of the cluster's tenants, or None if they are unknown. Masking rules need these names.
     """
 
+    user: str
     bootstrap: str
     settings: dict[str, str] = field(repr=False)
     timeout_s: float
@@ -36,21 +37,25 @@ class ProcessLogin:
     tenants: list[str] | None
     access: Access
 
+    @property
+    def owner(self) -> str:
+        """The tenant or user whose share of the query slots this login uses. It is empty without a SASL login."""
+        return f"{self.tenant}/" if self.tenant else self.user if "sasl.password" in self.settings else ""
+
 
 class QueryLogin:
-    """A user's login for SQL queries. `user` is empty on a cluster without logins.
+    """A user's login for SQL queries.
 
     `programs` has the URLs of the stream programs that the user's queries may read.
     """
 
     def __init__(self, connection: Connection, user: str, registry: str = "", programs: Sequence[str] = ()) -> None:
-        self.user = user
+        self._user = user
         self.latest: ProcessLogin | None = None
         self._connection = connection
         self._registry = registry
         self._due_s = 0.0
-        urls = [urlsplit(url if "//" in url else f"//{url}") for url in (*registry.split(","), *programs) if url]
-        self._ports = {_DNS_PORT, *(url.port or (443 if url.scheme == "https" else 80) for url in urls)}
+        self._ports = {_DNS_PORT, *(parse_base_url(url, "an address").port for url in (registry, *programs) if url)}
         self._ports.update(split_address(server)[1] for server in connection.bootstrap.split(","))
 
     def checked(self, needs_tenants: bool, now_s: Callable[[], float] = time.monotonic) -> ProcessLogin:
@@ -67,7 +72,14 @@ class QueryLogin:
                 tenants = visible_tenants(brokers) if needs_tenants and not tenant else None
             settings = with_current_pem(connection.settings)
             self.latest = ProcessLogin(
-                connection.bootstrap, settings, connection.timeout_s, self._registry, tenant, tenants, self._access()
+                self._user,
+                connection.bootstrap,
+                settings,
+                connection.timeout_s,
+                self._registry,
+                tenant,
+                tenants,
+                self._access(),
             )
             self._due_s = now_s() + RECHECK_S
         return self.latest

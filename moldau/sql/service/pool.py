@@ -26,7 +26,6 @@ class _Ticket:
     """A query's claim to a process."""
 
     login: ProcessLogin
-    owner: str
     since_s: float
     keeps_process: bool = True
 
@@ -50,13 +49,12 @@ class ProcessPool:
         self._starter = ThreadPoolExecutor(1, "sql starter", Thread(target=self._expire, daemon=True).start)
 
     @contextmanager
-    def take(self, login: ProcessLogin, owner: str, check: Callable[[], None]) -> Iterator[QueryProcess]:
+    def take(self, login: ProcessLogin, check: Callable[[], None]) -> Iterator[QueryProcess]:
         """Wait for a free slot, and yield a process that has this login or no login yet.
 
-        `owner` is the user or tenant, and is empty on a cluster without logins. `check` is called repeatedly during
-        the wait, and raises an exception to give up.
+        `check` is called repeatedly during the wait, and raises an exception to give up.
         """
-        ticket = _Ticket(login, owner, self._now_s())
+        ticket = _Ticket(login, self._now_s())
         with self._changed:
             self._waiting.append(ticket)
             try:
@@ -101,15 +99,15 @@ class ProcessPool:
     def _next(self) -> _Ticket | None:
         """Return the waiting query that may start now, if any.
 
-        The owner with the fewest running queries goes first, and then the query that has waited longest. One owner can
-        take only half of the slots.
+        The user or tenant with the fewest running queries goes first, and then the query that has waited longest. One
+        user or tenant can take only half of the slots.
         """
         if len(self._running) >= self._size:
             return None
-        counts = Counter(ticket.owner for ticket in self._running)
+        counts = Counter(ticket.login.owner for ticket in self._running)
         busy, warm = [ticket.login for ticket in self._running], [process.login for process in self._idle]
-        for ticket in sorted(self._waiting, key=lambda ticket: counts[ticket.owner]):
-            has_half = ticket.owner and 2 * counts[ticket.owner] >= self._size
+        for ticket in sorted(self._waiting, key=lambda ticket: counts[ticket.login.owner]):
+            has_half = ticket.login.owner and 2 * counts[ticket.login.owner] >= self._size
             is_patient = self._now_s() - ticket.since_s < WARM_WAIT_S
             if not has_half and not (is_patient and ticket.login in busy and ticket.login not in warm):
                 return ticket

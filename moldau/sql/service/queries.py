@@ -76,9 +76,7 @@ class QueryService:
         checked = login.checked(needs_tenants=self._masking.touches(()))
         request = frame(Kind.JOB, pickle.dumps(job))
         try:
-            with self._pool.take(
-                checked, f"{checked.tenant}/" if checked.tenant else login.user, check_wait
-            ) as process:
+            with self._pool.take(checked, check_wait) as process:
                 if process.login is None:
                     process.login = checked
                     request = frame(Kind.LOGIN, pickle.dumps((checked, limits, self._masking))) + request

@@ -19,7 +19,7 @@ def run_query(web: Web, text: str) -> dict[str, Any]:
 
     def run(login: QueryLogin, job: object, *_: object) -> bytes:
         options = web.site.options
-        handler = ConsoleHandler(partial(open_database, login.checked(True), options.sql, options.masking))
+        handler = ConsoleHandler(partial(open_database, login.checked(True), options.sql, options.masking), "")
         with handler.database:
             return b"".join(handler.run(pickle.loads(pickle.dumps(job))))
 

@@ -1,0 +1,106 @@
+"""Connects the PostgreSQL port to the cluster's logins and to the query service."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, NamedTuple
+
+import msgspec
+import pyarrow as pa
+
+from moldau.client.errors import LoginFailed, Unreachable
+from moldau.client.net.user_logins import LoginTarget, first_accepted
+from moldau.core.base.errors import ConfigError, KafkaError
+from moldau.serialization.masking import MaskingRules
+from moldau.sql.errors import ClusterError, LimitExceeded, QueryCancelled, QueryError
+from moldau.sql.service.limits import SqlLimits
+from moldau.sql.service.logins import QueryLogin
+from moldau.sql.service.queries import QueryService
+
+_HANDLER = "moldau.sql.postgres.query_child:PostgresHandler"
+_ERRORS = {error.__name__: error for error in (ClusterError, LimitExceeded, QueryCancelled)}
+
+
+class Job(NamedTuple):
+    """One statement for a query process. If `parameter_types` is set, the statement is only described."""
+
+    text: str
+    parameters: Sequence[Any] = ()
+    settings: Mapping[str, str] = {}
+    parameter_types: Sequence[str | None] | None = None
+
+
+class Rows(msgspec.Struct):
+    """The outcome of a job. A query process sends its length in four bytes, its JSON, and then `table` as Arrow IPC."""
+
+    columns: list[str] = []
+    types: list[str] = []
+    parameter_types: list[str] = []
+    warnings: list[str] = []
+    error: tuple[str, str] | None = None  # the exception's class name and message
+    table: Any = None
+
+
+class Backend:
+    """Checks the logins of the port's clients, and runs their jobs. Its methods block, and are thread-safe."""
+
+    def __init__(self, target: LoginTarget, limits: SqlLimits, masking: MaskingRules) -> None:
+        self._target = target
+        self._service = QueryService(_HANDLER, limits, masking)
+
+    def needs_password(self) -> bool:
+        """Return whether the cluster has logins. Raise Unreachable if it is down.
+
+        Raise ConfigError if the cluster identifies users only by their certificates.
+        """
+        if self._target.mechanisms():
+            return True
+        if any(map(self._target.connection.settings.get, ("ssl.certificate.location", "ssl.certificate.pem"))):
+            raise ConfigError(
+                "the broker's listener has no SASL login, so every SQL client would get the rights of this server's "
+                "client certificate; connect to a listener that requires SASL"
+            )
+        return False
+
+    def log_in(self, user: str, password: str) -> QueryLogin:
+        """Check a user's password at the broker. Raise LoginFailed if it is wrong, or Unreachable."""
+        connection = self._target.connection
+        if self.needs_password():
+            if not user or not password:
+                raise LoginFailed("a name and a password are needed")
+            try:
+                connection = first_accepted(self._target.with_password(user, password))
+            except KafkaError as error:
+                raise LoginFailed(error.message) from None
+        return QueryLogin(connection, user, self._target.registry)
+
+    def run(
+        self, login: QueryLogin, job: Job, is_cancelled: Callable[[], bool], timeout_s: float | None = None
+    ) -> Rows:
+        """Run a job, and return its rows. `timeout_s` is the session's own time limit.
+
+        Raise QueryError or one of its subclasses if the job fails, and LoginFailed if the login is no longer valid.
+        """
+        deadline_s = time.monotonic() + (timeout_s or math.inf)
+        try:
+            output = self._service.run(login, job, lambda: is_cancelled() or time.monotonic() > deadline_s)
+        except QueryCancelled:
+            if time.monotonic() > deadline_s:
+                raise QueryCancelled("The query has reached the session's statement_timeout.") from None
+            raise
+        except KafkaError as error:
+            raise LoginFailed(error.message) from None
+        except Unreachable as error:
+            raise ClusterError(str(error)) from None
+        end = 4 + int.from_bytes(output[:4])
+        rows = msgspec.json.decode(output[4:end], type=Rows)
+        if rows.error:
+            raise _ERRORS.get(rows.error[0], QueryError)(rows.error[1])
+        rows.table = pa.ipc.open_stream(pa.py_buffer(output[end:])).read_all() if output[end:] else pa.table({})
+        rows.table.validate(full=True)
+        return rows
+
+    def close(self) -> None:
+        self._service.close()
