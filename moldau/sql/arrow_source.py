@@ -117,7 +117,7 @@ def registered(engine: duckdb.DuckDBPyConnection, name: str, table: ScannedTable
     source, scan_name = TableSource(table), f"scan of {name}"
     engine.register(scan_name, source)
     try:
-        engine.execute(f"CREATE TEMP VIEW {quoted(name)} AS {table.select.replace('{}', quoted(scan_name))}")
+        engine.execute(f"CREATE TEMP VIEW {quoted(name)} AS {quoted(scan_name).join(table.select.rsplit('{}', 1))}")
         yield
     except (duckdb.Error, OSError, pa.ArrowException):
         if source.failure is None:

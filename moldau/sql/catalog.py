@@ -11,9 +11,10 @@ import inspect
 import re
 from collections.abc import Callable
 
-from moldau.client.admin.metadata import topic_metadata
+from moldau.client.admin.metadata import all_topics
 from moldau.client.config import Connection
 from moldau.client.net.broker_pool import BrokerPool
+from moldau.client.pipeline.discovery import internal_by_name
 from moldau.sql.errors import QueryError
 from moldau.sql.run import QueryRun
 from moldau.sql.tables import ScannedTable, quoted
@@ -28,7 +29,8 @@ _ARGUMENTS = ("first_name", "second_name", "third_name")
 class Catalog:
     """Resolves table names to added tables, calls of table functions, or topics."""
 
-    def __init__(self, connection: Connection) -> None:
+    def __init__(self, connection: Connection, open_topic: OpenTable) -> None:
+        self._open_topic = open_topic
         self._connection = connection
         self.tables: dict[str, OpenTable] = {}
         self.functions: dict[str, OpenTable] = {}
@@ -36,8 +38,8 @@ class Catalog:
     def topics(self, *, with_internal: bool = True) -> list[str]:
         """Ask the brokers for the names of the topics, and return them sorted."""
         with BrokerPool(self._connection) as brokers:
-            topics = topic_metadata(brokers, None).topics
-        return sorted(topic.name for topic in topics if topic.name and (with_internal or not topic.is_internal))
+            topics = all_topics(brokers)
+        return sorted(topics if with_internal else topics.keys() - internal_by_name(topics.values()))
 
     def has(self, name: str) -> bool:
         return name.lower() in map(str.lower, [*self.tables, *self.topics()])
@@ -49,7 +51,7 @@ class Catalog:
         for added, open_table in self.tables.items():
             if added.lower() == name.lower():
                 return open_table(run)
-        return self.functions["topic"](run, self._topic(name, run.text))
+        return self._open_topic(run, self._topic(name, run.text))
 
     def _topic(self, name: str, text: str) -> str:
         """Return the topic that a table name means, ignoring case. Raise QueryError if unknown or ambiguous."""

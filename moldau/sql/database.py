@@ -18,6 +18,7 @@ import pyarrow as pa
 from moldau.client.config import Connection
 from moldau.client.errors import LoginFailed, NotFound, Unreachable, UnsupportedApi
 from moldau.client.net.idle_links import IdleLinks
+from moldau.client.views.declaration import ViewDeclaration
 from moldau.core.base.errors import CorruptData, KafkaError
 from moldau.serialization.registry_client import RegistryClient, RegistryRejected, RegistryUnreachable
 from moldau.sql.catalog import Catalog, OpenTable, macro_of
@@ -30,9 +31,9 @@ from moldau.sql.result import Result, no_rows
 from moldau.sql.run import QueryRun, Snapshots
 from moldau.sql.statements import Statement, parse_statements
 from moldau.sql.tables import ScannedTable, quoted
+from moldau.sql.topic_tables import TopicTables
 from moldau.sql.topics.decoding import RecordMask
-from moldau.sql.topics.latest import latest_table
-from moldau.sql.topics.table import records_table, topic_table
+from moldau.sql.topics.table import Reading, records_table
 
 if TYPE_CHECKING:
     from moldau.client.pipeline.parts import PartAddress  # slow to import
@@ -64,13 +65,17 @@ class Database:
         masks: Callable[[str], RecordMask | None] | None = None,
         programs: Sequence[PartAddress] = (),
         on_warning: Callable[[str], None] = lambda _text: None,
+        views_as_tables: bool = False,
     ) -> None:
         idle_links = IdleLinks()
         self.connection = connection = replace(connection, idle_links=idle_links)
         self.registry = registry
         self.limits = limits or Limits()
         self._on_warning = on_warning
-        self._catalog = Catalog(connection)
+        mask_of = masks or (lambda _topic: None)
+        self._topics = TopicTables(self.connection, mask_of, is_strict=views_as_tables)
+        by_name = Reading.TABLE if views_as_tables else Reading.NAME
+        self._catalog = Catalog(self.connection, partial(self._topics.open, by_name))
         self._definitions: list[str] = []
         self._run: QueryRun | None = None
         self._snapshots: Snapshots | None = None
@@ -84,9 +89,8 @@ class Database:
         if self.limits.rows_max is not None:
             self.duckdb.execute("SET streaming_buffer_size = '64KB'")
         self.duckdb.execute(";".join(f"CREATE MACRO {quoted(name)}(hidden) AS NULL" for name in SESSION_FUNCTIONS))
-        mask_of = masks or (lambda _topic: None)
-        self.add_table_function("topic", lambda run, topic: topic_table(run, topic, mask_of(topic)))
-        self.add_table_function("latest", lambda run, topic: latest_table(run, topic, mask_of(topic)))
+        self.add_table_function("topic", partial(self._topics.open, Reading.HISTORY))
+        self.add_table_function("latest", partial(self._topics.open, Reading.LATEST))
         self.add_table_function("records", lambda run, topic: records_table(run, topic, mask_of(topic)))
         self.add_table_function("events", partial(_open_events, masks))
         self.add_table_function("program_table", partial(_open_program_table, programs))
@@ -166,6 +170,11 @@ class Database:
         """Return the sorted names of the topics, and of the tables and views that were created here."""
         with _cluster_errors(), self._busy:
             return sorted({*self._catalog.topics(with_internal=False), *self._catalog.tables, *own_tables(self.duckdb)})
+
+    def views(self) -> dict[str, ViewDeclaration]:
+        """Return the columns, key and program of each materialized view, by the name of its topic."""
+        with _cluster_errors(), self._busy:
+            return self._topics.views()
 
     def column_names(self, table: str) -> list[str]:
         """Look up a table's columns quickly, from a sample of its records.

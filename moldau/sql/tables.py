@@ -53,7 +53,7 @@ class ScannedTable:
     """A table that DuckDB can read through a scan function.
 
     `scan` is called once for each use of the table in a query, on any thread. `select` is the SQL that turns the
-    scanned rows into the table that users see. In it, `{}` stands for the scanned rows.
+    scanned rows into the table that users see. In it, the last `{}` stands for the scanned rows.
     """
 
     schema: pa.Schema

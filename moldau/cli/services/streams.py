@@ -201,6 +201,7 @@ def reset(program: str, connection: Connection, yes: bool) -> int:
     from moldau.streams.runtime import internal_topics
     from moldau.streams.runtime.config import split_settings
     from moldau.streams.runtime.edits.manifest_topic import ManifestTopic
+    from moldau.streams.runtime.view_declarations import publish_views
     from moldau.streams.state import state_dir
 
     options, connection = split_settings(connection)
@@ -212,6 +213,7 @@ def reset(program: str, connection: Connection, yes: bool) -> int:
         message(f"deleted {name}")
     if state_dir.remove(directory := options.directory(app.name, tenant=connection.tenant), OsFiles()):
         message(f"deleted the snapshots in {directory}")
+    publish_views(connection, cluster, app.name, views=(), outputs=())
     return Exit.OK
 
 

@@ -193,6 +193,16 @@ def alter_configs(
     _alter(link, AlterConfigsResource(resource_type, name, changes), validate_only=validate_only)
 
 
+def set_config_of_topics(link: BrokerConnection, key: str, values: Mapping[str, str]) -> None:
+    """Set one config of several topics with one request. `values` is keyed by topic, and "" deletes the config."""
+    resources = [
+        AlterConfigsResource(TOPIC_RESOURCE, topic, [AlterableConfig(key, _SET if value else _DELETE, value or None)])
+        for topic, value in values.items()
+    ]
+    for result in link.ask(IncrementalAlterConfigsRequest(resources), IncrementalAlterConfigsResponse).responses:
+        raise_for_error(result.error_code, result.error_message, resource=f"topic {result.resource_name}")
+
+
 def alter_default_list(brokers: BrokerPool, key: str, item: str, *, is_listed: bool) -> None:
     """Add an item to a cluster-wide config of type LIST, or remove it. Concurrent changes to other items are kept."""
     change = AlterableConfig(key, _APPEND if is_listed else _SUBTRACT, item)

@@ -8,11 +8,15 @@ from typing import NamedTuple
 
 from moldau.client.groups.group_admin import SHARE, STREAMS
 from moldau.client.model import CONNECT_WORKER, GroupDescription, TopicDescription
+from moldau.client.views.store import VIEWS_SUFFIX
 
 KAFKA_STREAMS, MOLDAU_STREAMS = "Kafka Streams", "Moldau Streams"
 
 _INTERNAL = ("-changelog", "-repartition", "-subscription-registration-topic", "-subscription-response-topic")
 _MANIFEST = "-manifest"
+MANIFEST_SUFFIX = f"-program{_MANIFEST}"
+_OF_PROGRAM = (MANIFEST_SUFFIX, VIEWS_SUFFIX, "-rebuild-checkpoint", "-query-key")
+_OF_EVENT_STORE = ("keys", "parked", "processes", "snapshots", "turns")
 _CONNECT_SUFFIXES = ("offsets", "configs", "status")
 # The suffix of a join's internal topic. A user's topic can have the same suffix, so a topic counts as internal only if
 # the program's group reads it.
@@ -40,7 +44,7 @@ def discover_programs(groups: Mapping[str, GroupDescription], topics: Iterable[s
     for topic in topics:
         suffix = next((ending for ending in (*_INTERNAL, _JOIN_TABLE, _MANIFEST) if topic.endswith(ending)), None)
         owner = None if suffix is None else _owner(topic.removesuffix(suffix), libraries)
-        if suffix == _MANIFEST and topic != f"{owner}-program{_MANIFEST}":
+        if suffix == _MANIFEST and topic != f"{owner}{MANIFEST_SUFFIX}":
             continue
         if owner is not None and (suffix != _JOIN_TABLE or topic in topics_of(groups[owner])):
             internal.setdefault(owner, []).append(topic)
@@ -61,9 +65,29 @@ def internal_topics(topics: Collection[TopicDescription], groups: Mapping[str, G
     ]
     return {
         *(topic.name for topic in topics if topic.internal or topic.name.startswith("_")),
+        *(name for name in names if name.endswith(VIEWS_SUFFIX)),
         *names.intersection(f"{name}-{suffix}" for name in ("connect", *workers) for suffix in _CONNECT_SUFFIXES),
         *(name for program in discover_programs(groups, names).values() for name in program.internal_topics),
     }
+
+
+def internal_by_name(topics: Collection[TopicDescription]) -> set[str]:
+    """Return Moldau's internal topics, for a caller that does not know the groups.
+
+    A suffix such as `-changelog` counts only if another topic shows that a program, worker or store has that name.
+    """
+    names = {topic.name for topic in topics}
+    programs = {name.removesuffix(MANIFEST_SUFFIX) for name in names if name.endswith(MANIFEST_SUFFIX)}
+
+    def is_internal(name: str) -> bool:
+        stem, _, suffix = name.rpartition("-")
+        if suffix in _CONNECT_SUFFIXES:
+            return all(f"{stem}-{other}" in names for other in _CONNECT_SUFFIXES)
+        if suffix in _OF_EVENT_STORE:
+            return stem in names and f"{stem}-parked" in names
+        return name.endswith(_OF_PROGRAM) or (name.endswith((*_INTERNAL, _JOIN_TABLE)) and bool(_owner(stem, programs)))
+
+    return internal_topics(topics, {}).union(filter(is_internal, names))
 
 
 def topics_of(group: GroupDescription) -> list[str]:
@@ -81,7 +105,7 @@ def _library(group: GroupDescription) -> str:
     return MOLDAU_STREAMS if is_own else ""
 
 
-def _owner(stem: str, programs: Mapping[str, str]) -> str | None:
+def _owner(stem: str, programs: Collection[str]) -> str | None:
     """Return the program in a name of the form `PROGRAM-STORE`, or None.
 
     Both parts may contain dashes, so the longest matching program name wins.

@@ -19,6 +19,7 @@ from moldau.core.base.options import (
 )
 from moldau.core.base.sync_method import FILES_MAX, METHODS
 from moldau.core.base.sync_method import SETTING as SYNC_METHOD
+from moldau.core.protocol.messages.describe_configs import VIEW_CONFIG
 from moldau.core.protocol.mirrors import FORCED_EPOCH, MIRROR
 
 SYNCED = "synced"
@@ -264,6 +265,7 @@ class LogConfig:
         internal=True,
         doc="The first leader epoch after `moldau mirror promote --force`. Earlier transactions may be incomplete.",
     )
+    view: str = option(VIEW_CONFIG, "", internal=True, doc="The columns and key of the SQL view in this topic.")
     durability: str = option(
         "moldau.durability",
         SYNCED,

@@ -16,7 +16,6 @@ import duckdb
 import numpy as np
 import pyarrow as pa
 
-from moldau.serialization.retractions import RETRACTION_HEADER
 from moldau.sql.arrow_source import registered
 from moldau.sql.documents.scalars import UNKNOWN
 from moldau.sql.documents.table import DocumentTable
@@ -26,7 +25,6 @@ from moldau.sql.run import QueryRun
 from moldau.sql.tables import Scan, ScannedTable
 from moldau.sql.topics.captured_deletes import CapturedDeletes
 from moldau.sql.topics.decoding import RecordMask
-from moldau.sql.topics.log import selected
 from moldau.sql.topics.revisions import REVISION, revisions
 from moldau.sql.topics.table import KEY, RECORD_COLUMNS, TopicBatch, TopicReader
 
@@ -48,7 +46,7 @@ _PASSES_MAX = 64
 
 def latest_table(run: QueryRun, topic: str, mask: RecordMask | None) -> ScannedTable:
     """Return the table with the newest record of each key in a topic, without deleted keys."""
-    newest, reader = _NewestRecords(TopicReader(run, topic, None)), TopicReader(run, topic, mask)
+    newest, reader = NewestRecords(TopicReader(run, topic, None)), TopicReader(run, topic, mask)
 
     def batches(scan: Scan) -> Iterator[TopicBatch]:
         """Yield batches with the newest record of each key."""
@@ -75,10 +73,12 @@ class _Position(NamedTuple):
         return (self.timestamp, self.revision) > (other.timestamp, other.revision)
 
 
-class _NewestRecords:
+class NewestRecords:
     """Finds the offset of each key's newest record in a topic, and then reads only those records."""
 
-    def __init__(self, reader: TopicReader) -> None:
+    def __init__(self, reader: TopicReader, *, may_be_captured: bool = True) -> None:
+        """Read all keys. With `may_be_captured`, also apply the deletions that change events describe."""
+        self._may_be_captured = may_be_captured
         self._reader = reader
         self._topic = reader.log.name
         self._captured = CapturedDeletes()
@@ -97,9 +97,9 @@ class _NewestRecords:
         for batch in self._reader.batches(Scan((), scan.filter)):
             wanted, offsets = self._offsets[batch.partition], batch.records.offsets
             nearby = wanted[np.searchsorted(wanted, offsets[0]) : np.searchsorted(wanted, offsets[-1], "right")]
-            batch = _only(batch, np.isin(offsets, nearby))
+            batch = batch.only(np.isin(offsets, nearby))
             count += len(batch)
-            if len(batch) and len(batch := _only(batch, self._are_rows(batch))):
+            if len(batch) and len(batch := batch.only(self._are_rows(batch))):
                 yield batch
         if scan.filter is None and count < self.count:
             raise QueryError(
@@ -131,10 +131,11 @@ class _NewestRecords:
         for batch in self._reader.batches(scan):
             has_key = batch.records.keys.is_not_null().to_numpy()
             if not has_key.all():
-                keyless += int((~has_key).sum()) - self._captured.note_truncates(_only(batch, ~has_key))
-            self._captured.note_snapshots(batch)
-            self._captured.note_renames(batch)
-            batch = _only(batch, has_key & ~self._note_retractions(batch))
+                keyless += int((~has_key).sum()) - self._captured.note_truncates(batch.only(~has_key))
+            if self._may_be_captured:
+                self._captured.note_snapshots(batch)
+                self._captured.note_renames(batch)
+            batch = batch.only(has_key & ~self._note_retractions(batch))
             yield pa.table(
                 {name: revisions(batch) if name == REVISION.name else batch.fixed(name) for name in scan.columns}
             )
@@ -143,10 +144,9 @@ class _NewestRecords:
 
     def _note_retractions(self, batch: TopicBatch) -> Mask:
         """Remember the retractions in a batch, and return a mask of those records."""
-        if not batch.may_have_header(RETRACTION_HEADER):
-            return np.zeros(len(batch), np.bool_)
-        are_retractions = np.array([RETRACTION_HEADER in dict(headers) for headers in batch.headers])
-        for identity, position in _identities(_only(batch, are_retractions)):
+        if not (are_retractions := batch.are_retractions()).any():
+            return are_retractions
+        for identity, position in _identities(batch.only(are_retractions)):
             others = (other for other in self._retractions.get(identity, ()) if other.partition != batch.partition)
             self._retractions[identity] = (*others, position)
         return are_retractions
@@ -159,15 +159,11 @@ class _NewestRecords:
         are_rows = np.array([value not in (None, b"null") for value in batch.records.values])
         if self._retractions:
             are_rows &= [not self._is_retracted(identity, position) for identity, position in _identities(batch)]
-        indexes = np.flatnonzero(are_rows)
+        indexes = np.flatnonzero(are_rows & self._may_be_captured)
         for start in range(0, len(indexes), _DECODED_AT_ONCE):
             part = indexes[start : start + _DECODED_AT_ONCE]
             are_rows[part] = ~self._captured.are_gone(replace(batch, records=batch.records.only(part.tolist())))
         return are_rows
-
-
-def _only(batch: TopicBatch, mask: Mask) -> TopicBatch:
-    return batch if mask.all() else replace(batch, records=selected(batch.records, mask))
 
 
 def _identities(batch: TopicBatch) -> Iterator[tuple[bytes, _Position]]:

@@ -22,6 +22,7 @@ from moldau.client.model import EARLIEST, LATEST
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.batch import APPEND_TIME
+from moldau.core.protocol.messages.describe_configs import VIEW_CONFIG
 from moldau.sql.errors import QueryError
 from moldau.sql.filters import NULL, OFFSET, PARTITION, TIMESTAMP, Mask, RecordFilter
 from moldau.sql.report import ScanReport
@@ -81,10 +82,14 @@ class TopicLog:
         return sum(map(len, self.ranges.values()))
 
     def is_compacted(self) -> bool | None:
-        """Return whether the topic is compacted, or None if the user may not describe its configs."""
+        """Return whether the topic is compacted, or None if the user may not describe its configs.
+
+        The request also names `moldau.view`, because a Moldau broker then answers every reader of the topic.
+        """
         with BrokerPool(self.connection) as brokers:
-            [topic] = describe_configs(brokers.any, TOPIC_RESOURCE, [self.name], ["cleanup.policy"])
-        return None if topic.error_code else any("compact" in (config.value or "") for config in topic.configs)
+            [topic] = describe_configs(brokers.any, TOPIC_RESOURCE, [self.name], [VIEW_CONFIG, "cleanup.policy"])
+        policies = [config.value or "" for config in topic.configs if config.name != VIEW_CONFIG]
+        return None if topic.error_code else any("compact" in policy for policy in policies)
 
     def read(self, filter: RecordFilter | None = None) -> Chunks:
         """Yield the records that pass a filter, in the order of their offsets within each partition."""

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from enum import Enum, auto
 from functools import cached_property
 from typing import Any
 
@@ -22,7 +22,8 @@ from moldau.sql.documents.batches import Decoded
 from moldau.sql.documents.columns import VALUE
 from moldau.sql.documents.scalars import UNKNOWN, text_of
 from moldau.sql.documents.table import DocumentTable
-from moldau.sql.filters import NULL, OFFSET, PARTITION, TIMESTAMP
+from moldau.sql.errors import QueryError
+from moldau.sql.filters import NULL, OFFSET, PARTITION, TIMESTAMP, Mask
 from moldau.sql.run import QueryRun
 from moldau.sql.tables import Scan, ScannedTable
 from moldau.sql.topics.decoding import DECODING_HEADERS, RecordMask, TopicDecoder
@@ -42,7 +43,23 @@ RECORD_COLUMNS = pa.schema(
 )
 
 _CORRECTION_HEADERS = (RETRACTION_HEADER, "moldau.revision")
+_OLD_VERSIONS = (
+    "{0} may hold old versions of its rows, and is not known as a view: "
+    "write latest('{0}') for the current rows, or topic('{0}') for all records"
+)
+_RIGHTS = (
+    ". To use the name alone, you need READ on APP-program-views for a view, or else DESCRIBE_CONFIGS on the topic"
+)
 _NEEDS_DECODING = r'^\x01|\x00|"payload"'
+
+
+class Reading(Enum):
+    """Says how a query names a topic."""
+
+    HISTORY = auto()  # topic('name')
+    LATEST = auto()  # latest('name')
+    NAME = auto()  # the bare name, which means all records
+    TABLE = auto()  # the bare name with `views_as_tables`, which must never include old versions of rows
 
 
 class TopicReader:
@@ -93,6 +110,15 @@ class TopicBatch:
 
     def slice(self, start: int, stop: int) -> TopicBatch:
         return replace(self, records=self.records.slice(start, stop))
+
+    def only(self, mask: Mask) -> TopicBatch:
+        return self if mask.all() else replace(self, records=selected(self.records, mask))
+
+    def are_retractions(self) -> Mask:
+        """Return a mask of the records that retract an earlier record."""
+        if not self.may_have_header(RETRACTION_HEADER):
+            return np.zeros(len(self), np.bool_)
+        return np.array([RETRACTION_HEADER in dict(headers) for headers in self.headers])
 
     def fixed(self, name: str) -> pa.Array:
         """Return a column that every record has, such as `_key`, `_timestamp` or `_headers`."""
@@ -166,17 +192,33 @@ def _text(value: Any) -> str | None:
     return None if value is None else text_of(value)
 
 
-def topic_table(run: QueryRun, topic: str, mask: RecordMask | None) -> ScannedTable:
-    """Return the table of all of a topic's records. Warn if the user probably wants only current rows."""
+def topic_table(run: QueryRun, topic: str, mask: RecordMask | None, reading: Reading) -> ScannedTable:
+    """Return the table of all of a topic's records, with inferred columns."""
     reader = TopicReader(run, topic, mask)
     count = reader.log.offset_count
     declared = UNKNOWN if count else reader.decoder.schemas.latest_shape()
-    wants_history = re.search(rf"(?i)\btopic\s*\(\s*('{re.escape(topic)}'|[?$])", run.text)
-    is_compacted = False if wants_history else reader.log.is_compacted()
+    return DocumentTable(run, topic, RECORD_COLUMNS, checked_batches(reader, reading)).open(declared, count)
+
+
+def checked_batches(
+    reader: TopicReader, reading: Reading, *, is_view: bool = False
+) -> Callable[[Scan], Iterator[TopicBatch]]:
+    """Return a function that reads all records, and warns if the user probably wants only current rows.
+
+    For `Reading.TABLE`, the function raises QueryError instead, because dashboards do not show warnings.
+    """
+    run, topic = reader.run, reader.log.name
+    is_compacted = False if reading is Reading.HISTORY else reader.log.is_compacted()
 
     def batches(scan: Scan) -> Iterator[TopicBatch]:
         for batch in reader.batches(scan):
-            if batch.may_have_header(*_CORRECTION_HEADERS):
+            has_corrections = batch.may_have_header(*_CORRECTION_HEADERS)
+            if reading is Reading.TABLE and not scan.is_sample:
+                if has_corrections or (is_compacted is not False and not batch.records.keys.null_count()):
+                    raise QueryError(_OLD_VERSIONS.format(topic) + (_RIGHTS if is_compacted is None else ""))
+            elif has_corrections and is_view:
+                run.warn(f"{topic}: corrections of earlier results count as rows; latest('{topic}') applies them")
+            elif has_corrections:
                 advice = "declare the view WITH (updating = true) and a new topic, and read that topic with latest()"
                 # Recommend latest() only if all records have keys. Even then, several rows of a join can share a key,
                 # so keep the other advice too.
@@ -195,7 +237,7 @@ def topic_table(run: QueryRun, topic: str, mask: RecordMask | None) -> ScannedTa
                 )
             yield batch
 
-    return DocumentTable(run, topic, RECORD_COLUMNS, batches).open(declared, count)
+    return batches
 
 
 def _repeats_keys(batch: TopicBatch) -> bool:

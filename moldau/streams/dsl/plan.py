@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from zlib import crc32
 
+from moldau.client.views.declaration import ViewDeclaration
 from moldau.streams.aggregation.column_layout import UNEDITED, ColumnLayout
 from moldau.streams.dsl.async_steps import Lifespan
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
@@ -116,6 +117,7 @@ class ExecutionPlan:
         self.app = app
         self.lifespans: Sequence[Lifespan] = ()
         self.sql_stages: set[str] = set()  # names of the stages that SQL queries added
+        self.views: Sequence[ViewDeclaration] = ()  # the materialized views, without their program and topic ids
         self.sql_texts: dict[str, list[str]] = {}  # by stage name: the `Translation.texts` of its SQL query
         # The partitions of these output topics should stay in time order, even if some tasks are ahead of others. So
         # each task writes to its own partition. This applies only if the topic has as many partitions as there are

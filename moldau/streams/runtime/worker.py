@@ -46,6 +46,7 @@ from moldau.streams.runtime.oversized_records import OversizedRecords
 from moldau.streams.runtime.process_identity import ProcessIdentity
 from moldau.streams.runtime.session import WorkerSession
 from moldau.streams.runtime.start_offsets import FirstStart
+from moldau.streams.runtime.view_declarations import publish_views
 from moldau.streams.runtime.worker_context import WorkerContext
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.size_limit import SizeLimit
@@ -191,6 +192,7 @@ class StreamWorker(WorkerContext):
         Counters carry over from the previous session.
         """
         partitions = prepare_topics(cluster, self.plan)
+        publish_views(self.connection, cluster, self.plan.app, self.plan.views, self.plan.outputs)
         self.snapshots.tombstones_ms = partial(delete_retention_ms, cluster)
         ids = topic_ids(cluster, self.plan)
         self.registry.begin_session(ids)

@@ -10,6 +10,7 @@ from typing import Any
 
 from sqlglot import exp
 
+from moldau.client.views.declaration import ViewDeclaration
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.dsl.stream import Stream
 from moldau.streams.dsl.topology import checked_name
@@ -42,6 +43,7 @@ class SqlProgram:
         self._scalars = Scalars()
         self._tables: dict[str, Source | NamedQuery] = {}
         self._streams: dict[str, Stream] = {}
+        self._views: list[ViewDeclaration] = []
         self._topics = WrittenTopics()
         self._warnings: list[SqlError] = []
         self._is_zone_used = False
@@ -90,6 +92,7 @@ class SqlProgram:
         """Add the SQL-specific settings to a plan. Raise SqlError if the plan conflicts with a view's topic."""
         self._topics.check_plan(plan)
         plan.ordered_outputs = self._topics.appended
+        plan.views = self._views
         plan.sql_texts = self._texts
 
     def _add(self, statement: Statement, name: str, *, is_file: bool) -> Stream | None:
@@ -136,7 +139,7 @@ class SqlProgram:
         checked_name(statement.name, "a view")
         relation, columns = self._translated(query, statement.columns, translation)
         self._topics.add_view(statement, relation)
-        write_view(statement, relation, columns, translation)
+        self._views.append(write_view(statement, relation, columns, translation))
         self._finish(translation)
         source = ViewSource(relation, columns, translation.types)
         binder = Binder(Translation(statement.name, self._scalars, build), self._tables, needs_versions=True)

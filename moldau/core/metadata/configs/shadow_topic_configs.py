@@ -15,7 +15,7 @@ from moldau.core.base.ids import uuid_from_text, uuid_text
 from moldau.core.metadata.decision import MetadataRecord
 from moldau.core.metadata.image.metadata_delta import MetadataDelta
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
-from moldau.core.metadata.topics.placement_constraints import MOLDAU_PREFIXES, moldau_configs
+from moldau.core.metadata.topics.placement_constraints import moldau_configs
 from moldau.core.protocol.stored.metadata import ConfigRecord, RemoveTopicRecord, TopicRecord
 
 # Kafka's controllers require a numeric broker id. It is negative so that requests cannot change the copies.
@@ -61,7 +61,7 @@ def repair_records(image: MetadataImage) -> list[ConfigRecord]:
 
 def _is_own(record: ConfigRecord) -> bool:
     """Return whether the record is for a topic config that Apache Kafka does not know."""
-    return record.resource_type == ResourceType.TOPIC and record.name.startswith(MOLDAU_PREFIXES)
+    return record.resource_type == ResourceType.TOPIC and bool(moldau_configs([record.name]))
 
 
 def is_shadow_record(record: ConfigRecord) -> bool:

@@ -9,14 +9,15 @@ from collections.abc import Iterable, Mapping
 
 from moldau.core.metadata.features import METADATA_LEVEL, METADATA_VERSION
 from moldau.core.metadata.image.metadata_image import BrokerImage, MetadataImage
+from moldau.core.protocol.messages.describe_configs import VIEW_CONFIG
 
 DEAD_LETTER_PREFIX = "errors.deadletterqueue."
 MOLDAU_PREFIXES = ("moldau.", DEAD_LETTER_PREFIX)  # the prefixes of configs that Apache Kafka 4.3 does not know
 
 
 def moldau_configs(settings: Iterable[str]) -> list[str]:
-    """Return the config names that Apache Kafka does not know."""
-    return sorted(name for name in settings if name.startswith(MOLDAU_PREFIXES))
+    """Return the config names that need a Moldau broker. No broker acts on the declaration of a view."""
+    return sorted(name for name in settings if name.startswith(MOLDAU_PREFIXES) and name != VIEW_CONFIG)
 
 
 def is_moldau_broker(broker: BrokerImage) -> bool:

@@ -13,8 +13,10 @@ from moldau.core.protocol.messages.alter_replica_log_dirs import AlterReplicaLog
 from moldau.core.protocol.messages.create_acls import AclCreationResult, CreateAclsRequest, CreateAclsResponse
 from moldau.core.protocol.messages.delete_acls import DeleteAclsFilterResult, DeleteAclsRequest, DeleteAclsResponse
 from moldau.core.protocol.messages.describe_cluster import DescribeClusterRequest, DescribeClusterResponse
+from moldau.core.protocol.messages.describe_configs import VIEW_CONFIG, DescribeConfigsRequest
 from moldau.core.protocol.messages.describe_log_dirs import DescribeLogDirsRequest, DescribeLogDirsResponse
 from moldau.core.protocol.messages.elect_leaders import ElectLeadersRequest
+from moldau.core.protocol.messages.incremental_alter_configs import IncrementalAlterConfigsRequest
 from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
 from moldau.core.protocol.messages.list_config_resources import ConfigResource, ListConfigResourcesResponse
 from moldau.core.protocol.mirrors import FORCED_EPOCH, MIRROR, MIRROR_RESOURCE
@@ -150,10 +152,8 @@ def configs(operation: AclOperation) -> Guard:
         for resource in request.resources:
             kind = _resource_of(resource.resource_type)
             name = CLUSTER_NAME if kind == AclResourceType.CLUSTER else resource.resource_name
-            # A program must notice a read-only copy or a forced promotion, even if it may only read or write the topic.
-            describes_topic = (operation, kind) == (AclOperation.DESCRIBE_CONFIGS, AclResourceType.TOPIC)
-            is_mirror_state = describes_topic and resource.configuration_keys in ([MIRROR], [FORCED_EPOCH])
-            allowed = (is_mirror_state and ask.topic(AclOperation.DESCRIBE, name)) or ask.may(operation, kind, name)
+            lesser = _lesser_right(request, resource) if kind == AclResourceType.TOPIC else None
+            allowed = (lesser is not None and ask.topic(lesser, name)) or ask.may(operation, kind, name)
             if allowed and kind == AclResourceType.CLUSTER:
                 allowed = _open_to(ctx.tenant, operation, resource)
             if allowed and resource.resource_type == MIRROR_RESOURCE and operation == AclOperation.ALTER_CONFIGS:
@@ -180,6 +180,20 @@ def configs(operation: AclOperation) -> Guard:
         return map_pending(handler(ctx, request, version), add) if kept else add(response())
 
     return guard
+
+
+def _lesser_right(request: Any, resource: Any) -> AclOperation | None:
+    """Return the operation on a topic that also permits this config request, or None if there is no such operation.
+
+    Programs and queries often may only read or write a topic. They must still notice a read-only copy or a forced
+    promotion, and learn whether the topic is a view or is compacted. The writer of a view also declares the view.
+    """
+    if isinstance(request, DescribeConfigsRequest):
+        open_keys = [MIRROR], [FORCED_EPOCH], [VIEW_CONFIG], [VIEW_CONFIG, "cleanup.policy"]
+        return AclOperation.DESCRIBE if resource.configuration_keys in open_keys else None
+    is_declaration = [config.name for config in resource.configs] == [VIEW_CONFIG]
+    # AlterConfigs is excluded, because it also deletes the configs that it does not name.
+    return AclOperation.WRITE if is_declaration and isinstance(request, IncrementalAlterConfigsRequest) else None
 
 
 def _open_to(tenant: Tenant | None, operation: AclOperation, resource: Any) -> bool:

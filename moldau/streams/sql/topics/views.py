@@ -10,6 +10,7 @@ from typing import Any
 
 from sqlglot import exp
 
+from moldau.client.views.declaration import ViewDeclaration, ViewKind
 from moldau.core.base.errors import ConfigError
 from moldau.serialization.schemas.errors import SchemaError
 from moldau.serialization.structs.registry import derived_schema
@@ -30,6 +31,11 @@ from moldau.streams.sql.translation import Translation
 from moldau.streams.sql.values.types import field_type
 
 KEEP = timedelta(minutes=10)
+_KINDS = {
+    Changes.NONE: ViewKind.APPEND_ONLY,
+    Changes.CORRECTIONS: ViewKind.WINDOWED,
+    Changes.UPDATES: ViewKind.UPDATING,
+}
 
 
 class WrittenTopics:
@@ -92,8 +98,10 @@ class WrittenTopics:
                 raise SqlError(f"both the view {view} and to({topic!r}) write to {topic}: choose another topic")
 
 
-def write_view(statement: CreateView, relation: Relation, columns: Mapping[str, str], translation: Translation) -> None:
-    """Add the steps that write a view's rows to its topic and keep them for queries.
+def write_view(
+    statement: CreateView, relation: Relation, columns: Mapping[str, str], translation: Translation
+) -> ViewDeclaration:
+    """Add the steps that write a view's rows to its topic and keep them for queries. Return the view's declaration.
 
     `columns` maps each column to its field. Raise SqlError if an option does not fit the view.
     """
@@ -113,6 +121,20 @@ def write_view(statement: CreateView, relation: Relation, columns: Mapping[str, 
     result.stream.to(create=True, **options)
     if keep is not None:
         _keep_for_queries(translation.view, relation, result, keep)
+    names = {attribute: column for column, attribute in result.rows.attributes.items()}
+    kind = _KINDS[relation.changes]
+    return ViewDeclaration(
+        program="",
+        name=statement.name,
+        topic=options["topic"],
+        topic_id="",
+        kind=kind,
+        columns={column: str(translation.types[field]) for column, field in columns.items()},
+        key=tuple(names[attribute] for attribute in result.attributes(relation.key or ())),
+        format=options.get("format", JSON),
+        has_row_keys=kind is ViewKind.UPDATING or (kind is ViewKind.WINDOWED and bool(relation.key)),
+        key_format=options.get("key_format"),
+    )
 
 
 def _keep_for_queries(name: str, relation: Relation, result: QueryResult, keep: timedelta) -> None:

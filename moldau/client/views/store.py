@@ -1,0 +1,58 @@
+"""Reads the declarations of views from a cluster.
+
+A Moldau broker stores a declaration in the config `moldau.view` of the view's topic. Every reader of the topic can
+therefore read the declaration, and deleting the topic deletes it.
+
+Apache Kafka rejects unknown configs. There, each program has the compacted topic `APP-program-views`. A record's key is
+the name of a view's topic. Its value is the declaration, or is empty if the declaration was withdrawn.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from moldau.client.admin.configs import TOPIC_RESOURCE, describe_configs
+from moldau.client.admin.metadata import all_topics
+from moldau.client.config import Connection
+from moldau.client.consumer.bulk_reader import BulkReader
+from moldau.client.model import TopicDescription
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.client.views.declaration import ViewDeclaration, decode_declaration
+from moldau.core.protocol.messages.describe_configs import VIEW_CONFIG
+
+VIEWS_SUFFIX = "-program-views"
+
+
+def read_declarations(connection: Connection, topics: Collection[str] | None = None) -> dict[str, ViewDeclaration]:
+    """Return the declarations of the views among `topics`, by topic. The default is all topics that the user sees."""
+    with BrokerPool(connection) as brokers:
+        names = all_topics(brokers) if topics is None else topics
+        if not names:
+            return {}
+        if configs := view_configs(brokers, names):
+            return {topic: view for topic, text in configs.items() if (view := decode_declaration(topic, text))}
+        return {view.topic: view for view in _from_topics(connection, all_topics(brokers)) if view.topic in names}
+
+
+def view_configs(brokers: BrokerPool, topics: Collection[str]) -> dict[str, str | None]:
+    """Return the config `moldau.view` of each topic. The result is empty if the broker does not know that config."""
+    results = describe_configs(brokers.any, TOPIC_RESOURCE, topics, [VIEW_CONFIG])
+    return {result.resource_name: config.value for result in results for config in result.configs}
+
+
+def _from_topics(connection: Connection, topics: Mapping[str, TopicDescription]) -> list[ViewDeclaration]:
+    """Return the valid declarations in all readable `APP-program-views` topics, in order of rising precedence.
+
+    A view that has moved to another program is declared twice. The newest declaration that names a program wins.
+    """
+    ranked: list[tuple[tuple[bool, int], ViewDeclaration]] = []
+    for source in topics.values():
+        if not source.name.endswith(VIEWS_SUFFIX) or "READ" not in source.may:
+            continue
+        with BulkReader(connection, max_wait_ms=10) as reader:
+            newest = {record.key: record for _, record in reader.whole_topic(source.name, connection.timeout_s)}
+        for key, record in newest.items():
+            view = decode_declaration((key or b"").decode(errors="replace"), record.value)
+            if view and view.topic in topics and view.topic_id == topics[view.topic].id:
+                ranked.append(((bool(view.program), record.timestamp), view))
+    return [view for _, view in sorted(ranked, key=lambda entry: entry[0])]

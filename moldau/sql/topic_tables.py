@@ -1,0 +1,55 @@
+"""Opens a topic as a table. A view's topic gets the declared columns, and any other topic gets inferred columns."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from moldau.client.config import Connection
+from moldau.client.views.declaration import ViewDeclaration
+from moldau.client.views.program_watch import ProgramWatch
+from moldau.client.views.store import read_declarations
+from moldau.sql.errors import QueryError
+from moldau.sql.run import QueryRun
+from moldau.sql.tables import ScannedTable
+from moldau.sql.topics.decoding import RecordMask
+from moldau.sql.topics.latest import latest_table
+from moldau.sql.topics.table import Reading, topic_table
+
+
+class TopicTables:
+    """Opens the topics of one database. With `is_strict`, a record that does not fit its view fails the query."""
+
+    def __init__(self, connection: Connection, mask_of: Callable[[str], RecordMask | None], *, is_strict: bool) -> None:
+        self._connection = connection
+        self._mask_of = mask_of
+        self._is_strict = is_strict
+        self._programs = ProgramWatch(connection)
+
+    def open(self, reading: Reading, run: QueryRun, topic: str) -> ScannedTable:
+        """Return a topic's table. Warn if the topic belongs to a view that is not kept up to date."""
+        mask, view = self._mask_of(topic), read_declarations(run.topic(topic).connection, [topic]).get(topic)
+        if view is None:
+            return (
+                latest_table(run, topic, mask) if reading is Reading.LATEST else topic_table(run, topic, mask, reading)
+            )
+        if not view.program:
+            run.warn(f"{topic} is no longer updated, because the view was removed or its program was reset")
+        elif problem := self._programs.problem(view.program):
+            run.warn(f"{topic} may be out of date, because its program {view.program!r} {problem}; see `moldau status`")
+        from moldau.sql.views.tables import view_table  # slow to import
+
+        return view_table(run, view, mask, reading, is_strict=self._is_strict)
+
+    def views(self) -> dict[str, ViewDeclaration]:
+        """Return the valid declarations by topic, with the column types that queries get."""
+        from moldau.sql.views.column_types import column_types  # slow to import
+
+        views = {}
+        for topic, view in read_declarations(self._connection).items():
+            with suppress(QueryError):
+                types = column_types(view, self._mask_of(topic))
+                views[topic] = replace(view, columns={name: str(kind) for name, kind in types.items()})
+        return views

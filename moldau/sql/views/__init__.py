@@ -1,0 +1,1 @@
+"""Presents the topics of materialized views as tables with their declared columns."""

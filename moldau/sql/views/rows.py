@@ -1,0 +1,129 @@
+"""Decodes the records of a view to its declared columns, with the converters that stream programs use."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import cached_property, partial
+from typing import Any
+
+import numpy as np
+import polars as pl
+import pyarrow as pa
+
+from moldau.client.views.declaration import ViewDeclaration
+from moldau.serialization.changes.column_types import UNKNOWN_TYPE, ColumnType
+from moldau.serialization.changes.column_values import load_json
+from moldau.serialization.changes.payloads import UNREADABLE, Payload, PayloadReader, msgpack_payload, registry_payload
+from moldau.serialization.schema_cache import SchemaCache, wait_for_registry
+from moldau.serialization.schemas import exact_json
+from moldau.serialization.settings import SerializerSettings
+from moldau.serialization.structs.registry import StructRegistry
+from moldau.sql.documents.batches import Unreadable
+from moldau.sql.documents.shapes import take_name
+from moldau.sql.errors import QueryError
+from moldau.sql.run import QueryRun
+from moldau.sql.tables import quoted
+from moldau.sql.topics.decoding import RecordMask, TopicDecoder
+from moldau.sql.topics.table import TopicBatch
+from moldau.sql.views.column_types import column_types
+from moldau.streams.columnar.columns import field_column
+from moldau.streams.columnar.value_decoders import schema_guids, schema_ids
+from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS
+from moldau.streams.sql.topics.rows import SqlRows
+from moldau.streams.sql.values.conversions import arrow_type, restored, to_arrow
+from moldau.streams.sql.values.types import field_type
+
+
+class ViewRows:
+    """Converts the records of a view to Arrow tables during one query.
+
+    `schema` has the declared columns, under the names `column_0`, `column_1` and so on. Their Arrow types are those of
+    stream programs. The SQL of `select` gives the columns their declared names and types.
+
+    A record that does not fit the columns is skipped with a warning. With `is_strict`, it raises QueryError instead.
+    """
+
+    def __init__(self, run: QueryRun, view: ViewDeclaration, mask: RecordMask | None, *, is_strict: bool) -> None:
+        self._run = run
+        self._view = view
+        self._mask = mask
+        self._is_strict = is_strict
+        self._types = column_types(view, mask)
+        self._columns = {f"column_{index}": column for index, column in enumerate(self._types)}
+        self.schema = pa.schema(zip(self._columns, map(arrow_type, map(field_type, self._types.values())), strict=True))
+
+    def select(self, record_columns: Sequence[str] = ()) -> str:
+        """Return the SELECT for `ScannedTable.select`. It has the declared columns, and then `record_columns`."""
+        taken = set(record_columns)
+        declared = [
+            f"{restored(name, self._types[column])} AS {quoted(take_name(column, self._types, taken))}"
+            for name, column in self._columns.items()
+        ]
+        return f"SELECT {', '.join([*declared, *record_columns])} FROM {{}}"
+
+    def decode(self, batch: TopicBatch, names: Sequence[str]) -> pa.Table:
+        """Return the named columns of `schema` and `RECORD_COLUMNS`. A tombstone's declared columns are NULL."""
+        self._run.check()
+        fields = {name: self._rows.attributes[self._columns[name]] for name in names if name in self._columns}
+        needed, columns = list(fields.values()), None
+        if needed and self._mask is None and self._view.format == JSON and batch.records.is_from_kernels:
+            columns = self._rows.json_projection(needed)(batch.records)
+        if columns is None:
+            batch, columns = self._decode_singly(batch, needed)
+        return pa.table(
+            {name: to_arrow(columns[fields[name]]) if name in fields else batch.fixed(name) for name in names}
+        )
+
+    @cached_property
+    def _rows(self) -> SqlRows:
+        return SqlRows("Row", self._types, form=self._view.format)
+
+    def _decode_singly(self, batch: TopicBatch, fields: Sequence[str]) -> tuple[TopicBatch, dict[str, pl.Series]]:
+        """Decode one record at a time. Return the records that fit the declaration, and their columns."""
+        read, rows, reasons = self._payload_reader(batch), [], {}
+        for index, data in enumerate(batch.records.values):
+            try:
+                payload: Payload = ({}, UNKNOWN_TYPE) if data is None else read(data)
+                rows.append(self._rows.row(self._masked(payload, batch, index) if self._mask and data else payload))
+            except UNREADABLE as error:
+                # The error can quote the record, so it is hidden in a masked topic.
+                reasons[index] = "it does not fit the view's columns" + ("" if self._mask else f" ({error})")
+        if reasons:
+            batch.skip(reasons)
+            if self._is_strict:
+                raise QueryError(f"{self._run.warnings()[0]}. If the view's types have changed, give it a new topic")
+            batch = batch.only(~np.isin(np.arange(len(batch)), list(reasons)))
+        return batch, {field: field_column(field, rows, self._rows.value) for field in fields}
+
+    def _payload_reader(self, batch: TopicBatch) -> PayloadReader:
+        """Return the function that parses the values of a batch. Fetch the batch's schemas if the format has any."""
+        if self._view.format in REGISTRY_FORMATS:
+            fetch = partial(self._registry.fetch, {*schema_ids(batch.records), *schema_guids(batch.records)})
+            wait_for_registry(fetch, timeout_s=self._run.connection.timeout_s, on_wait=lambda _: self._run.check())
+            return partial(registry_payload, self._registry)
+        return (lambda data: (load_json(data), UNKNOWN_TYPE)) if self._view.format == JSON else msgpack_payload
+
+    @cached_property
+    def _registry(self) -> StructRegistry:
+        if self._run.registry is None:
+            raise QueryError(f"the format of {self._view.topic} needs a schema registry: set MOLDAU_REGISTRY")
+        return StructRegistry(SchemaCache(SerializerSettings(), [self._run.registry])).of_topic(self._view.topic)
+
+    @cached_property
+    def _decoders(self) -> list[TopicDecoder]:
+        """A decoder without the mask, and a decoder with the mask."""
+        return [TopicDecoder(self._run, self._view.topic, mask) for mask in (None, self._mask)]
+
+    def _masked(self, payload: Payload, batch: TopicBatch, index: int) -> Payload:
+        """Replace each field of a record's payload that the mask changes.
+
+        Masking rules apply to the form in which `TopicDecoder` shows a record, including the former names of its
+        fields. So the record is decoded in that form with and without the mask, and the results are compared.
+        """
+        plain, masked = (decoder.value(batch.records.values[index], batch.headers[index]) for decoder in self._decoders)
+        if type(masked) is Unreadable:
+            raise ValueError(masked.reason)
+        shown: dict[str, Any] = masked if type(masked) is dict else dict.fromkeys(self._types, masked)
+        unchanged = [name for name, value in shown.items() if repr(value) == repr(plain.get(name))]
+        fields = load_json(exact_json.dumps(shown)) | {name: payload[0].get(name) for name in unchanged}
+        return fields, ColumnType(fields={name: payload[1].of(name) for name in unchanged})

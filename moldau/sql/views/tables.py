@@ -1,0 +1,60 @@
+"""Chooses the records of a view that a table shows: all of them, or only the current rows."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from functools import partial
+
+import numpy as np
+import pyarrow as pa
+
+from moldau.client.views.declaration import ViewDeclaration
+from moldau.sql.run import QueryRun
+from moldau.sql.tables import Scan, ScannedTable
+from moldau.sql.topics.decoding import RecordMask
+from moldau.sql.topics.latest import NewestRecords
+from moldau.sql.topics.table import RECORD_COLUMNS, Reading, TopicBatch, TopicReader, checked_batches
+from moldau.sql.views.rows import ViewRows
+
+
+def view_table(
+    run: QueryRun, view: ViewDeclaration, mask: RecordMask | None, reading: Reading, *, is_strict: bool
+) -> ScannedTable:
+    """Return a view's topic as a table with the declared columns. See `ViewRows` for `is_strict`."""
+    rows, reader = ViewRows(run, view, mask, is_strict=is_strict), TopicReader(run, view.topic, mask)
+    count = reader.log.offset_count
+    batches: Callable[[Scan], Iterator[TopicBatch]]
+    if reading in (Reading.NAME, Reading.HISTORY):
+        batches = checked_batches(reader, reading, is_view=True)
+    elif view.has_row_keys:
+        newest = NewestRecords(TopicReader(run, view.topic, None), may_be_captured=False)
+        batches, count = newest.batches, newest.count
+    else:
+        batches = partial(_unretracted, reader)
+
+    def scan(wanted: Scan) -> Iterator[pa.Table]:
+        for batch in batches(wanted):
+            yield rows.decode(TopicBatch(reader, batch.partition, batch.records), wanted.columns)
+
+    select = rows.select(() if reading is Reading.TABLE else RECORD_COLUMNS.names)
+    return ScannedTable(pa.schema([*rows.schema, *RECORD_COLUMNS]), scan, select, rows=count)
+
+
+def _unretracted(reader: TopicReader, scan: Scan) -> Iterator[TopicBatch]:
+    """Yield the current rows of a view whose record keys do not identify rows.
+
+    Each retraction removes one record with the same key and value, in any partition.
+    """
+    retracted: Counter[tuple[bytes | None, bytes | None]] = Counter()
+    for batch in reader.batches(Scan(())):
+        retracted.update(batch.only(batch.are_retractions()).records.pairs())
+    # If a filter skipped the retracted record, the retraction would remove an equal record instead.
+    for batch in reader.batches(Scan(()) if retracted else scan):
+        are_rows = ~batch.are_retractions() & np.array([value is not None for value in batch.records.values])
+        for index, pair in enumerate(batch.records.pairs() if retracted else ()):
+            if are_rows[index] and retracted[pair]:
+                retracted[pair] -= 1
+                are_rows[index] = False
+        if are_rows.any():
+            yield batch.only(are_rows)

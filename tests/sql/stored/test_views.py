@@ -1,0 +1,166 @@
+"""Queries over the topics of materialized views."""
+
+from __future__ import annotations
+
+import json
+from contextlib import closing
+from decimal import Decimal
+
+import pytest
+
+from moldau import sql
+from moldau.client.admin.admin_client import Admin
+from moldau.client.admin.configs import TOPIC_RESOURCE, alter_configs
+from moldau.client.config import Connection
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.serialization.masking import HIDDEN, FieldMask, TopicMask
+from moldau.sql.service.record_masks import record_mask
+from moldau.streams import App
+from moldau.streams.runtime.worker import StreamWorker
+from moldau.worker.shutdown import ShutdownFlag
+from tests.support.registry.memory_registry import MemoryTopic
+from tests.support.registry.registry_api import Api
+from tests.support.stored_topics import Sent
+
+pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:.*grows without bound")]
+
+FORMATS = ["json", "msgpack", "avro", "protobuf", "json-schema"]
+TYPES = """n, '2026-03-01' AS text, NULL::INT AS nothing, 1.50::DECIMAL(10, 2) AS price, DATE '2026-03-01' AS day,
+    TIMESTAMP '2026-03-01 10:00:00.5' AS local, to_timestamp(n) AS instant, TIME '10:00' AS clock, 0.1::FLOAT AS ratio,
+    INTERVAL '1 day' AS span, 'b'::ENUM('b', 'a') AS label, '\\xFF'::BLOB AS data, '{"a":1}'::JSON AS doc, [n] AS items,
+    {'pin': n, 'bank': 'x'} AS card, MAP {'pin': 'y'} AS notes, '00000000-0000-0000-0000-000000000001'::UUID AS id"""
+EXPECTED = f"SELECT {TYPES} FROM (SELECT 7 AS n)"
+RETRACTION = {"moldau.retraction": "true"}
+
+
+@pytest.fixture(scope="module")
+def database(topics, tmp_path_factory):
+    """A database on a cluster where the program `shop` has run."""
+    topics.new([{"n": 7}], name="sales")
+    app = App("shop")
+    app.sql("""CREATE TABLE sales (n INT);
+        CREATE MATERIALIZED VIEW alarms AS SELECT n, count(*) AS "{}" FROM sales WHERE n > 9 GROUP BY n;
+        CREATE MATERIALIZED VIEW total AS SELECT sum(n) AS total FROM sales""")
+    for form in FORMATS:
+        app.sql(f"""CREATE MATERIALIZED VIEW "{form}" WITH (format = '{form}') AS SELECT {TYPES} FROM sales""")
+    with closing(Api(MemoryTopic())) as registry:
+        settings = {"schema.registry.url": f"http://{registry.listener.address}"}
+        state = {"state.dir": str(tmp_path_factory.mktemp("state"))}
+        StreamWorker(
+            app.plan(), Connection.build(topics.bootstrap, "", "", settings | state), ShutdownFlag(), once=True
+        ).run()
+        with sql.connect(topics.bootstrap, settings=settings) as database:
+            yield database
+
+
+@pytest.fixture(scope="module")
+def dashboard(database):
+    with sql.Database(database.connection, database.registry, views_as_tables=True) as dashboard:
+        yield dashboard
+
+
+def configure(topics, topic, configs):
+    with BrokerPool(Connection.build(topics.bootstrap, "", "", {})) as brokers:
+        alter_configs(brokers.any, TOPIC_RESOURCE, topic, configs, ())
+
+
+def view_of(topics, records, **fields):
+    """Create a topic with these records, and declare it in the stored format."""
+    topic = topics.new(records, 2)
+    view = {
+        "program": "p",
+        "name": "v",
+        "topic": "v",
+        "topic_id": "",
+        "kind": "append-only",
+        "columns": {"n": "INTEGER"},
+    }
+    configure(topics, topic, {"moldau.view": json.dumps(view | fields)})
+    return topic
+
+
+@pytest.mark.parametrize("form", FORMATS)
+def test_a_view_has_the_types_and_values_of_its_query(dashboard, form):
+    actual, expected = dashboard.query(f'FROM "{form}"'), dashboard.query(EXPECTED)
+    assert (actual.columns, actual.types, actual.rows()) == (expected.columns, expected.types, expected.rows())
+
+
+@pytest.mark.parametrize("form", FORMATS)
+def test_only_masked_columns_become_text(database, form):
+    mask = record_mask(TopicMask(value=[FieldMask(fields=(("price",), ("**", "pin")))]))
+    with sql.Database(database.connection, database.registry, masks=lambda _: mask, views_as_tables=True) as masked:
+        query = f"""SELECT price, card->>'pin', card->>'bank', notes['pin'] FROM "{form}" """
+        assert masked.query(query).rows() == [(HIDDEN, HIDDEN, "x", HIDDEN)]
+        others = "SELECT * EXCLUDE (price, card, notes) FROM "
+        assert masked.query(f'{others} "{form}"').rows() == masked.query(f"{others} ({EXPECTED})").rows()
+        assert masked.views()[form].columns["price"] == "VARCHAR"
+
+
+@pytest.mark.parametrize("table", ["alarms", "topic('alarms')", "latest('alarms')"])
+def test_an_empty_view_has_its_columns(database, table):
+    columns = [row[:2] for row in database.query(f"DESCRIBE FROM {table}").rows()]
+    assert columns[:3] == [("n", "INTEGER"), ("{}", "BIGINT"), ("_key", "VARCHAR")]
+    assert database.query(f"SELECT sum(n) FROM {table}").rows() == [(None,)]
+
+
+def test_a_query_warns_of_a_stopped_program(dashboard):
+    result = dashboard.query("FROM total")
+    assert result.rows() == [(7,)]
+    assert result.warnings == [
+        "total may be out of date, because its program 'shop' is not running; see `moldau status`"
+    ]
+
+
+def test_internal_topics_are_hidden_but_can_be_queried(database, topics):
+    own = topics.new(name="product-changelog")
+    assert own in database.table_names()
+    assert not [name for name in database.table_names() if name.startswith("shop-")]
+    assert database.query("FROM records('shop-program-manifest')").rows()
+
+
+def test_a_declaration_is_not_among_the_configs_that_tools_copy(database):
+    assert database.views()["alarms"].key == ("n",)
+    assert "moldau.view" not in [config.name for config in Admin(database.connection).topic_configs("alarms")]
+
+
+@pytest.mark.parametrize("key", [None, "a"])
+def test_a_retraction_removes_one_of_the_rows_that_share_a_key(database, topics, key):
+    records = [Sent({"n": n}, key, 1) for n in (1, 1, 2, 2, 3)]
+    view = view_of(topics, records + [Sent({"n": n}, key, 0, headers=RETRACTION) for n in (2, 3)])
+    assert database.query(f"SELECT n FROM latest('{view}') ORDER BY n").rows() == [(1,), (1,), (2,)]
+
+
+def test_the_bare_name_means_current_rows_only_for_dashboards(database, dashboard, topics):
+    records = [Sent({"n": 1}, "a"), Sent({"n": 2}, "a"), Sent({"n": 3}, "b"), Sent(None, "b")]
+    view = view_of(topics, records, kind="updating", has_row_keys=True)
+    assert dashboard.query(f"FROM {view}").rows() == [(2,)]
+    assert database.query(f"SELECT n FROM {view}").rows() == [(1,), (2,), (3,), (None,)]
+
+
+def test_a_dashboard_never_counts_the_old_rows_of_an_undeclared_topic(dashboard, topics):
+    topic = topics.new([Sent({"n": 1}, "a"), Sent({"n": 2}, "a")])
+    assert dashboard.query(f"SELECT count(*) FROM {topic}").rows() == [(2,)]
+    configure(topics, topic, {"cleanup.policy": "compact"})
+    with pytest.raises(sql.QueryError, match="write latest"):
+        dashboard.query(f"SELECT count(*) FROM {topic}")
+
+
+def test_a_record_that_does_not_fit_is_reported(database, dashboard, topics):
+    view = view_of(topics, [{"n": "old"}, {"n": 1}])
+    result = database.query(f"SELECT n FROM {view}")
+    assert (result.rows(), result.unreadable) == ([(1,)], {view: 1})
+    with pytest.raises(sql.QueryError, match="offset 0 of partition 0, it does not fit"):
+        dashboard.query(f"SELECT count(*) FROM {view}")
+
+
+@pytest.mark.parametrize("columns", [{}, {"": "INT"}, {"n": "INT) AS n, (42"}, {"n": "BIT"}])
+def test_an_invalid_declaration_is_rejected(database, topics, columns):
+    view = view_of(topics, [], columns=columns)
+    with pytest.raises(sql.QueryError, match="declaration of the view"):
+        database.query(f"FROM {view}")
+    assert view not in database.views()
+
+
+def test_a_long_scan_gives_the_same_values(dashboard, topics):
+    view = view_of(topics, [b'{"n":0.10}'] * 50_000, columns={"n": "DECIMAL(4,2)"})
+    assert dashboard.query(f"SELECT sum(n) FROM {view}").rows() == [(Decimal(5000),)]
