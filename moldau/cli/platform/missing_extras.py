@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from importlib.util import find_spec
 
-from moldau.cli.platform.parts.messages import PartKind, PartSpec
+from moldau.cli.platform.parts.messages import FRONT_ENDS, PartKind, PartSpec
 from moldau.core.base.extras import install_command
 
 # The modules that show whether an extra is installed.
@@ -28,7 +28,12 @@ _MODULES = {
     "otel": ("opentelemetry",),
     "faust": ("faust",),
 }
-_BY_KIND = {PartKind.STREAMS: "streams", PartKind.PROJECTIONS: "eventstore", PartKind.CONSOLE: "console"}
+_BY_KIND = {
+    PartKind.STREAMS: "streams",
+    PartKind.PROJECTIONS: "eventstore",
+    PartKind.CONSOLE: "console",
+    PartKind.SQL: "sql",
+}
 _REMOTE_KEYS = {"moldau.remote.storage.keys", "moldau.remote.storage.key.file"}
 _BY_VALUE = {
     "connect": r"Jdbc(Sink|Source)|PostgresConnector|^(jdbc:)?postgresql[:+]",
@@ -54,7 +59,7 @@ def extras_hint(specs: Iterable[PartSpec], problems: Sequence[str]) -> str | Non
 
 def _needed(spec: PartSpec) -> Iterator[str]:
     """Yield the package extras that one service of the platform needs, judging by its kind and settings."""
-    if spec.kind in _BY_KIND and not (spec.once and spec.kind is PartKind.CONSOLE):
+    if spec.kind in _BY_KIND and not (spec.once and spec.kind in FRONT_ENDS):
         yield _BY_KIND[spec.kind]
     if spec.kind is PartKind.STREAMS and "sql" in spec.values:
         yield "sql"

@@ -161,9 +161,9 @@ class PlatformRun:
             await asyncio.sleep(_SAMPLE_S)
 
     def _addresses(self) -> str:
-        """Return the addresses of the web console and the broker as one line of text."""
+        """Return the addresses of the web console, the SQL port and the broker as one line of text."""
         addresses = self._supervisor.platform.addresses()
-        labels = {"console": "console", "bootstrap": "broker"}
+        labels = {"console": "console", "sql": "SQL", "bootstrap": "broker"}
         return ", ".join(f"{label} {addresses[name]}" for name, label in labels.items() if name in addresses)
 
     async def _draw(self) -> None:

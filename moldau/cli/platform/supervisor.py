@@ -6,7 +6,7 @@ All parts are checked before any part starts. They then start in this order:
 
 1. the broker, followed by topics, users, ACLs and quotas;
 2. the registry;
-3. the worker, programs, projections, subscriptions and console;
+3. the worker, programs, projections, subscriptions, console and SQL port;
 4. the services.
 
 If the broker, registry, worker or console fails at its first start, `up` exits. A service that exits with 0 has
@@ -32,7 +32,7 @@ from moldau.cli.common.readiness import SOURCES_STOPPED
 from moldau.cli.platform.drain import pending_nodes
 from moldau.cli.platform.hints import platform_hint, program_advice
 from moldau.cli.platform.missing_extras import extras_hint
-from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, program_of
+from moldau.cli.platform.parts.messages import FRONT_ENDS, CheckResult, PartKind, PartSpec, program_of
 from moldau.cli.platform.parts.part_process import PartProcess
 from moldau.cli.platform.parts.supervised_part import PartState, SupervisedPart
 from moldau.cli.platform.state_dir import STATUS, StateDirectory
@@ -43,9 +43,9 @@ if TYPE_CHECKING:
     from moldau.client.pipeline.monitor import PipelineMonitor
 
 OWN_NAME = "up"
-PROCESSORS = (PartKind.CONNECT, PartKind.STREAMS, PartKind.PROJECTIONS, PartKind.SUBSCRIPTIONS, PartKind.CONSOLE)
+PROCESSORS = (PartKind.CONNECT, PartKind.STREAMS, PartKind.PROJECTIONS, PartKind.SUBSCRIPTIONS, *FRONT_ENDS)
 STAGES = ((PartKind.BROKER,), (PartKind.REGISTRY,), PROCESSORS, (PartKind.SERVICES,))
-SERVERS = (PartKind.BROKER, PartKind.REGISTRY, PartKind.CONNECT, PartKind.CONSOLE, PartKind.SERVICES)
+SERVERS = (PartKind.BROKER, PartKind.REGISTRY, PartKind.CONNECT, *FRONT_ENDS, PartKind.SERVICES)
 NODE_KINDS = {PartKind.STREAMS: NodeKind.PROGRAM, PartKind.PROJECTIONS: NodeKind.PROJECTION}
 
 # These parts may fail at their first start, because they run the user's code on the user's data. The platform then

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from moldau.cli.platform.parts.messages import PartKind, PartSpec, split_list
+from moldau.cli.platform.parts.messages import FRONT_ENDS, PartKind, PartSpec, split_list
 from moldau.cli.platform.platform_file import InvalidPlatform, PartSection, PlatformFile
 from moldau.cli.platform.ports import LOOPBACK, PortReservations, PortUnavailable, join_address, reachable_host
 from moldau.cli.platform.state_dir import STATUS
@@ -23,7 +23,13 @@ from moldau.client.net.tls_files import inline_pem_files
 from moldau.core.base.errors import ConfigError
 
 _BROKERS_RESERVED_MAX = 100
-_DEFAULT_PORTS = {PartKind.BROKER: 9092, PartKind.REGISTRY: 8081, PartKind.CONNECT: 8083, PartKind.CONSOLE: 8080}
+_DEFAULT_PORTS = {
+    PartKind.BROKER: 9092,
+    PartKind.REGISTRY: 8081,
+    PartKind.CONNECT: 8083,
+    PartKind.CONSOLE: 8080,
+    PartKind.SQL: 5432,
+}
 _LISTENER = re.compile(r"(?:([\w-]+)://)?(?:(\[[^\]]+\]|[^:/\s]*):)?([0-9]{1,5})/?")
 _PROTOCOLS = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
 _LOGIN_PREFIXES = ("sasl.", "ssl.", "security.")
@@ -189,14 +195,16 @@ class _Wiring:
             raise InvalidPlatform(self._file.name, "broker.config", str(error)) from None
 
     def _http_listener(self, section: PartSection, values: dict[str, str]) -> tuple[str, str]:
-        """Reserve the port of a process's HTTP server, and return its HOST:PORT and its URL."""
+        """Reserve the port of a process's HTTP or SQL server, and return its HOST:PORT and its URL."""
         setting = "listeners" if section.kind is PartKind.CONNECT and "listeners" in values else "listener"
         key, text = f"{section.name}.{setting}", values.pop(setting, "")
-        # Reserve no port, because --once does not start the console.
-        if self._once and section.kind is PartKind.CONSOLE:
+        # Reserve no port, because --once does not start the console or the SQL port.
+        if self._once and section.kind in FRONT_ENDS:
             return join_address(*self._parse(key, text or "0")[1:]), ""
         scheme, host, port = self._reserve(key, section.name, text, _DEFAULT_PORTS.get(section.kind, 0))
-        if scheme not in ("", "http", "https"):
+        if section.kind is PartKind.SQL and not scheme:
+            return join_address(host, port), f"postgresql://{join_address(reachable_host(host), port)}"
+        if section.kind is PartKind.SQL or scheme not in ("", "http", "https"):
             raise InvalidPlatform(self._file.name, key, f"{text!r} is not HOST:PORT")
         if scheme == "https" and "certificate" not in values:
             raise InvalidPlatform(self._file.name, key, "https needs a PEM file: set `certificate` to its path")

@@ -17,6 +17,7 @@ from moldau.cli.common.output import message
 from moldau.cli.common.platform_defaults import platform_url
 from moldau.cli.common.profile_files import Profile, all_profiles
 from moldau.cli.services.part_options import part_address, watch_options
+from moldau.cli.sql.listen import sandbox_option
 from moldau.client.errors import InvalidAddress
 from moldau.core.base.extras import install_command
 from moldau.core.base.orphans import signal_when_orphaned
@@ -67,6 +68,7 @@ _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
     "The maximum number of concurrent SQL queries; 0 disables SQL.",
     metavar="N",
 )
+@sandbox_option("--sql-sandbox")
 @click.option("--with-parent", type=int, default=0, hidden=True, help="Exit when the parent process exits.")
 @connection_options
 def console(connection: Connection, listen: str, url: str, masking: str | None, **flags: Any) -> None:
@@ -112,7 +114,13 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
         map_nodes_max=flags["max_map_nodes"],
         login_always=host not in _LOOPBACK,
         masking=read_masking(masking) if masking else MaskingRules(),
-        sql=SqlLimits(flags["sql_timeout"], flags["sql_memory"] << 20, flags["sql_max_rows"], flags["sql_max_queries"]),
+        sql=SqlLimits(
+            flags["sql_timeout"],
+            flags["sql_memory"] << 20,
+            flags["sql_max_rows"],
+            flags["sql_max_queries"],
+            flags["sql_sandbox"],
+        ),
     )
     # If the console logs in as a tenant's user, --connect, --program and --projection name that tenant's services.
     tenant, separator, _ = connection.settings.get("sasl.username", "").partition("/")

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 from click.core import ParameterSource
@@ -23,6 +23,7 @@ from moldau.cli.common.rest_options import profile_for
 from moldau.cli.common.signals import interrupted_by_signals
 from moldau.cli.records.produce_consume import registry_option
 from moldau.cli.sql.files import decode_script, read_script, search_modules_in
+from moldau.cli.sql.listen import listen_options, serve
 
 if TYPE_CHECKING:
     from moldau.client.config import Connection
@@ -75,6 +76,7 @@ class _SqlCommand(click.Command):
     metavar="[NAME=]URL",
     help="The HTTP listener of a stream program; may be repeated.  [default: the platform's]",
 )
+@listen_options
 @connection_options
 def sql(
     query: str | None,
@@ -86,6 +88,7 @@ def sql(
     url: str | None,
     programs: Sequence[str],
     connection: Connection,
+    **port_flags: Any,
 ) -> int:
     """Query topics with SQL.
 
@@ -97,8 +100,22 @@ def sql(
       moldau sql "SELECT severity, count(*) FROM logs GROUP BY ALL"
       moldau sql "FROM latest('items')" --to items.parquet
       moldau sql --file shop.sql "FROM per_minute"
+      moldau sql --listen 127.0.0.1:5432
     """
-    if to and click.get_current_context().get_parameter_source("output") is not ParameterSource.COMMANDLINE:
+    from moldau.streams.errors import require_sql_extra
+
+    context = click.get_current_context()
+    if port_flags["listen"]:
+        if query or files or to or strict or escape_formulas or programs:
+            raise click.UsageError("--listen takes no QUERY, --file, --to, --strict, --escape-formulas or --program")
+        require_sql_extra()
+        registry = url or profile_for(context.params["bootstrap"], context.params["profile"]).registry
+        serve(connection, registry or _platform_addresses(connection).get("registry", ""), port_flags)
+        return Exit.OK
+    for name in port_flags:
+        if context.get_parameter_source(name) is ParameterSource.COMMANDLINE:
+            raise click.UsageError(f"--{name.replace('_', '-')} needs --listen")
+    if to and context.get_parameter_source("output") is not ParameterSource.COMMANDLINE:
         suffix = Path(to).suffix.lower()
         if suffix not in (*_BY_SUFFIX, "", ".txt"):
             raise click.UsageError(
@@ -113,8 +130,6 @@ def sql(
         raise click.UsageError("--to and --output parquet need a query; in the shell, write COPY (QUERY) TO 'FILE'")
     if output == "parquet" and not to and sys.stdout.isatty():
         raise click.UsageError("Parquet is binary: add --to FILE, or redirect the output")
-    from moldau.streams.errors import require_sql_extra
-
     require_sql_extra()
     from moldau.sql.startup import import_quickly
 

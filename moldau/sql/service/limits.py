@@ -30,7 +30,8 @@ class SqlLimits:
 
     @property
     def timeout_message(self) -> str:
+        flag = "--query-timeout" if self.flag_prefix == "--" else f"{self.flag_prefix}timeout"
         return (
-            f"The query was stopped after {self.timeout_s:g} s ({self.flag_prefix}timeout). "
+            f"The query was stopped after {self.timeout_s:g} s ({flag}). "
             "Add a condition on _timestamp, or run it with `moldau sql`."
         )

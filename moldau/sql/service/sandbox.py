@@ -57,7 +57,7 @@ class Access(NamedTuple):
 
 def landlock_version() -> int:
     """Return the kernel's version of Landlock, or 0 if a process cannot be confined on this machine."""
-    if sys.platform == "linux" and platform.machine() in _PROCESSORS and sys.maxsize > 1 << 32:
+    if os.path.isdir("/proc/self/task") and platform.machine() in _PROCESSORS and sys.maxsize > 1 << 32:
         with suppress(OSError):
             return _call("syscall", _CREATE_RULESET, 0, 0, 1)
     return 0

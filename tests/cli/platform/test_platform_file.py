@@ -10,7 +10,7 @@ import pytest
 from moldau.cli.platform.parts.part_commands import prepare
 from moldau.cli.platform.platform_file import other_sections, parse_platform, read_document
 from moldau.cli.platform.ports import PortReservations, PortUnavailable
-from moldau.cli.platform.up import _default_document
+from moldau.cli.platform.up import _default_document, _read
 from moldau.cli.platform.wiring import wire
 from moldau.client.config import Connection
 from moldau.client.net import tls_files
@@ -233,3 +233,18 @@ def test_only_keeps_the_named_sections_and_what_they_cannot_run_without():
     assert other_sections("file", document, ["connectors.a", "topics"]) == ["connectors.b"]
     with pytest.raises(ConfigError, match="--only console: there is no such section"):
         other_sections("file", document, ["console"])
+
+
+@pytest.mark.parametrize(
+    ("section", "overrides", "only", "masking"),
+    [
+        ("[sql]", [], [], "console.toml"),
+        ("[sql]", [], ["sql"], "console.toml"),
+        ("", [("sql.listener", "0"), ("console.masking", "set.toml")], [], "set.toml"),
+        ('[sql]\nmasking = "own.toml"', [], [], "own.toml"),
+    ],
+)
+def test_the_sql_port_inherits_the_consoles_masking(tmp_path, section, overrides, only, masking):
+    path = tmp_path / "platform.toml"
+    path.write_text(f'{BROKER}[console]\nmasking = "console.toml"\n{section}')
+    assert _read(path, overrides, [], only).sections[-1].values["masking"] == masking

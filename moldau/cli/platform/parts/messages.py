@@ -38,7 +38,11 @@ class PartKind(StrEnum):
     PROJECTIONS = "projections"
     SUBSCRIPTIONS = "subscriptions"
     CONSOLE = "console"
+    SQL = "sql"
     SERVICES = "services"
+
+
+FRONT_ENDS = (PartKind.CONSOLE, PartKind.SQL)  # the parts that only serve users; --once does not start them
 
 
 class PartSpec(msgspec.Struct, frozen=True):

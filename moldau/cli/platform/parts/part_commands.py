@@ -165,12 +165,30 @@ def _console(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
     if not spec.once:
         _require("console", "jinja2")
         import_module("moldau.console.run")
+    return _check_masking(spec), _runner(console, flags, spec, settings)
+
+
+def _sql(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
+    """Check the [sql] section. Return the result, and a function that serves the PostgreSQL port."""
+    from moldau.cli.sql.command import sql
+
+    # Drop empty values, so that `masking = ""` turns off the rules that the section inherits from [console].
+    values = {key: text for key, text in spec.values.items() if text}
+    flags, settings = _flags(msgspec.structs.replace(spec, values=values), sql, {"listen": [spec.listener]})
+    _check_client_settings(spec, settings)
+    if not spec.once:
+        _require("sql", "duckdb")
+    return _check_masking(spec), _runner(sql, flags, spec, settings)
+
+
+def _check_masking(spec: PartSpec) -> CheckResult:
+    """Check the section's file of masking rules, if it has one. The result names the file for `--watch`."""
     if masking := spec.values.get("masking"):
         from moldau.serialization.masking import read
 
-        with _blaming("console.masking"):
+        with _blaming(f"{spec.name}.masking"):
             read(masking)
-    return CheckResult(files=[os.path.abspath(masking)] if masking else []), _runner(console, flags, spec, settings)
+    return CheckResult(files=[os.path.abspath(masking)] if masking else [])
 
 
 def _connect(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
@@ -371,6 +389,7 @@ _PREPARERS = {
     PartKind.PROJECTIONS: _projection,
     PartKind.SUBSCRIPTIONS: _subscription,
     PartKind.CONSOLE: _console,
+    PartKind.SQL: _sql,
     PartKind.SERVICES: _service,
 }
 

@@ -1,0 +1,97 @@
+"""`moldau sql --listen`: serve queries over PostgreSQL's protocol."""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Callable
+from contextlib import closing, suppress
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.option_kinds import choice_option, file_option, limit_option
+from moldau.cli.common.options import F, NumberRange
+from moldau.cli.common.output import message
+from moldau.sql.service.limits import SqlLimits
+
+if TYPE_CHECKING:
+    from moldau.client.config import Connection
+
+_COUNT = click.IntRange(1)
+
+
+def sandbox_option(flag: str) -> Callable[[F], F]:
+    text = "Whether Linux confines the SQL query processes; auto does so where possible."
+    return choice_option(flag, choices=("auto", "required", "off"), default="auto", help=text)
+
+
+def listen_options(command: F) -> F:
+    """Add --listen and the options of the PostgreSQL port to a command."""
+    options: list[Callable[[F], F]] = [
+        click.option("--listen", metavar="[HOST:]PORT", help="Serve PostgreSQL's protocol, with the next options."),
+        click.option("--certificate", metavar="PATH", help="A PEM file, or a directory with tls.key and tls.crt."),
+        file_option("--masking", help="A TOML file that lists record fields to hide."),
+        limit_option("--query-timeout", NumberRange(1, 86_400), 60.0, "The seconds after which a query is stopped."),
+        limit_option("--memory", click.IntRange(512, 1 << 20), 1024, "The memory of a query process.", metavar="MIB"),
+        limit_option("--cache", click.IntRange(0), 128, "The part of that memory for cached views.", metavar="MIB"),
+        limit_option("--max-rows", _COUNT, 10_000_000, "A query with a larger result fails.", metavar="N"),
+        limit_option("--max-queries", click.IntRange(1, 64), 4, "The number of query processes.", metavar="N"),
+        limit_option("--max-connections", _COUNT, 100, "The most connections in all.", metavar="N"),
+        limit_option("--max-user-connections", _COUNT, 50, "The most connections of one user.", metavar="N"),
+        sandbox_option("--sandbox"),
+    ]
+    for option in reversed(options):
+        command = option(command)
+    return command
+
+
+def serve(connection: Connection, registry: str, flags: dict[str, Any]) -> None:
+    """Serve the PostgreSQL port until SIGTERM or Ctrl-C. `flags` has the values of the `listen_options`."""
+    from moldau.cli.common.readiness import notify_ready
+    from moldau.cli.platform.ports import join_address
+    from moldau.client.config import split_address
+    from moldau.client.errors import Unreachable
+    from moldau.client.net.user_logins import LoginTarget
+    from moldau.serialization import masking
+    from moldau.serialization.settings import is_serializer_setting
+    from moldau.sql.postgres.backend import Backend
+    from moldau.sql.postgres.server import PortLimits, PostgresServer
+    from moldau.worker.certificate import ReloadingCertificate
+    from moldau.worker.listener import is_loopback
+    from moldau.worker.rest_server import listen
+    from moldau.worker.shutdown import signal_handler
+
+    host, port = split_address(flags["listen"] if ":" in flags["listen"] else f"127.0.0.1:{flags['listen']}")
+    key_password = connection.settings.get("ssl.key.password", "")
+    tls = ReloadingCertificate(flags["certificate"], key_password).context if flags["certificate"] else None
+    rules = masking.read(flags["masking"]) if flags["masking"] else masking.MaskingRules()
+    # Drop the operator's login for the registry. LoginTarget drops the operator's login for the brokers.
+    settings = {key: text for key, text in connection.settings.items() if not is_serializer_setting(key)}
+    registry = connection.settings.get("schema.registry.url", registry).partition(",")[0]
+    target = LoginTarget("", replace(connection, settings=settings), registry)
+    with closing(Backend(target, _query_limits(flags), rules)) as backend:
+        with suppress(Unreachable):  # each login repeats these checks, so the cluster may start later
+            if backend.needs_password() and tls is None:
+                hint = "add --certificate PATH, or `certificate` to [sql]; `moldau cert` creates one"
+                raise CliError("the cluster has logins, and passwords need TLS", hint=hint, code=Exit.USAGE)
+            if not backend.needs_password() and not is_loopback(host):
+                message(f"warning: the cluster has no logins, so anyone who reaches {host} can read all topics")
+        try:
+            listener = listen(host, port)
+        except OSError as error:
+            raise CliError(f"cannot listen on {host}:{port}: {error.strerror}; choose another address") from None
+        limits = PortLimits(flags["max_connections"], flags["max_user_connections"])
+        server = PostgresServer(listener, backend, tls, limits)
+        with listener, signal_handler(lambda *_: server.stop(), (signal.SIGINT, signal.SIGTERM)):
+            message(f"SQL is ready: postgresql://{join_address(host, listener.getsockname()[1])}/moldau")
+            notify_ready()
+            server.serve()
+
+
+def _query_limits(flags: dict[str, Any]) -> SqlLimits:
+    if 2 * flags["cache"] > flags["memory"]:
+        raise click.UsageError("--cache can be at most half of --memory")
+    sizes = flags["memory"] << 20, flags["max_rows"], flags["max_queries"]
+    return SqlLimits(flags["query_timeout"], *sizes, flags["sandbox"], "--", flags["cache"] << 20)
