@@ -48,7 +48,8 @@ _QUIET_SHARE, _QUIET_COMMIT_S = 0.2, 0.5
 ONCE_IDLE_S = 1.0
 # Records are fed to the engine in slices, called pieces. This limit keeps a piece from delaying the commit.
 _PIECE_RECORDS = 1 << 16
-# Larger pieces need new memory for every copy, which is slow. The size of a topic's records is guessed at first.
+# Programs with tables copy their records several times, and larger pieces need new memory for every copy, which is
+# slow. The size of a topic's records is guessed at first.
 _PIECE_BYTES, _GUESSED_BYTES = 8 << 20, 1024
 _TIGHT_RECORDS = 1 << 14  # the record limit per piece and per transaction when memory is low
 _SMALL_BUDGET_BYTES = 256 << 20
@@ -107,7 +108,7 @@ class WorkerSession:
         self._piece: dict[Partition, int] = {}  # by partition: how many records to pass to the engine at once
         self._record_bytes: dict[str, int] = {}  # by topic: the average size of the latest records
         self._bulk_topics: set[str] = set()  # the topics that have had a piece of at least `BATCH_MIN` records
-        self._has_functions = False
+        self._has_functions = self._has_tables = False
         self._engine: StreamEngine
         self._barrier: TableBarrier
         self._global_tables: GlobalTableReader
@@ -152,6 +153,7 @@ class WorkerSession:
         """
         self._engine = engine
         self._has_functions = any(calls_functions(root) for roots in engine.plan.sources.values() for root in roots)
+        self._has_tables = any(step.is_table for step in engine.plan.steps)
         self._barrier = TableBarrier(self._worker.connection, engine, self._reader)
         self._global_tables = GlobalTableReader(self._worker.connection, engine, self._worker.registry)
         clean = False
@@ -254,7 +256,8 @@ class WorkerSession:
     def _piece_records(self, place: Partition) -> int:
         """Return how many records of a partition may be passed to the engine at once."""
         if not self._engine.memory.is_tight:
-            return min(_PIECE_RECORDS, _PIECE_BYTES // self._record_bytes.get(place[0], _GUESSED_BYTES))
+            fitting = _PIECE_BYTES // self._record_bytes.get(place[0], _GUESSED_BYTES)
+            return min(_PIECE_RECORDS, fitting) if self._has_tables else _PIECE_RECORDS
         # A limit of 1 means one batch at a time. A single record of a repartition topic may hold thousands of rows.
         return 1 if place in self._engine.repartition_partitions() else _TIGHT_RECORDS
 
