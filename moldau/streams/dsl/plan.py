@@ -217,6 +217,10 @@ class ExecutionPlan:
                 plans[f"{stage.changelog.removesuffix('-changelog')}-sent-{checksum:08x}-changelog"] = sent
         return plans
 
+    def sent_changelogs(self, topic: str) -> list[str]:
+        """Return the changelogs in which the tasks of `topic` store their emitted results."""
+        return [log for log, plan in self.sent.items() if plan.source == topic]
+
     def _receiver_name(self, step: Step) -> str:
         """Return a name for a step that receives retractable results. Renaming the step does not change this name."""
         if isinstance(what := step.what, InputNode):

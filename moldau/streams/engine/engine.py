@@ -117,7 +117,7 @@ class StreamEngine:
         """
         if topic in self._sides:
             return [topic]
-        sent = [log for log, plan in self.plan.sent.items() if plan.source == topic]
+        sent = self.plan.sent_changelogs(topic)
         if topic in self._operators:
             return [self._operators[topic].changelog, *sent]
         return [table.changelog for table in self._tables_in(topic)] + sent

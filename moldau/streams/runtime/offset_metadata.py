@@ -25,28 +25,30 @@ _PARTITIONS = "#"
 _START = "@"
 _FORCED = "!"
 _FRONTIER, _WRITTEN = ">", "<"
+_IDS_PER_OFFSET = 16
+_COPIES_MIN = 4  # Each id is stored with the offsets of at least this many topics, if the program reads that many.
 
 
 class OffsetMetadataCodec:
     """Writes and checks offset metadata. The check detects recreated topics and added partitions.
 
-    The metadata has the ids of these topics: the offset's own topic, the internal topics, and the topics that are read
-    as tables for joins.
+    An offset stores the id of its own topic. Offsets also store the ids of the internal topics and of joined tables,
+    because a deleted topic loses its own offsets. A large program has too many such ids for one offset, so it divides
+    them among its input topics.
     """
 
     def __init__(self, plan: ExecutionPlan, ids: Mapping[str, str], keyed: Mapping[str, int] | None = None) -> None:
         """Prepare the entries for each topic. `keyed` has the partition counts that must not change."""
         self.keyed = keyed or {}
-        self._ids = ids
-        self._shared = [*plan.internal_topics, *plan.table_sources]
-        self._texts = {topic: ",".join(f"{name}={id_}" for name, (_, id_) in self._of(topic).items()) for topic in ids}
+        self._topics = {_checksum(topic): (topic, _checksum(id_)) for topic, id_ in ids.items()}
+        shared, inputs = [*plan.internal_topics, *plan.table_sources], plan.inputs
+        shares = max(1, min(len(shared) // _IDS_PER_OFFSET, len(inputs) // _COPIES_MIN))
+        self._texts = {}
+        for number, topic in enumerate(inputs):
+            names = dict.fromkeys([topic, *shared[number % shares :: shares], *plan.sent_changelogs(topic)])
+            self._texts[topic] = ",".join(f"{_checksum(name)}={_checksum(ids[name])}" for name in names if name in ids)
         for topic, count in self.keyed.items():
             self._texts[topic] = f"{self._texts.get(topic, '')},{_PARTITIONS}={count}"
-
-    def _of(self, topic: str) -> dict[str, tuple[str, str]]:
-        """Return the topics that an offset in `topic` depends on, as {name checksum: (name, id checksum)}."""
-        known = [name for name in (topic, *self._shared) if name in self._ids]
-        return {_checksum(name): (name, _checksum(self._ids[name])) for name in known}
 
     def metadata(
         self, topic: str, times: str, start: int = 0, frontiers: Frontiers | None = None, forced_epoch: int = 0
@@ -65,8 +67,9 @@ class OffsetMetadataCodec:
         Raise SourceTopicRecreated if a topic's id has changed, and KeysMoved if its partition count has changed.
         """
         times, stored = _parse(metadata)
-        for name, (dependency, id_) in self._of(topic).items():
-            if stored.get(name, "") not in ("", id_):
+        for name, stored_id in stored.items():
+            dependency, id_ = self._topics.get(name, ("", stored_id))
+            if stored_id not in ("", id_):
                 raise SourceTopicRecreated(dependency)
         if topic in self.keyed and (before := int(stored.get(_PARTITIONS, self.keyed[topic]))) != self.keyed[topic]:
             raise KeysMoved(topic, before, self.keyed[topic])

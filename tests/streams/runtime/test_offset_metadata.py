@@ -9,7 +9,9 @@ import pytest
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.streams import App, StateMismatch, count
+from moldau.streams.editing.manifest import Manifest, StoredStage
 from moldau.streams.errors import KeysMoved, SourceTopicRecreated
+from moldau.streams.runtime.edits.manifest_topic import ManifestTopic
 from moldau.streams.runtime.offset_metadata import OffsetMetadataCodec
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
@@ -30,6 +32,32 @@ def test_an_offset_names_its_topic_and_its_state(topic: str) -> None:
     assert known.times("in", known.metadata("in", "5,6")) == known.times("in", "5,6") == "5,6"
     with pytest.raises(SourceTopicRecreated, match=f"topic {topic} was deleted.*streams reset"):
         OffsetMetadataCodec(program().plan(), {**ids, topic: "c"}).times("in", known.metadata("in", "5,6"))
+
+
+def test_a_large_program_fits_the_brokers_limit_and_notices_any_recreated_topic() -> None:
+    app = App("test")
+    groups = app.stream("in", value=str).group_all()
+    for number in range(150):
+        groups.aggregate(f"t{number}", n=count())
+    plan = app.plan()
+    ids = dict.fromkeys(["in", *plan.internal_topics], "old")
+    before = OffsetMetadataCodec(plan, ids)
+    stored = {topic: before.metadata(topic, "5") for topic in plan.inputs}
+    assert max(map(len, stored.values())) < 1024
+    for recreated in plan.internal_topics[:20]:
+        after = OffsetMetadataCodec(plan, {**ids, recreated: "new"})
+        with pytest.raises(SourceTopicRecreated, match=recreated):
+            [after.times(topic, text) for topic, text in stored.items() if topic != recreated]
+
+
+@pytest.mark.slow
+def test_a_manifest_may_exceed_a_megabyte(tmp_path: Path) -> None:
+    manifest = Manifest({f"view-{number}": StoredStage([], "amount BIGINT, " * 300) for number in range(400)})
+    with small_broker(tmp_path) as broker:
+        connection = Connection.build(f"127.0.0.1:{broker.port}", "")
+        topic = ManifestTopic("test", connection, Admin(connection))
+        topic.save(manifest, is_vital=True)
+        assert topic.read() == manifest
 
 
 @pytest.mark.slow

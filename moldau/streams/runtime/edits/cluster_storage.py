@@ -8,7 +8,6 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from itertools import groupby
 
-import msgspec
 import numpy as np
 from confluent_kafka import KafkaException, TopicPartition
 
@@ -36,7 +35,7 @@ from moldau.streams.engine.topic_formats import SchemaIds
 from moldau.streams.errors import Unwritable, WriteFailed
 from moldau.streams.runtime import offset_metadata
 from moldau.streams.runtime.edits.group_lock import GroupLock
-from moldau.streams.runtime.edits.manifest_topic import MANIFEST_KEY, ManifestTopic, append_records
+from moldau.streams.runtime.edits.manifest_topic import MANIFEST_KEY, ManifestTopic, append_records, encode_manifest
 from moldau.streams.runtime.edits.promotions import idle_digest
 from moldau.streams.runtime.input_partitions import keyed_topics
 from moldau.streams.runtime.internal_topics import planned_partitions, prepare_topics, topic_ids
@@ -283,13 +282,15 @@ class ClusterStorage:
         offsets = {place: stored for place, stored in self._committed().items() if place[0] not in self.replaced}
         for place, task in progress.items():
             offsets[place] = task.offset, codec.metadata(place[0], task.times, task.start, task.frontiers)
-        sent = plan.sent.keys() & self.replaced
+        sent = {topic: set(plan.sent_changelogs(topic)).intersection(self.replaced) for topic in plan.inputs}
         positions = [
-            TopicPartition(*place, offset, metadata=offset_metadata.without_ids(metadata, self.replaced, sent))
+            TopicPartition(
+                *place, offset, metadata=offset_metadata.without_ids(metadata, self.replaced, sent[place[0]])
+            )
             for place, (offset, metadata) in offsets.items()
-            if place[0] in plan.inputs
+            if place[0] in sent
         ]
-        self._uncommitted.append((self.manifests.name, MANIFEST_KEY, msgspec.json.encode(manifest), None, 0, None))
+        self._uncommitted.append((self.manifests.name, MANIFEST_KEY, encode_manifest(manifest), None, 0, None))
         writer = self._send()
         writer.send_offsets(positions, self._lock.consumer.consumer_group_metadata())
         writer.commit()

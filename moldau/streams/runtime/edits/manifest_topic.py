@@ -1,6 +1,6 @@
 """Reads and writes the compacted topic `APP-program-manifest`.
 
-key  "manifest"       value  a `Manifest`, as JSON
+key  "manifest"       value  a `Manifest`, as JSON; compressed with gzip if it is large
 key  "route:TOPIC"    value  empty: a `route` step without declared topics has chosen TOPIC
 key  "producer:ID"    value  the histories in which this producer id belongs to the program; empty for all histories
 key  "idle"           value  the program's latest idle digest; see `promotions`
@@ -10,6 +10,7 @@ A history is a leader epoch divided by `HISTORY_GAP`. After a promotion, another
 
 from __future__ import annotations
 
+import gzip
 import logging
 import re
 from collections.abc import Collection, Iterable
@@ -40,6 +41,8 @@ _ROUTE = b"route:"
 _PRODUCER = b"producer:"
 _IDLE = b"idle"
 _TIMEOUT_S = 30.0
+_PLAIN_BYTES_MAX = 900_000  # a little below the default limit for a record
+_GZIP_MAGIC = b"\x1f\x8b"
 
 
 class ManifestTopic:
@@ -78,13 +81,15 @@ class ManifestTopic:
                     self.producers[int(record.key.removeprefix(_PRODUCER))] = histories
                 elif record.key == _IDLE:
                     self.idle_digest = record.value
+        if manifest is not None and manifest.startswith(_GZIP_MAGIC):
+            manifest = gzip.decompress(manifest)
         try:
             return None if manifest is None else msgspec.json.decode(manifest, type=prepared(Manifest))
         except msgspec.DecodeError as error:
             raise ConfigError(f"topic {self.name} has no valid manifest ({error}): delete that topic") from None
 
     def save(self, manifest: Manifest, *, is_vital: bool) -> None:
-        self._put([(MANIFEST_KEY, msgspec.json.encode(manifest))], is_vital=is_vital)
+        self._put([(MANIFEST_KEY, encode_manifest(manifest))], is_vital=is_vital)
 
     def save_idle_digest(self, digest: bytes) -> None:
         """Store the hash of the program's offsets and end offsets, if it has changed."""
@@ -145,6 +150,12 @@ class ManifestTopic:
                 raise
             text = "edits of this program are not detected, because it cannot write topic %s: %s"
             self._warnings.warn(text, self.name, error_text(error))
+
+
+def encode_manifest(manifest: Manifest) -> bytes:
+    """Return a manifest as a record value. With hundreds of views, it fits into a record only if compressed."""
+    text = msgspec.json.encode(manifest)
+    return text if len(text) <= _PLAIN_BYTES_MAX else gzip.compress(text)
 
 
 def append_records(
