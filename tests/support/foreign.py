@@ -105,6 +105,7 @@ CLIENTS: dict[str, Foreign] = {
             others={"sums": _class("Sums"), "view-counts": ("java", "-Xmx1G", "-cp", "classes:libs/*", "ViewCounts")},
         ),
         Foreign("avro", "avro", JDK, (_resolve(), _compile("Resolution.java")), _class("Resolution")),
+        Foreign("pgjdbc", "pgjdbc", JDK, (_resolve(), _compile("Metadata.java")), _class("Metadata")),
         Foreign(
             *("kafka-connect", "kafka_connect", ("java", "mvn"), (_resolve(),)),
             # The heap of Kafka's own start script.
