@@ -1,0 +1,83 @@
+"""Finds the tables whose columns a catalog query asks for.
+
+The columns of a topic are known only after its records have been sampled. Clients select a table by its name or OID, in
+the WHERE clause of the SELECT that reads the columns. Those conditions are run first, on the list of tables, and only
+the matching topics are sampled. Without such a condition, all topics are sampled.
+"""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Iterator
+
+import duckdb
+
+from moldau.sql.postgres.catalog.contents import SCHEMA
+from moldau.sql.postgres.catalog.syntax import Node, parse, unparse, walk
+
+_COLUMN_TABLES = ("pg_attribute", "columns")
+# These tables are empty, or describe only views, whose columns are declared. An inner join with them needs no samples.
+_WITHOUT_TOPICS = ("pg_constraint", "pg_index", "pg_publication_rel")
+_IDENTITY_COLUMNS = {"oid", "attrelid", "relname", "table_name", "table_schema"}
+
+
+def table_selections(engine: duckdb.DuckDBPyConnection, tree: Node) -> Iterator[str]:
+    """Yield queries for the names of the tables whose columns a rewritten catalog query needs."""
+    for select in _selects_over_topics(tree):
+        tables = {_alias(table): table["table_name"] for table in _catalog_tables(select)}
+        readers = [alias for alias, name in tables.items() if name in _COLUMN_TABLES]
+        if not readers:
+            continue
+        selection = parse(engine, f"SELECT relname FROM {SCHEMA}.table_identities WHERE true AND true")
+        # If a catalog table is joined with itself, a condition on one side says nothing about the other side.
+        if len(readers) == 1:
+            for condition in _conjuncts(copy.deepcopy(select["where_clause"] or {})):
+                columns = [node for node in walk(condition, into_subqueries=False) if "column_names" in node]
+                if columns and all(_identifies_table(column["column_names"], tables) for column in columns):
+                    for column in columns:
+                        del column["column_names"][:-1]
+                    selection["where_clause"]["children"].append(condition)
+        yield unparse(engine, selection)
+
+
+def _selects_over_topics(tree: Node) -> Iterator[Node]:
+    """Yield the SELECTs of a query, except those that cannot return a row about a topic, and their subqueries."""
+    skipped: set[int] = set()
+    for select in walk(tree):
+        if "from_table" in select and id(select) not in skipped:
+            if _excludes_topics(select["from_table"]):
+                skipped.update(map(id, walk(select)))
+            else:
+                yield select
+
+
+def _excludes_topics(source: Node) -> bool:
+    """Return whether each row of a FROM clause needs a row of a catalog table that never describes a topic."""
+    match source:
+        case {"join_type": "INNER" | "LEFT" as kind, "left": left, "right": right}:
+            return _excludes_topics(left) or (kind == "INNER" and _excludes_topics(right))
+        case {"subquery": {"node": {"from_table": inner}}}:
+            return _excludes_topics(inner)
+    return source.get("table_name") in _WITHOUT_TOPICS
+
+
+def _catalog_tables(select: Node) -> Iterator[Node]:
+    return (node for node in walk(select["from_table"], into_subqueries=False) if node.get("schema_name") == SCHEMA)
+
+
+def _alias(table: Node) -> str:
+    return str(table["alias"] or table["table_name"]).lower()
+
+
+def _conjuncts(condition: Node) -> list[Node]:
+    if condition.get("type") != "CONJUNCTION_AND":
+        return [condition]
+    return [part for child in condition["children"] for part in _conjuncts(child)]
+
+
+def _identifies_table(column: list[str], tables: dict[str, str]) -> bool:
+    """Return whether a column holds the name or OID of the described table. `tables` maps aliases to catalog tables."""
+    *qualifier, name = map(str.lower, column)
+    if not qualifier:
+        return name in _IDENTITY_COLUMNS - {"oid"}
+    return name in _IDENTITY_COLUMNS and tables.get(qualifier[0]) in (*_COLUMN_TABLES, "pg_class", "tables")

@@ -1,0 +1,124 @@
+"""Adapts PostgreSQL's spellings in any query to DuckDB.
+
+These are small edits of the text. The rest stays as the user wrote it, so that DuckDB's errors remain recognizable.
+"""
+
+from __future__ import annotations
+
+import csv
+import re
+from collections.abc import Callable, Iterable, Iterator
+
+import duckdb
+
+from moldau.sql.postgres.catalog.syntax import Node, parse, string_literal, walk
+from moldau.sql.tables import quoted
+
+Edit = tuple[int, int, bytes]  # the start and end of a range of bytes, and its replacement
+
+_PHRASES = {
+    rb'("?)moldau\1\.(?="?(public|pg_catalog|information_schema)"?\.)': b"",
+    rb'("?)pg_catalog\1\.': b"",
+    rb'("?)public\1\.(?=(\w+|"[^"]+")\.\*)': b"",
+    rb'(?<!\.)("?)public\1\.': b'"main".',
+    rb"OPERATOR\s*\(([!~*<>=]+)\)": rb" \1 ",
+    rb'COLLATE\s+("?)default\b\1': b"",
+}
+# DuckDB would round a numeric to three decimal places, and a float to 32 bits. It lacks the other two types.
+_TYPES = {b"numeric": b"DECIMAL(38,10)", b"float": b"DOUBLE", b"jsonb": b"JSON", b"name": b"TEXT"}
+_CALL = re.compile(rb"(\w+)\s*\(")
+
+
+def respell(engine: duckdb.DuckDBPyConnection, text: str) -> str:
+    """Return a query with DuckDB's names of schemas and types, and with PostgreSQL's names for its result columns."""
+    data = text.encode()
+    for pattern, template in _PHRASES.items():
+        data = _edited(data, [(*match.span(), match.expand(template)) for match in _matches(pattern, data)])
+    tree = parse(engine, data.decode())
+    return _edited(data, [*_type_edits(tree, data), *_array_edits(tree), *_alias_edits(tree, data)]).decode()
+
+
+def parameter_numbers(text: str) -> set[int]:
+    """Return the numbers of the parameters that a query uses, such as 1 for `$1`."""
+    return {int(match[1]) for match in _matches(rb"\$(\d{1,5})\b", text.encode())}
+
+
+def replace_parameters(text: str, sql_of: Callable[[int], str]) -> str:
+    """Replace each parameter of a query with the SQL that `sql_of` returns for the parameter's number."""
+    data = text.encode()
+    edits = [(*match.span(), sql_of(int(match[1])).encode()) for match in _matches(rb"\$(\d{1,5})\b", data)]
+    return _edited(data, edits).decode()
+
+
+def array_operands(tree: Node) -> Iterator[Node]:
+    """Yield the expressions that must be arrays: the operands of ANY, ALL, unnest and casts to an array type."""
+    for node in walk(tree):
+        match node:
+            case {"class": "CAST", "type_expr": {"type_name": "list"}, "child": operand}:
+                yield operand
+            case {"function_name": "unnest", "arguments": [{"expression": operand}]}:
+                yield operand
+
+
+def array_elements(text: str) -> list[str | None]:
+    return list(next(csv.reader([text[1:-1]], escapechar="\\")))
+
+
+def _matches(pattern: bytes, data: bytes) -> list[re.Match[bytes]]:
+    """Return the matches of a pattern that start at a token, and therefore not inside a string, name or comment."""
+    matches = list(re.finditer(pattern, data, re.IGNORECASE))
+    starts = {start for start, _ in duckdb.tokenize(data.decode())} if matches else set()
+    return [match for match in matches if match.start() in starts]
+
+
+def _edited(data: bytes, edits: Iterable[Edit]) -> bytes:
+    # The parser copies some nodes, such as the operand of a CASE, so the same edit can occur twice.
+    for start, end, replacement in sorted(set(edits), reverse=True):
+        data = data[:start] + replacement + data[end:]
+    return data
+
+
+def _span(node: Node) -> tuple[int, int]:
+    return node["query_location"], node["query_location"] + node["query_location_length"]
+
+
+def _type_edits(tree: Node, data: bytes) -> Iterator[Edit]:
+    for node in walk(tree):
+        if node.get("class") == "TYPE" and (replacement := _TYPES.get(data[slice(*_span(node))].lower())):
+            yield *_span(node), replacement
+
+
+def _array_edits(tree: Node) -> Iterator[Edit]:
+    """Yield edits that turn array literals such as '{a,b}' into DuckDB's lists."""
+    for node in array_operands(tree):
+        if (text := node.get("literal", {}).get("text", "")).startswith("{"):
+            elements = ("NULL" if element is None else string_literal(element) for element in array_elements(text))
+            yield *_span(node), f"[{', '.join(elements)}]".encode()
+
+
+def _alias_edits(tree: Node, data: bytes) -> Iterator[Edit]:
+    """Yield edits that give the unnamed calls and casts in select lists the names that PostgreSQL gives them."""
+    for select in walk(tree):
+        for column in select.get("select_list", ()):
+            parts = list(walk(column))
+            if column["alias"] or any(part.get("class") == "STAR" for part in parts):
+                continue
+            if name := _column_name(column, data):
+                start, end = _span(column)
+                # An alias would be invalid inside parentheses, as in `SELECT (count(*))`.
+                start = min(start, *(part.get("query_location", start) for part in parts))
+                if not (data[:start].rstrip().endswith(b"(") and data[end:].lstrip().startswith(b")")):
+                    yield end, end, f" AS {quoted(name)}".encode()
+
+
+def _column_name(node: Node, data: bytes) -> str | None:
+    """Return PostgreSQL's column name for a call or a cast, or None for any other expression."""
+    match node:
+        case {"class": "CAST", "child": {"column_names": [*_, name]}}:
+            return str(name)
+        case {"class": "CAST", "child": operand}:
+            return _column_name(operand, data)
+        case {"class": "WINDOW"} | {"class": "FUNCTION", "is_operator": False} | {"type": "OPERATOR_COALESCE"}:
+            if function := _CALL.match(data[slice(*_span(node))]):
+                return function[1].decode().lower()
+    return None
