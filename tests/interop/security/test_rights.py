@@ -10,10 +10,14 @@ from pathlib import Path
 import pytest
 from confluent_kafka import KafkaException
 
+from moldau import sql
 from moldau.client.admin.acls import create_acls
 from moldau.client.admin.admin_client import Admin
+from moldau.client.admin.configs import TOPIC_RESOURCE, alter_configs
 from moldau.client.admin.users import set_password
 from moldau.client.config import Connection
+from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.base.errors import MoldauError
 from moldau.eventstore import Store
 from moldau.security import acl_text
 from moldau.security.sasl.scram import ScramMechanism
@@ -146,3 +150,19 @@ def test_an_event_store_works_with_the_documented_acls(tenant: Callable[..., Con
 
     for version in (0, 1):
         asyncio.run(case(version))
+
+
+def test_a_view_needs_no_rights_beyond_its_topic(tenant: Callable[..., Connection], admin: Connection) -> None:
+    Admin(admin).create_topic("items", 1, 1, {})
+    Admin(admin).create_topic("stock", 1, 1, {"cleanup.policy": "compact"})
+    writer = tenant("shop", "stream program", INPUT="items", OUTPUT="stock", APP="shop")
+    reader = tenant("viewer", "sink", TOPIC="stock", NAME="unused")
+    app = App("shop")
+    app.sql("CREATE TABLE items (day DATE PRIMARY KEY); CREATE MATERIALIZED VIEW stock AS FROM items")
+    streams.StreamWorker(app.plan(), writer, ShutdownFlag(), once=True).run()
+    with sql.Database(reader, views_as_tables=True) as database:
+        result = database.query("FROM stock")
+        assert (result.types, result.warnings) == (["DATE"], [])
+    for user, configs in (reader, {"moldau.view": "{}"}), (writer, {"moldau.view": "{}", "retention.ms": "1"}):
+        with BrokerPool(user) as brokers, pytest.raises(MoldauError, match="authorization failed"):
+            alter_configs(brokers.any, TOPIC_RESOURCE, "stock", configs, ())

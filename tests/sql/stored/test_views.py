@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from contextlib import closing
+from datetime import timedelta
 from decimal import Decimal
 
 import pytest
@@ -15,7 +16,7 @@ from moldau.client.config import Connection
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.serialization.masking import HIDDEN, FieldMask, TopicMask
 from moldau.sql.service.record_masks import record_mask
-from moldau.streams import App
+from moldau.streams import App, TestDriver
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
 from tests.support.registry.memory_registry import MemoryTopic
@@ -164,3 +165,31 @@ def test_an_invalid_declaration_is_rejected(database, topics, columns):
 def test_a_long_scan_gives_the_same_values(dashboard, topics):
     view = view_of(topics, [b'{"n":0.10}'] * 50_000, columns={"n": "DECIMAL(4,2)"})
     assert dashboard.query(f"SELECT sum(n) FROM {view}").rows() == [(Decimal(5000),)]
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        "SELECT k, count(*) AS n FROM session(e, t, INTERVAL '10 seconds') GROUP BY k, window_start, window_end",
+        "SELECT count(*) AS n FROM tumble(e, t, INTERVAL '1 minute') GROUP BY k, window_start",
+        "SELECT count(*) AS n FROM tumble(e, t, INTERVAL '1 minute') GROUP BY window_start UNION ALL SELECT 0 FROM e",
+        "SELECT t, lag(t) OVER (PARTITION BY k ORDER BY t) AS before FROM e",
+    ],
+)
+def test_corrections_apply_even_in_another_partition(dashboard, topics, query):
+    app = App("late")
+    app.sql(f"""CREATE TABLE e (k TEXT, t BIGINT) WITH (timestamp = 't', grace = '20 seconds');
+        CREATE MATERIALIZED VIEW v AS {query}; CREATE MATERIALIZED VIEW kept WITH (updating = true) AS {query}""")
+    driver = TestDriver(app)
+    for second in (5, 2, 7):
+        driver.send("e", {"k": "a", "t": 1_700_000_040_000 + second * 1000})
+        driver.advance(timedelta(minutes=5))
+    written = {view.topic: driver.read(view.topic) for view in app.plan().views}
+    assert any(record.headers for record in written["v"])
+    results = []
+    for view in app.plan().views:
+        records = [Sent(row.value, row.key, 0, row.timestamp, dict(row.headers or ())) for row in written[view.topic]]
+        records = [record._replace(partition=int("moldau.retraction" in record.headers)) for record in records]
+        topic = view_of(topics, records, columns=view.columns, kind=view.kind, has_row_keys=view.has_row_keys)
+        results.append(dashboard.query(f"FROM {topic} ORDER BY ALL").rows())
+    assert results[0] == results[1] != []

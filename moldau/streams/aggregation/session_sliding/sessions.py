@@ -236,7 +236,8 @@ class Sessions(DynamicWindows):
             session.replaces += ((member.start, member.time, self._long.snapshot(member)),)
         elif member.emitted == CLOSED:  # Retract now, before downstream windows close.
             parts = self._long.snapshot(member)
-            self._results.append((key, line.group, member.start, member.time, parts, ChangeKind.RETRACT, None))
+            headers = revision_headers(member.revision)  # lets a reader order records from different partitions
+            self._results.append((key, line.group, member.start, member.time, parts, ChangeKind.RETRACT, headers))
 
     def _close(self, keys: list[bytes], until: int) -> Iterator[tuple[int, int]]:
         """Close the sessions of `keys` that end at or before `until`, and set new timers.
