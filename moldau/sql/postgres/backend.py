@@ -8,7 +8,6 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import msgspec
-import pyarrow as pa
 
 from moldau.client.errors import LoginFailed, Unreachable
 from moldau.client.net.user_logins import LoginTarget, first_accepted
@@ -20,27 +19,49 @@ from moldau.sql.service.logins import QueryLogin
 from moldau.sql.service.queries import QueryService
 
 _HANDLER = "moldau.sql.postgres.query_child:PostgresHandler"
+_NO_MESSAGES = memoryview(b"")
 _ERRORS = {error.__name__: error for error in (ClusterError, LimitExceeded, QueryCancelled)}
 
 
 class Job(NamedTuple):
-    """One statement for a query process. If `parameter_types` is set, the statement is only described."""
+    """One statement for a query process.
+
+    `parameters` has the bytes of each parameter, and whether they are binary. If it is None, the statement is only
+    described. `formats` has the client's format codes for the result.
+    """
 
     text: str
-    parameters: Sequence[Any] = ()
+    parameter_oids: Sequence[int] = ()
+    parameters: Sequence[tuple[bytes | None, bool]] | None = ()
+    formats: Sequence[int] = ()
     settings: Mapping[str, str] = {}
-    parameter_types: Sequence[str | None] | None = None
 
 
-class Rows(msgspec.Struct):
-    """The outcome of a job. A query process sends its length in four bytes, its JSON, and then `table` as Arrow IPC."""
+class Rows(msgspec.Struct, omit_defaults=True):
+    """The outcome of a job.
+
+    A query process sends the messages first. The other fields follow as JSON, and then that JSON's length in four bytes.
+    """
 
     columns: list[str] = []
     types: list[str] = []
-    parameter_types: list[str] = []
+    count: int = 0
+    messages: Any = _NO_MESSAGES  # a memoryview of one DataRow message for each row
+    parameter_oids: list[int] = []
     warnings: list[str] = []
     error: tuple[str, str] | None = None  # the exception's class name and message
-    table: Any = None
+
+    def take(self, count: int) -> Rows:
+        """Remove up to `count` rows from the start, and return them."""
+        count, end = min(count, self.count), 0
+        if count == self.count:
+            end = len(self.messages)
+        else:
+            for _ in range(count):
+                end += 1 + int.from_bytes(self.messages[end + 1 : end + 5])
+        taken, self.messages = self.messages[:end], self.messages[end:] or _NO_MESSAGES
+        self.count -= count
+        return Rows(self.columns, self.types, count, taken)
 
 
 class Backend:
@@ -94,12 +115,11 @@ class Backend:
             raise LoginFailed(error.message) from None
         except Unreachable as error:
             raise ClusterError(str(error)) from None
-        end = 4 + int.from_bytes(output[:4])
-        rows = msgspec.json.decode(output[4:end], type=Rows)
+        end = -4 - int.from_bytes(output[-4:])
+        rows = msgspec.json.decode(output[end:-4], type=Rows)
         if rows.error:
             raise _ERRORS.get(rows.error[0], QueryError)(rows.error[1])
-        rows.table = pa.ipc.open_stream(pa.py_buffer(output[end:])).read_all() if output[end:] else pa.table({})
-        rows.table.validate(full=True)
+        rows.messages = output[:end]
         return rows
 
     def close(self) -> None:

@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
-import io
 from collections.abc import Callable, Iterator
+from itertools import chain, repeat, zip_longest
 
+import duckdb
 import msgspec
-import pyarrow as pa
 
 from moldau.core.base.errors import MoldauError
 from moldau.sql import Database
 from moldau.sql.errors import LimitExceeded
 from moldau.sql.postgres.backend import Job, Rows
 from moldau.sql.postgres.catalog.queries import PostgresQueries
+from moldau.sql.postgres.protocol.messages import binary_flags
+from moldau.sql.postgres.types import TYPES_BY_OID, postgres_type
+from moldau.sql.postgres.values.parameters import parameter_value
+from moldau.sql.postgres.values.rows import data_rows, open_converter
 from moldau.sql.service.child import is_out_of_memory
 
 
@@ -22,29 +26,35 @@ class PostgresHandler:
     def __init__(self, open_database: Callable[..., Database], user: str) -> None:
         self.database = open_database(views_as_tables=True)
         self._queries = PostgresQueries(self.database, user)
+        self._converter = open_converter()
 
     def run(self, job: Job) -> Iterator[bytes]:
         """Run a job, and yield its encoded Rows."""
         try:
-            if job.parameter_types is not None:
-                yield _header(Rows(*self._queries.describe(job.text, job.parameter_types, job.settings)))
+            if job.parameters is None:
+                yield _trailer(self._describe(job))
                 return
-            with self._queries.query(job.text, job.parameters, job.settings) as result:
+            self._converter.execute("SET TimeZone = ?", [job.settings.get("timezone", "UTC")])
+            typed = zip(chain(job.parameter_oids, repeat(0)), job.parameters, strict=False)
+            values = [parameter_value(self._converter, oid, *parameter) for oid, parameter in typed]
+            with self._queries.query(job.text, values, job.settings) as result:
                 if result.is_truncated:
                     raise LimitExceeded(f"The result has more than {result.row_count:,} rows (--max-rows). Add LIMIT.")
-                yield _header(Rows(result.columns, result.types, warnings=result.warnings))
-                with pa.ipc.new_stream(buffer := io.BytesIO(), result.schema) as writer:
-                    for batch in result.batches():
-                        writer.write_batch(batch)
-                        yield buffer.getvalue()
-                        buffer.truncate(buffer.seek(0))
-                yield buffer.getvalue()
-        except MoldauError as error:
+                yield from data_rows(self._converter, result, binary_flags(job.formats, len(result.columns)))
+                yield _trailer(Rows(result.columns, result.types, result.row_count, warnings=result.warnings))
+        except (MoldauError, duckdb.Error) as error:
             if is_out_of_memory(error):
                 raise
-            yield _header(Rows(error=(type(error).__name__, str(error))))
+            yield _trailer(Rows(error=(type(error).__name__, str(error))))
+
+    def _describe(self, job: Job) -> Rows:
+        """Return a statement's columns and parameter types. A type that the client has declared is kept."""
+        declared = [TYPES_BY_OID[oid].duckdb_type if oid in TYPES_BY_OID else None for oid in job.parameter_oids]
+        columns, types, parameter_types = self._queries.describe(job.text, declared, job.settings)
+        oids = [oid or postgres_type(kind).oid for oid, kind in zip_longest(job.parameter_oids, parameter_types)]
+        return Rows(columns, types, parameter_oids=oids)
 
 
-def _header(rows: Rows) -> bytes:
+def _trailer(rows: Rows) -> bytes:
     encoded = msgspec.json.encode(rows)
-    return len(encoded).to_bytes(4) + encoded
+    return encoded + len(encoded).to_bytes(4)

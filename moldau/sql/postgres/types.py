@@ -30,6 +30,11 @@ class PostgresType:
     modifier: int = -1
     element: PostgresType | None = None
 
+    @property
+    def family(self) -> str:
+        """The type's name without its size or "tz". The types of one family are encoded in the same way."""
+        return self.name.rstrip("248").removesuffix("tz")
+
     def array(self) -> PostgresType:
         """Return the type of an array whose elements have this type."""
         names = f"_{self.name}", f"{self.sql_name}[]", f"{self.duckdb_type}[]"
@@ -69,6 +74,7 @@ _SUBSTITUTES = {
     "UINTEGER": "BIGINT",
     **dict.fromkeys(("UBIGINT", "HUGEINT", "UHUGEINT", "BIGNUM"), "DECIMAL"),
     **dict.fromkeys(("TIMESTAMP_S", "TIMESTAMP_MS", "TIMESTAMP_NS"), "TIMESTAMP"),
+    "TIMESTAMPTZ_NS": "TIMESTAMP WITH TIME ZONE",
     **dict.fromkeys(("STRUCT", "TUPLE", "MAP", "UNION", "VARIANT"), "JSON"),
 }
 

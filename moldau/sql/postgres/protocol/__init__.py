@@ -1,0 +1,1 @@
+"""Talks to PostgreSQL clients: logins, messages and sessions. Queries run in other processes."""

@@ -1,0 +1,118 @@
+"""Accepts PostgreSQL clients, and serves each of them on its own thread.
+
+These threads only wait and copy bytes. Query processes run the SQL and encode the rows.
+"""
+
+from __future__ import annotations
+
+import logging
+import secrets
+import socket
+import ssl
+from collections.abc import Callable
+from threading import Event, Lock, Thread
+
+from moldau.core.base.errors import MoldauError
+from moldau.sql.postgres.backend import Backend
+from moldau.sql.postgres.protocol.channel import Channel
+from moldau.sql.postgres.protocol.connection import Connection
+from moldau.sql.postgres.protocol.errors import PostgresError, SqlState
+from moldau.sql.postgres.protocol.limits import PortLimits
+from moldau.sql.postgres.protocol.login import CANCEL_REQUEST, log_in, negotiate_encryption
+from moldau.sql.postgres.protocol.messages import error_response
+
+log = logging.getLogger("moldau.sql")
+
+_POLL_S = 0.2
+
+
+class PostgresServer:
+    """Serves the clients of a listening socket. `tls` returns the context for a client that asks for TLS."""
+
+    def __init__(
+        self,
+        listener: socket.socket,
+        backend: Backend,
+        tls: Callable[[], ssl.SSLContext] | None = None,
+        limits: PortLimits | None = None,
+    ) -> None:
+        self._listener = listener
+        self._backend = backend
+        self._tls = tls
+        self._limits = limits or PortLimits()
+        self._stopped = Event()
+        self._lock = Lock()
+        self._threads: dict[Channel, Thread] = {}
+        self._logged_in: dict[Channel, Connection] = {}
+
+    def serve(self) -> None:
+        """Accept clients until `stop` is called. Then disconnect all clients, and wait for their threads."""
+        self._listener.settimeout(_POLL_S)
+        while not self._stopped.is_set():
+            try:
+                self._start(Channel(self._listener.accept()[0], self._limits.login_timeout_s))
+            except TimeoutError:
+                continue
+            except OSError as error:
+                log.warning("cannot accept a SQL client: %s", error)
+                self._stopped.wait(_POLL_S)
+        threads = self._threads.copy()
+        for channel in threads:
+            channel.interrupt()
+        for thread in threads.values():
+            thread.join()
+
+    def stop(self) -> None:
+        """Make `serve` return. Any thread may call this method."""
+        self._stopped.set()
+
+    def _start(self, channel: Channel) -> None:
+        """Start a new client's thread. Logins have their own limit, so that a full server still accepts a cancel."""
+        with self._lock:
+            if len(self._threads) - len(self._logged_in) < self._limits.connections_max:
+                self._threads[channel] = Thread(target=self._run, args=(channel,), name="sql client", daemon=True)
+                self._threads[channel].start()
+                return
+        error = PostgresError(SqlState.TOO_MANY_CONNECTIONS, "too many clients are logging in; try again")
+        channel.close(error_response(error, "FATAL"))
+
+    def _run(self, channel: Channel) -> None:
+        """Serve one client until it leaves or has a fatal error."""
+        last_message = b""
+        try:
+            code, fields = negotiate_encryption(channel, self._tls)
+            if code == CANCEL_REQUEST:
+                self._cancel(fields.take(8))
+            else:
+                client = log_in(channel, code, fields, self._backend)
+                connection = Connection(channel, client, self._backend, self._limits)
+                self._admit(channel, connection)
+                connection.serve()
+        except MoldauError as error:
+            last_message = error_response(error, "FATAL")
+        except OSError as error:
+            log.debug("a SQL client's connection has ended: %s", error)
+        finally:
+            channel.close(last_message)
+            with self._lock:
+                del self._threads[channel]
+                self._logged_in.pop(channel, None)
+
+    def _admit(self, channel: Channel, connection: Connection) -> None:
+        """Count a client as logged in. Raise PostgresError if the server or the user has too many connections."""
+        with self._lock:
+            users = [other.client.user for other in self._logged_in.values()]
+            for owner, count, limit in (
+                ("server", len(users), self._limits.connections_max),
+                ("user", users.count(connection.client.user), self._limits.user_connections_max),
+            ):
+                if count >= limit:
+                    reason = f"this {owner} has reached the limit of {limit} connections; close one, or raise the limit"
+                    raise PostgresError(SqlState.TOO_MANY_CONNECTIONS, reason)
+            self._logged_in[channel] = connection
+        channel.deadline_s = None
+
+    def _cancel(self, key: bytes) -> None:
+        for connection in self._logged_in.copy().values():
+            if secrets.compare_digest(connection.key, key):
+                connection.cancelled.set()
