@@ -40,7 +40,7 @@ class Job(NamedTuple):
 class Rows(msgspec.Struct, omit_defaults=True):
     """The outcome of a job.
 
-    A query process sends the messages first. The other fields follow as JSON, and then that JSON's length in four bytes.
+    A query process sends the messages first. The other fields follow as JSON, and then the JSON's length in four bytes.
     """
 
     columns: list[str] = []

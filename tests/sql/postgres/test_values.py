@@ -1,0 +1,181 @@
+"""Compares the port's parameters and results with those of a real PostgreSQL, and runs psycopg against topics."""
+
+from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, date, datetime, time, timedelta
+from decimal import Decimal
+from uuid import UUID
+
+import psycopg
+import pytest
+from psycopg import errors
+
+from moldau.testing import ThreadedBroker
+from tests.support.apps.postgresql import PostgreSQL
+from tests.support.postgres_port import postgres_port
+from tests.support.stored_topics import Topics
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.external
+
+TIMES = ["2026-07-01 12:00:00.5", "1969-12-31 23:59:59.999999", "12345-01-01", "infinity", "-infinity"]
+VALUES = {
+    "bool": ["t", "f"],
+    "int2": ["-32768", "7"],
+    "int4": ["-1", "2147483647"],
+    "int8": ["-9223372036854775808"],
+    "float4": ["0.1", "-Infinity"],
+    "float8": ["100", "-0", "1e300", "1.5e-7", "NaN", "Infinity"],
+    "numeric": ["0", "0.00", "-0.5", "10000", "0.00001", "-123456789012345678901234567890.12345678"],
+    "text": ["", "null", 'ř "{a,b}" \\', " \n"],
+    "bytea": ["", r"\x00ff5c"],
+    "uuid": ["f81d4fae-7dec-11d0-a765-00a0c91e6bf6"],
+    "json": ['{"a": [1, null]}'],
+    "date": ["1999-12-31", "0044-03-15 BC", "12345-01-01", "infinity", "-infinity"],
+    "time": ["00:00:00.000001", "24:00:00"],
+    "timestamp": [*TIMES, "0044-03-15 10:00:00 BC"],
+    "timestamptz": [*TIMES, "1800-01-01"],
+    "interval": ["0", "1 year 2 mons 3 days 04:05:06.7", "-2 mons -3 days -100:00:00.5"],
+}
+
+
+@pytest.fixture(scope="module")
+def topics():
+    with ThreadedBroker() as broker:
+        yield Topics(broker.bootstrap_servers)
+
+
+@pytest.fixture(scope="module")
+def url(topics):
+    with postgres_port(topics.bootstrap) as url:
+        yield url
+
+
+@pytest.fixture
+def client(url):
+    with psycopg.connect(url, autocommit=True, options="-c TimeZone=Asia/Kolkata") as client:
+        yield client
+
+
+@pytest.fixture(scope="module")
+def postgresql():
+    server = PostgreSQL()
+    with psycopg.connect(server.emptied(), autocommit=True, options="-c TimeZone=Asia/Kolkata") as connection:
+        yield connection
+    server.stop()
+
+
+def echo(connection, fields, sent_format, received_format):
+    """Send pairs of a type and a value as parameters, and return the same pairs from the result."""
+    oids, values = zip(*fields, strict=True)
+    query = "SELECT " + ", ".join(f"${index + 1}" for index in range(len(fields)))
+    result = connection.pgconn.exec_params(query.encode(), values, oids, [sent_format] * len(oids), received_format)
+    assert not result.error_message
+    return [(result.ftype(index), result.get_value(0, index)) for index in range(len(fields))]
+
+
+@pytest.mark.parametrize("name", VALUES)
+def test_values_and_arrays_are_encoded_as_by_postgresql(client, postgresql, name):
+    kind = psycopg.postgres.types[name]
+    fields = [(kind.oid, text.encode()) for text in VALUES[name]]
+    if name != "json":
+        items = ["1.50", "-0.25"] if name == "numeric" else VALUES[name]  # DuckDB's elements have a common scale
+        [array] = postgresql.execute("SELECT %s::text[]::text", [[*items, None]]).fetchone()
+        fields += [(kind.array_oid, array.encode()), (kind.array_oid, b"{}")]
+    text, binary = echo(postgresql, fields, 0, 0), echo(postgresql, fields, 0, 1)
+
+    assert echo(client, text, 0, 0) == text
+    assert echo(client, binary, 1, 0) == text
+    ours = echo(client, text, 0, 1)
+    # A numeric may have zeros before and after its digits, which PostgreSQL removes.
+    assert (echo(postgresql, ours, 1, 1) if name == "numeric" else ours) == binary
+
+
+@pytest.mark.parametrize("binary", [False, True])
+def test_nulls_of_all_types(client, binary):
+    nulls = [f"NULL::{name}{suffix}" for name in VALUES for suffix in ("", "[]")]
+    assert set(client.execute(f"SELECT NULL, {', '.join(nulls)}", binary=binary).fetchone()) == {None}
+
+
+@pytest.mark.parametrize("binary", [False, True])
+def test_types_that_postgresql_lacks(client, binary):
+    expected = {
+        "255::UTINYINT": 255,
+        f"{2**127 - 1}::HUGEINT": Decimal(2**127 - 1),
+        f"{2**128 - 1}::UHUGEINT": Decimal(2**128 - 1),
+        "'2026-01-02 03:04:05.678'::TIMESTAMP_MS": datetime(2026, 1, 2, 3, 4, 5, 678000),
+        "{a: 1, b: '[2]'::JSON}": {"a": 1, "b": [2]},
+        "MAP {'k': [1]}": {"k": [1]},
+        "[[1], [2, 3]]": [[1], [2, 3]],
+        "[1, 2]::INT[2]": [1, 2],
+        "[]": [],
+        "'b'::ENUM('a', 'b')": "b",
+        "INTERVAL '-1 day 2 hours'": timedelta(hours=-22),
+    }
+    assert client.execute(f"SELECT {', '.join(expected)}", binary=binary).fetchone() == tuple(expected.values())
+
+
+@pytest.mark.parametrize("placeholder", ["%s", "%t", "%b"])
+def test_python_values_come_back_unchanged(client, placeholder):
+    values = (None, True, 1, 2**70, 0.5, Decimal("1.50"), Decimal("1E+3"), "it's", b"\0", UUID(int=7), [1, None])
+    values += (date.min, time.max, datetime.max, datetime(2026, 1, 1, tzinfo=UTC), timedelta(-1, 5, 6))
+    query = "SELECT " + ", ".join([placeholder] * len(values))
+    assert client.execute(query, values, binary=placeholder == "%b").fetchone() == values
+
+
+@pytest.mark.parametrize(
+    ("oid", "value", "is_binary"),
+    [(23, b"x", 0), (23, b"\1", 1), (1700, b"x", 0), (1700, b"", 1), (1007, b"{{1}}", 0), (1082, b"x", 0), (0, b"", 1)],
+)
+def test_an_invalid_parameter_is_a_data_error(client, oid, value, is_binary):
+    result = client.pgconn.exec_params(b"SELECT $1", [value], [oid], [is_binary])
+    assert result.error_field(psycopg.pq.DiagnosticField.SQLSTATE).startswith(b"22")
+
+
+def test_a_prepared_query_follows_the_records_and_their_types(client, topics):
+    topic = topics.new([{"n": 1, "city": "Brno"}, {"n": 2, "city": "Linz"}])
+    query = f"SELECT max(n) FROM {topic} WHERE city = ANY(%s) AND n > %s"
+    assert client.execute(query, [["Brno"], 0], prepare=True, binary=True).fetchall() == [(1,)]
+    topics.append(topic, [{"n": 2.5, "city": "Brno"}])
+    assert client.execute(query, [["Brno"], 0], prepare=True, binary=True).fetchall() == [(2.5,)]
+
+
+def test_a_statement_is_described_with_its_parameters(client):
+    client.pgconn.prepare(b"a", b"SELECT 1.5::DECIMAL(9, 2) FROM range(3) WHERE $1 = 'a' AND range > $2", [1043])
+    described = client.pgconn.describe_prepared(b"a")
+    assert (described.param_type(0), described.param_type(1)) == (1043, 20)
+    assert (described.ftype(0), described.fmod(0)) == (1700, (9 << 16) + 2 + 4)
+
+
+def test_a_result_of_several_batches_keeps_its_order(client):
+    rows = client.execute("SELECT range, repeat('x', range % 50) FROM range(50000)").fetchall()
+    assert rows == [(number, "x" * (number % 50)) for number in range(50_000)]
+
+
+def test_show_returns_the_settings_of_the_session(client):
+    assert client.execute("SHOW TIME ZONE").fetchall() == [("Asia/Kolkata",)]
+    assert ("timezone", "Asia/Kolkata") in client.execute("SHOW ALL").fetchall()
+
+
+@pytest.mark.parametrize(
+    ("query", "error"),
+    [
+        ("SELECT 1 +", errors.SyntaxError),
+        ("SELECT * FROM missing", errors.UndefinedTable),
+        ("SELECT missing", errors.UndefinedColumn),
+        ("SELECT missing()", errors.UndefinedFunction),
+        ("SELECT 'x'::INT", errors.InvalidTextRepresentation),
+        ("WITH a AS (SELECT 1) INSERT INTO b FROM a", errors.ReadOnlySqlTransaction),
+        ("SET statement_timeout = 1; SELECT sum(range) FROM range(10_000_000_000_000)", errors.QueryCanceled),
+    ],
+)
+def test_errors_have_the_codes_of_postgresql(client, query, error):
+    with pytest.raises(error):
+        client.execute(query)
+
+
+def test_psycopg_cancels_a_query(client):
+    with ThreadPoolExecutor() as pool:
+        query = pool.submit(client.execute, "SELECT sum(range) FROM range(10_000_000_000_000)")
+        wait_until(lambda: client.cancel_safe() or query.done())  # a cancel before the query's start has no effect
+    assert "was cancelled" in str(query.exception())
+    assert client.execute("SELECT 1").fetchone() == (1,)
