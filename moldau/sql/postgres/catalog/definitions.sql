@@ -33,7 +33,8 @@ SELECT 10 AS oid, current_user AS rolname, false AS rolsuper, true AS rolinherit
     false AS rolcreatedb, true AS rolcanlogin, false AS rolreplication, -1 AS rolconnlimit, false AS rolbypassrls,
     NULL::TIMESTAMPTZ AS rolvaliduntil;
 
-CREATE VIEW pg_user AS SELECT rolname AS usename, oid AS usesysid, false AS usecreatedb, false AS usesuper FROM pg_roles;
+CREATE VIEW pg_user AS
+SELECT rolname AS usename, oid AS usesysid, false AS usecreatedb, false AS usesuper FROM pg_roles;
 CREATE VIEW pg_tablespace AS SELECT 1663 AS oid, 'pg_default' AS spcname, 10 AS spcowner, NULL::TEXT[] AS spcacl;
 CREATE VIEW pg_am AS FROM (VALUES (403, 'btree', 'i')) AS methods(oid, amname, amtype);
 CREATE VIEW pg_settings AS SELECT *, NULL::TEXT AS unit, NULL::TEXT AS short_desc FROM known_settings;
@@ -56,7 +57,7 @@ SELECT table_oid AS attrelid, known_columns.name AS attname, type_oid AS atttypi
     false AS atthasdef, '' AS attidentity, '' AS attgenerated, false AS attisdropped, true AS attislocal,
     0 AS attinhcount, -1 AS attstattarget, 0 AS attcollation, NULL::TEXT[] AS attacl, NULL::TEXT[] AS attoptions,
     NULL::TEXT[] AS attfdwoptions
-FROM known_columns JOIN known_types ON oid = type_oid;
+FROM known_columns JOIN known_types ON oid = type_oid ORDER BY attrelid, attnum;
 
 CREATE VIEW pg_type AS
 SELECT oid, name AS typname, 11 AS typnamespace, 10 AS typowner, size AS typlen, 'b' AS typtype, true AS typisdefined,
@@ -112,7 +113,8 @@ CREATE TABLE pg_publication_namespace (pnpubid OID, pnnspid OID);
 CREATE TABLE pg_publication_rel (prpubid OID, prrelid OID, prqual TEXT, prattrs INT2[]);
 CREATE TABLE pg_range (rngtypid OID, rngsubtype OID, rngmultitypid OID);
 CREATE TABLE pg_shdescription (objoid OID, classoid OID, description TEXT);
-CREATE TABLE pg_statistic_ext (oid OID, stxrelid OID, stxname TEXT, stxnamespace OID, stxstattarget INT, stxkind TEXT[]);
+CREATE TABLE pg_statistic_ext (oid OID, stxrelid OID, stxname TEXT, stxnamespace OID, stxstattarget INT,
+    stxkind TEXT[]);
 CREATE TABLE pg_trigger (oid OID, tgrelid OID, tgname TEXT, tgfoid OID, tgenabled TEXT, tgisinternal BOOL);
 CREATE TABLE pg_views (schemaname TEXT, viewname TEXT, viewowner TEXT, definition TEXT);
 CREATE TABLE views (table_catalog TEXT, table_schema TEXT, table_name TEXT, view_definition TEXT);
@@ -156,6 +158,7 @@ CREATE VIEW constraint_column_usage AS FROM key_column_usage;
 CREATE MACRO main.array_lower(items, dimension) AS if(len(items) > 0, 1, NULL);
 CREATE MACRO main.array_upper(items, dimension) AS nullif(len(items), 0);
 CREATE MACRO main._pg_expandarray(items) AS unnest(list_transform(items, lambda x, n: {'x': x, 'n': n}));
+CREATE MACRO main.pg_available_extensions() AS TABLE SELECT '' AS name, '' AS default_version, '' AS comment LIMIT 0;
 CREATE MACRO main.pg_get_keywords() AS TABLE SELECT keyword_name AS word FROM duckdb_keywords();
 
 CREATE MACRO main.quote_ident(identifier) AS if(
@@ -169,7 +172,8 @@ CREATE MACRO main.parse_ident(path) AS [
 
 CREATE MACRO main.format_type(type_oid, modifier) AS replace(
     (SELECT map(list(oid), list(sql_name)) FROM postgres_catalog.known_types)[type_oid::BIGINT], 'numeric',
-    if(modifier::INT >= 4, format('numeric({},{})', (modifier::INT - 4) >> 16, (modifier::INT - 4) & 65535), 'numeric'));
+    if(modifier::INT >= 4,
+        format('numeric({},{})', (modifier::INT - 4) >> 16, (modifier::INT - 4) & 65535), 'numeric'));
 
 CREATE MACRO main.obj_description(object_oid, catalog_name := NULL) AS
     (SELECT map(list(oid), list(description)) FROM postgres_catalog.known_tables)[object_oid::BIGINT];
@@ -188,10 +192,16 @@ CREATE MACRO main.pg_get_indexdef(key_oid, column_number := 0, is_pretty := NULL
     SELECT map(list(oid), list([command || ' (' || column_list || ')'] || names)) FROM postgres_catalog.key_definitions
 )[key_oid::BIGINT][column_number + 1];
 
+CREATE VIEW pg_indexes AS
+SELECT 'public' AS schemaname, table_name AS tablename, name AS indexname, NULL::TEXT AS tablespace,
+    pg_get_indexdef(oid) AS indexdef
+FROM known_keys;
+
 -- rewriting.py turns casts such as `'sales'::regclass` into calls of pg_object.
 
 CREATE VIEW object_spellings AS
-SELECT kind, oid, shown, unnest(list_distinct([oid::TEXT, name, schema || '.' || name, replace(shown, ' ', '.')])) AS spelling
+SELECT kind, oid, shown,
+    unnest(list_distinct([oid::TEXT, name, schema || '.' || name, replace(shown, ' ', '.')])) AS spelling
 FROM (
     SELECT 'regclass' AS kind, oid, 'public' AS schema, name, quote_ident(name) AS shown FROM known_tables
     UNION ALL SELECT 'regclass', 1259, 'pg_catalog', 'pg_class', 'pg_class'

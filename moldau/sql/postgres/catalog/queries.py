@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from functools import cached_property, lru_cache
 from typing import Any, NamedTuple
 
@@ -11,18 +11,19 @@ import duckdb
 
 from moldau import __version__
 from moldau.sql.database import Database
-from moldau.sql.errors import QueryCancelled, QueryError
+from moldau.sql.errors import ClusterError, QueryCancelled, QueryError
 from moldau.sql.postgres.catalog.contents import CatalogContents
+from moldau.sql.postgres.catalog.parameter_types import type_probes
 from moldau.sql.postgres.catalog.rewriting import rewrite, uses_catalog
 from moldau.sql.postgres.catalog.sampling import table_selections
 from moldau.sql.postgres.catalog.spellings import (
     array_elements,
     array_operands,
     parameter_numbers,
-    replace_parameters,
     respell,
+    with_null_parameters,
 )
-from moldau.sql.postgres.catalog.syntax import parse, string_literal, unparse, walk
+from moldau.sql.postgres.catalog.syntax import parse, string_literal, unparse
 from moldau.sql.result import Result
 
 _TRANSLATIONS_MAX = 256
@@ -34,7 +35,8 @@ SET VARIABLE settings = MAP()::MAP(TEXT, TEXT);
 CREATE MACRO current_setting(name, missing_ok := false) AS coalesce(
     getvariable('settings')[lower(name)],
     if(missing_ok, NULL, error('unrecognized configuration parameter "' || name || '"; SHOW ALL lists them')));
-CREATE MACRO version() AS 'PostgreSQL ' || split_part(current_setting('server_version'), ' ', 1) || ' (Moldau {version})';
+CREATE MACRO version() AS
+    'PostgreSQL ' || split_part(current_setting('server_version'), ' ', 1) || ' (Moldau {version})';
 CREATE MACRO current_database() AS 'moldau';
 CREATE MACRO current_catalog() AS 'moldau';
 CREATE MACRO current_schema() AS 'public';
@@ -95,12 +97,11 @@ class PostgresQueries:
         """Return a query's columns and parameter types. A type that is None or missing is inferred, or else VARCHAR."""
         query = self._prepare(text, settings)
         types = {number: kind for number, kind in enumerate(parameter_types, 1) if kind}
-        if query.is_select:
-            types |= self._inferred_types(query, types)
-            columns, column_types, *_ = self._columns_of(f"DESCRIBE {_with_nulls(query.text, types)}")
-        else:  # DuckDB cannot describe EXPLAIN, SHOW or PIVOT without running it.
-            with self._database.query(_with_nulls(query.text, types)) as result:
-                columns, column_types = result.columns, result.types
+        if unknown := query.parameters - set(types):
+            for number, probe in type_probes(self._database.duckdb, query.text, unknown).items():
+                with _ignoring_invalid_query(), self._database.query(with_null_parameters(probe, types)) as result:
+                    types[number] = result.types[0]
+        columns, column_types = self._columns(with_null_parameters(query.text, types), is_select=query.is_select)
         count = max([len(parameter_types), *query.parameters])
         return Description(columns, column_types, [types.get(number, "VARCHAR") for number in range(1, count + 1)])
 
@@ -139,45 +140,33 @@ class PostgresQueries:
 
     def _selected(self, selection: str, values: Mapping[str, Any]) -> list[str]:
         """Run a query for table names. Return all names if its conditions are invalid outside their original query."""
-        try:
-            return self._columns_of(selection, _used(values, parameter_numbers(selection)))[0]
-        except QueryCancelled:
-            raise
-        except QueryError:
-            return self._database.table_names()
+        values = _used(values, parameter_numbers(selection))
+        with _ignoring_invalid_query(), self._database.query(selection, values) as result:
+            return result.to_arrow()[0][0].as_py() or []
+        return self._database.table_names()
 
-    def _inferred_types(self, query: _Translation, types: Mapping[int, str]) -> dict[int, str]:
-        """Read the types of a query's untyped parameters from DuckDB's plans.
+    def _columns(self, text: str, *, is_select: bool) -> tuple[list[str], list[str]]:
+        """Return the names and types of a statement's columns. EXPLAIN, SHOW and PIVOT have to be run for that."""
+        if is_select:
+            with self._database.query(f"DESCRIBE {text}") as result:
+                if not result.is_truncated:
+                    names, types, *_ = result.to_arrow().columns
+                    return names.to_pylist(), types.to_pylist()
+        with self._database.query(text) as result:
+            return result.columns, result.types
 
-        Each parameter gets its own plan, because DuckDB returns no plan if the type of any parameter is unclear.
-        """
-        unknown = sorted(query.parameters - set(types))
-        if not unknown:
-            return {}
-        variants = [_with_nulls(query.text, types, kept=number) for number in unknown]
-        plans = ", ".join(f"json_serialize_plan({string_literal(variant)})" for variant in variants)
-        # A topic is a table only during a statement that reads it. The subquery is there to open the topics.
-        subquery = f"FROM query({string_literal(_with_nulls(query.text, types))}) LIMIT 0"
-        [serialized] = self._columns_of(f"SELECT unnest([{plans}]) FROM (SELECT count(*) FROM ({subquery}))")
-        inferred = {}
-        for number, plan in zip(unknown, serialized, strict=True):
-            for node in walk(json.loads(plan)):
-                if node.get("expression_class") == "BOUND_PARAMETER":
-                    inferred[number] = node["return_type"]["id"]
-        return inferred
 
-    def _columns_of(self, text: str, values: Mapping[str, Any] | None = None) -> list[list[Any]]:
-        """Run a query, and return the values of each result column as a list."""
-        with self._database.query(text, values) as result:
-            return [column.to_pylist() for column in result.to_arrow().columns]
+@contextmanager
+def _ignoring_invalid_query() -> Iterator[None]:
+    """Suppress a query's error, unless the query was cancelled or the cluster has failed."""
+    try:
+        yield
+    except (QueryCancelled, ClusterError):
+        raise
+    except QueryError:
+        pass
 
 
 def _used(values: Mapping[str, Any], numbers: set[int]) -> dict[str, Any]:
     """Return the values of the parameters with these numbers. DuckDB rejects values that a query does not use."""
     return {name: value for name, value in values.items() if int(name) in numbers}
-
-
-def _with_nulls(text: str, types: Mapping[int, str], kept: int | None = None) -> str:
-    """Replace each parameter of a query, except the number `kept`, with a NULL of the parameter's type."""
-    nulls = {number: f"CAST(NULL AS {kind})" for number, kind in types.items()}
-    return replace_parameters(text, lambda number: "$1" if number == kept else nulls.get(number, "NULL"))

@@ -22,13 +22,13 @@ _IDENTITY_COLUMNS = {"oid", "attrelid", "relname", "table_name", "table_schema"}
 
 
 def table_selections(engine: duckdb.DuckDBPyConnection, tree: Node) -> Iterator[str]:
-    """Yield queries for the names of the tables whose columns a rewritten catalog query needs."""
+    """Yield queries that each return one list: the tables whose columns a rewritten catalog query needs."""
     for select in _selects_over_topics(tree):
         tables = {_alias(table): table["table_name"] for table in _catalog_tables(select)}
         readers = [alias for alias, name in tables.items() if name in _COLUMN_TABLES]
         if not readers:
             continue
-        selection = parse(engine, f"SELECT relname FROM {SCHEMA}.table_identities WHERE true AND true")
+        selection = parse(engine, f"SELECT list(relname) FROM {SCHEMA}.table_identities WHERE true AND true")
         # If a catalog table is joined with itself, a condition on one side says nothing about the other side.
         if len(readers) == 1:
             for condition in _conjuncts(copy.deepcopy(select["where_clause"] or {})):

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import csv
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 
 import duckdb
 
@@ -20,12 +20,13 @@ _PHRASES = {
     rb'("?)moldau\1\.(?="?(public|pg_catalog|information_schema)"?\.)': b"",
     rb'("?)pg_catalog\1\.': b"",
     rb'("?)public\1\.(?=(\w+|"[^"]+")\.\*)': b"",
-    rb'(?<!\.)("?)public\1\.': b'"main".',
+    rb'(?<!\.)("?)public\1\.': b"main.",
     rb"OPERATOR\s*\(([!~*<>=]+)\)": rb" \1 ",
     rb'COLLATE\s+("?)default\b\1': b"",
 }
 # DuckDB would round a numeric to three decimal places, and a float to 32 bits. It lacks the other two types.
 _TYPES = {b"numeric": b"DECIMAL(38,10)", b"float": b"DOUBLE", b"jsonb": b"JSON", b"name": b"TEXT"}
+_PARAMETER = rb"\$(\d{1,5})\b"
 _CALL = re.compile(rb"(\w+)\s*\(")
 
 
@@ -40,13 +41,14 @@ def respell(engine: duckdb.DuckDBPyConnection, text: str) -> str:
 
 def parameter_numbers(text: str) -> set[int]:
     """Return the numbers of the parameters that a query uses, such as 1 for `$1`."""
-    return {int(match[1]) for match in _matches(rb"\$(\d{1,5})\b", text.encode())}
+    return {int(match[1]) for match in _matches(_PARAMETER, text.encode())}
 
 
-def replace_parameters(text: str, sql_of: Callable[[int], str]) -> str:
-    """Replace each parameter of a query with the SQL that `sql_of` returns for the parameter's number."""
+def with_null_parameters(text: str, types: Mapping[int, str]) -> str:
+    """Replace each parameter of a query with NULL. The NULL gets a type if `types` has the parameter's number."""
     data = text.encode()
-    edits = [(*match.span(), sql_of(int(match[1])).encode()) for match in _matches(rb"\$(\d{1,5})\b", data)]
+    nulls = {number: f"CAST(NULL AS {kind})".encode() for number, kind in types.items()}
+    edits = [(*match.span(), nulls.get(int(match[1]), b"NULL")) for match in _matches(_PARAMETER, data)]
     return _edited(data, edits).decode()
 
 

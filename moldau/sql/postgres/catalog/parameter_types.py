@@ -1,0 +1,53 @@
+"""Infers the type of a parameter from its place in a query: in `day > $1`, the parameter has the type of `day`.
+
+DuckDB has no public interface that reports the types that it would infer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+
+import duckdb
+
+from moldau.sql.postgres.catalog.syntax import Node, call, parse, unparse, walk
+
+
+def type_probes(engine: duckdb.DuckDBPyConnection, text: str, numbers: Collection[int]) -> dict[int, str]:
+    """Return a query for each of these parameters, if possible. Its only column has the parameter's type."""
+    tree, template = parse(engine, text), parse(engine, "SELECT 1 LIMIT 0")
+    names = set(map(str, numbers))
+    probes = {}
+    for query in (node for node in walk(tree) if "cte_map" in node):
+        scope = {
+            "from_table": query.get("from_table", template["from_table"]),
+            "cte_map": query["cte_map"] if query["cte_map"]["map"] else tree["cte_map"],
+        }
+        for operands, model in _typed_operands(query):
+            for name in names.intersection(operand.get("identifier") for operand in operands if operand):
+                probes[int(name)] = unparse(engine, {**template, **scope, "select_list": [model]})
+    return probes
+
+
+def _typed_operands(query: Node) -> Iterator[tuple[list[Node], Node]]:
+    """Yield groups of operands, each with an expression that has the type that those operands need."""
+    for node in walk(query, into_subqueries=False):
+        match node:
+            case {"class": "CAST", "child": operand}:
+                yield [operand], node
+            case {"class": "COMPARISON", "left": left, "right": right} | {
+                "function_name": "*" | "/" | "%",
+                "arguments": [{"expression": left}, {"expression": right}],
+            }:
+                yield [left], right
+                yield [right], left
+            case {"class": "BETWEEN", "input": value, "lower": lower, "upper": upper}:
+                yield [lower, upper], value
+            case {"type": "COMPARE_IN" | "COMPARE_NOT_IN" | "OPERATOR_COALESCE", "children": [value, *others]}:
+                yield others, value
+            case {
+                "subquery_type": "ANY",
+                "subquery": {"node": {"select_list": [{"function_name": "unnest"} as items]}},
+            }:
+                yield [argument["expression"] for argument in items["arguments"]], call("list_value", node["child"])
+            case {"type": "LIMIT_MODIFIER", "limit": limit, "offset": offset}:
+                yield [limit, offset], call("count_star")
