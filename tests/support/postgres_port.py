@@ -21,7 +21,7 @@ from moldau.sql.service.limits import SqlLimits
 @contextmanager
 def postgres_port(bootstrap: str, registry: str = "") -> Iterator[str]:
     """Serve a cluster without security, and yield the URL for clients."""
-    target = LoginTarget("", Connection(bootstrap), registry)
+    target = LoginTarget("", Connection(bootstrap, {}), registry)
     with closing(Backend(target, SqlLimits(rows_max=1_000_000), MaskingRules())) as backend, serving(backend) as url:
         yield url
 

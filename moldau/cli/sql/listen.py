@@ -57,7 +57,8 @@ def serve(connection: Connection, registry: str, flags: dict[str, Any]) -> None:
     from moldau.serialization import masking
     from moldau.serialization.settings import is_serializer_setting
     from moldau.sql.postgres.backend import Backend
-    from moldau.sql.postgres.server import PortLimits, PostgresServer
+    from moldau.sql.postgres.protocol.limits import PortLimits
+    from moldau.sql.postgres.server import PostgresServer
     from moldau.worker.certificate import ReloadingCertificate
     from moldau.worker.listener import is_loopback
     from moldau.worker.rest_server import listen
