@@ -110,6 +110,7 @@ nav:
       - sql/index.md
       - sql/shell.md
       - sql/console.md
+      - sql/dashboards.md
       - sql/stores.md
       - Continuous queries:
           - sql/continuous.md
