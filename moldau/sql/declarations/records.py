@@ -46,19 +46,20 @@ class RowReader:
         self._source = plan.stream_of(root)
         self._formats = TopicFormats(plan, None if schemas is None else StructRegistry(schemas))
         self._decoder = self._formats.row_decoder(self._source, table.rows.value)
-        is_timed = table.time_column and not table.primary_key
-        self._required_time = table.rows.attributes[table.time_column or ""] if is_timed else None
+        self._required_time = None if table.primary_key else table.time_column
 
     def read(
-        self, fields: list[str], filter: RecordFilter | None
+        self, names: list[str], filter: RecordFilter | None
     ) -> Iterator[tuple[int, RecordColumns, dict[str, pl.Series]]]:
-        """Yield (partition, valid records, decoded `fields`) for each chunk of the topic.
+        """Yield (partition, valid records, the columns in `names`) for each chunk of the topic.
 
         In a keyed table, a record with a null value deletes a row.
         """
         source, is_keyed = self._source, bool(self._table.primary_key)
-        if self._required_time and self._required_time not in fields:
-            fields = [*fields, self._required_time]
+        if self._required_time and self._required_time not in names:
+            names = [*names, self._required_time]
+        needed = self._table.computed.with_inputs(set(names))
+        fields = [field for column, field in self._table.rows.attributes.items() if column in needed]
         is_flat = source.format == "json" and not (is_keyed or source.changes)
         project = self._table.rows.json_projection(fields) if is_flat and fields else lambda _: None
         chunks = self._converted(filter)
@@ -66,6 +67,7 @@ class RowReader:
             columns = project(records) if records.is_from_kernels else None
             if columns is None:
                 records, columns = self._decoded(partition, records, fields)
+            records, columns = self._named(partition, records, columns, names)
             if self._required_time is not None:
                 is_valid = (columns[self._required_time].to_physical() >= 0).fill_null(False)
                 for index in (~is_valid).arg_true():
@@ -75,6 +77,26 @@ class RowReader:
                     columns = {name: column.filter(is_valid) for name, column in columns.items()}
             if len(records):
                 yield partition, records, columns
+
+    def _named(
+        self, partition: int, records: RecordColumns, fields: dict[str, pl.Series], names: list[str]
+    ) -> tuple[RecordColumns, dict[str, pl.Series]]:
+        """Turn decoded fields into the columns in `names`. Reject the records for which a computed column fails."""
+        columns = {}
+        for name in names:
+            if (computed := self._table.computed.fields.get(name)) is None:
+                columns[name] = fields[self._table.rows.attributes[name]]
+            elif (column := computed.of_columns(fields)) is not None:
+                columns[name] = column
+            else:
+                kept = []
+                for index, outcome in enumerate(computed.outcomes(pl.DataFrame(fields))):
+                    if isinstance(outcome, ValueError):
+                        self._reject(partition, records, index, outcome)
+                    else:
+                        kept.append(index)
+                return self._named(partition, records.only(kept), pl.DataFrame(fields)[kept].to_dict(), names)
+        return records, columns
 
     def _converted(self, filter: RecordFilter | None) -> Chunks:
         """Read the topic, fetch the needed schemas, and yield the converted records with their partition."""

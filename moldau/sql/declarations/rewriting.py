@@ -23,6 +23,7 @@ from moldau.streams.sql.syntax.dialect import sql_of
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.syntax.script import parse_query
 from moldau.streams.sql.syntax.statements import CreateView, Statement
+from moldau.streams.sql.syntax.system_time import check_system_time
 from moldau.streams.sql.syntax.window_calls import function_name, window_call
 from moldau.streams.sql.values.catalog import ROW_GENERATORS, is_aggregate
 
@@ -59,10 +60,17 @@ class Rewriter:
         skipped = len(next(_EXPLAIN.finditer(statement.text))[0])
         tree = parse_query(Statement(statement.text[skipped:], statement.start + skipped))
         changes = [self._order_by_event_time(call) for call in list(tree.find_all(exp.Anonymous))]
+        changes += [self._join_current_rows(clause) for clause in list(tree.find_all(exp.Version))]
         joins = [join for join in tree.find_all(exp.Join) if join.method == "ASOF"]
         changes += [self._join_versions(join, number) for number, join in enumerate(joins)]
         changes += [self._replace(table) for table in reversed(list(tree.find_all(exp.Table)))]  # inner ones first
         return statement.text[:skipped] + sql_of(tree) if any(changes) else statement.text
+
+    def _join_current_rows(self, clause: exp.Version) -> bool:
+        """Remove FOR SYSTEM_TIME AS OF, because a query reads the current rows anyway. Return True."""
+        check_system_time(clause, {name for table in self._tables.values() for name in table.declared.clock_columns})
+        clause.pop()
+        return True
 
     def _order_by_event_time(self, call: exp.Anonymous) -> bool:
         """Order an aggregate such as `first` by event time, as a continuous query does.

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
-from contextlib import closing
+from collections.abc import Callable, Iterator
+from typing import Any
 
 from moldau.serialization.schema_cache import SchemaCache
 from moldau.serialization.settings import SerializerSettings
@@ -25,7 +25,7 @@ from moldau.streams.sql.values.python_functions import register_function
 from moldau.streams.sql.values.scalars import Scalars
 
 _OF_DECLARED_TABLES = re.compile(
-    rf"\b(asof|_key|_timestamp|_partition|_offset|_headers)\b|\b({'|'.join(ORDERED_AGGREGATES)}) \("
+    rf"\b(asof|system_time|_key|_timestamp|_partition|_offset|_headers)\b|\b({'|'.join(ORDERED_AGGREGATES)}) \("
 )
 _KEEPS_EXISTING = re.compile(r"create (materialized )?\w+ if not exists ")
 
@@ -41,7 +41,7 @@ class DeclaredSchema:
         self._database = database
         self._tables: dict[str, StoredTable] = {}
         self._views: dict[str, CreateView] = {}
-        self._functions: dict[str, object] = {}
+        self._functions: dict[str, Callable[..., Any]] = {}
         self._rewriter = Rewriter(database.duckdb, self._tables, self._views)
         self._schemas = None if database.registry is None else SchemaCache(SerializerSettings(), [database.registry])
         self.materialized_views: dict[str, str] = {}  # maps each lower-case name to the name as declared
@@ -104,10 +104,13 @@ class DeclaredSchema:
         if name not in self._tables and self._exists(name):
             raise SqlError(f"there is already a view or a local table {statement.name}: drop it, or use another name")
         scalars = Scalars()
-        with closing(scalars.connection):
-            [(zone,)] = self._database.duckdb.execute("SELECT current_setting('TimeZone')").fetchall()
-            scalars.set_time_zone(zone)
-            table = self._tables[name] = StoredTable(statement, scalars, self._schemas)
+        [(zone,)] = self._database.duckdb.execute("SELECT current_setting('TimeZone')").fetchall()
+        scalars.set_time_zone(zone)
+        for function in self._functions.items():
+            scalars.add_function(*function)
+        table = self._tables[name] = StoredTable(statement, scalars, self._schemas)
+        if not table.declared.computed.fields:  # A computed column is evaluated on this connection.
+            scalars.connection.close()
         self._database.add_table(statement.name, table.open)
 
     def _create_view(self, view: CreateView) -> Iterator[str]:

@@ -73,14 +73,16 @@ class StoredTable:
         table.stream(table.time_column).to("rows")
         self._plan = app.plan()
         self._schemas = schemas
-        self._scanned = {column: f"column_{index}" for index, column in enumerate(table.columns)}
+        self._scanned = {
+            column: f"column_{index}" for index, column in enumerate({**table.columns, **table.computed.fields})
+        }
         if self._plan.uses_registry and schemas is None:
             raise SqlError(f"the format of {self.name} needs a schema registry: set MOLDAU_REGISTRY", statement.start)
 
     def open(self, run: QueryRun, form: Form = Form.DECLARED) -> ScannedTable:
         """Return the Arrow schema and scan function with which a query reads this declared table."""
         table = self.declared
-        fields = [(self._scanned[column], arrow_type(field_type(kind))) for column, kind in table.columns.items()]
+        fields = [(name, arrow_type(field_type(table.type_of(column)))) for column, name in self._scanned.items()]
         schema = pa.schema([*fields, *RECORD_COLUMNS, REVISION, ("raw_key", pa.large_binary()), ("is_row", pa.bool_())])
         count = run.topic(table.options["topic"]).offset_count
         return ScannedTable(schema, partial(self._scan, run), self._select(form), rows=count)
@@ -88,7 +90,7 @@ class StoredTable:
     def _scan(self, run: QueryRun, scan: Scan) -> Iterator[pa.Table]:
         """Read the table's topic, and yield the requested columns as Arrow tables."""
         table = self.declared
-        fields = {name: table.rows.attributes[column] for column, name in self._scanned.items() if name in scan.columns}
+        fields = {name: column for column, name in self._scanned.items() if name in scan.columns}
         reader, topic = RowReader(run, table, self._plan, self._schemas), TopicReader(run, table.options["topic"], None)
         for partition, records, values in reader.read([*fields.values()], None if table.primary_key else scan.filter):
             batch = TopicBatch(topic, partition, records)
@@ -102,7 +104,7 @@ class StoredTable:
         table = self.declared
         values = {column: restored(self._scanned[column], kind) for column, kind in table.columns.items()}
         if form is not Form.DECLARED:
-            values |= {name: name for name in table.hidden_columns}
+            values |= {name: self._scanned.get(name, name) for name in table.hidden_columns}
             values[EVENT_TIME] = f"{self._field_micros} // 1000" if table.time_column else f"epoch_ms({TIMESTAMP})"
         rows = _CURRENT if table.primary_key else "{}"
         if form is Form.VERSIONS:
@@ -133,7 +135,7 @@ class StoredTable:
     @property
     def _has_epoch_time(self) -> bool:
         """Whether the time column is an integer of epoch milliseconds, rather than a timestamp."""
-        return field_type(self.declared.columns[self.declared.time_column or ""]) is FieldType.INT
+        return field_type(self.declared.type_of(self.declared.time_column or "")) is FieldType.INT
 
     @property
     def _field_micros(self) -> str:

@@ -17,6 +17,7 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.columns import DTYPES
+from moldau.streams.columnar.computed_field import timestamp_fields
 from moldau.streams.columnar.records import ValueSpans, arrow_column, load_kernels
 from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.topology import JSON, FilterNode, InputNode, SourceNode, Step, fields_read_after
@@ -137,9 +138,10 @@ def needed_fields(root: Step) -> list[str] | None:
     assert isinstance(root.what, SourceNode)
     needed = _fields_before_processors(root) if passes_json(root) else fields_read_after(root)
     timestamp, schema = root.what.timestamp, root.value.schema
-    if needed is None or callable(timestamp) or (timestamp and schema.get(timestamp) is FieldType.STR):
+    timed, is_text = timestamp_fields(timestamp), isinstance(timestamp, str) and schema.get(timestamp) is FieldType.STR
+    if needed is None or (callable(timestamp) and not timed) or is_text:
         return None
-    needed = [name for name in (*needed, timestamp) if name and not name.startswith(RECORD_MARK)]
+    needed = [name for name in (*needed, *timed) if name and not name.startswith(RECORD_MARK)]
     return list(dict.fromkeys(needed)) if all(name in schema for name in needed) else None
 
 

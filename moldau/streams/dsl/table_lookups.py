@@ -19,11 +19,12 @@ from moldau.streams.dsl.key_types import check_key_types, key_types
 from moldau.streams.dsl.keyed_rows import KeyedRowsNode
 from moldau.streams.dsl.merging import registered_name
 from moldau.streams.dsl.row_versions import exact_versions, row_versions, source_tables
-from moldau.streams.dsl.stream_joins import HistoryLimits, JoinOptions, join_key, join_name
+from moldau.streams.dsl.stream_joins import HistoryLimits, JoinOptions, join_key, join_name, join_sides
 from moldau.streams.dsl.topology import (
     HISTORY,
     HISTORY_ROWS,
     TIMELESS,
+    AggregationNode,
     FilterNode,
     InputNode,
     JoinNode,
@@ -101,6 +102,16 @@ class ExactLookupNode(TableLookupNode):
 
 
 @dataclass(frozen=True, eq=False)
+class CurrentLookupNode(TableLookupNode):
+    """Describes a lookup of the row that a table has when a record is processed. No earlier versions are stored."""
+
+    shape = "the current rows of a table"
+
+    def __str__(self) -> str:
+        return super().__str__().removesuffix("the record's time") + "now"
+
+
+@dataclass(frozen=True, eq=False)
 class JoinedRowsNode(OperatorNode):
     """Describes a step that stores the results of a table lookup, so that they can be retracted later.
 
@@ -174,6 +185,33 @@ def join_computed_table(stream: Step, table: Step, options: JoinOptions, registe
         OperatorInput(stream, by, keeps_null_keys=how == "left", is_timed=False),
         OperatorInput(versions.step if versions else table, is_timed=False),
     ]
+    return _add_lookup(node, value, inputs, register)
+
+
+def add_current_lookup(stream: Step, table: Step, options: JoinOptions, register: Callable[[str], None]) -> Step:
+    """Add and return the join of a stream with a table's current rows. `options.right_on` must identify a row."""
+    (left, right), is_left = join_sides((stream, table), options), options.how == "left"
+    value, combine = combined_type(stream.value, table.value, options.prefix, right_optional=is_left)
+    name = join_name(options.name, (stream, table), register)
+    inputs = [
+        OperatorInput(stream, left.by, keeps_null_keys=is_left, is_timed=False),
+        OperatorInput(table, right.by, keeps_null_keys=True, is_timed=False),
+    ]
+    node = CurrentLookupNode(name, left.by, is_left, True, False, history_ms=0, history_rows=0, combine=combine)
+    return _add_lookup(node, value, inputs, register)
+
+
+def reports_offsets(step: Step) -> bool:
+    """Return whether a lookup can learn how far the topics behind `step` have been read."""
+    earlier = [source.step for source in step.inputs] or filter(None, [step.previous])
+    return not isinstance(step.what, AggregationNode | JoinNode) and all(map(reports_offsets, earlier))
+
+
+def _add_lookup(
+    node: TableLookupNode, value: ValueType, inputs: Sequence[OperatorInput], register: Callable[[str], None]
+) -> Step:
+    """Add and return the operator of a lookup. Its results have the event time of the stream, which is input 0."""
+    stream = inputs[0].step
     step = add_operator(node, value, inputs, is_updating=stream.is_updating)
     step.has_event_time, step.becomes_final = stream.has_event_time, stream.becomes_final
     return _with_memory(step, stream, node.history_ms, register)

@@ -17,6 +17,7 @@ from typing import Any, NamedTuple, get_args
 from msgspec import NODEFAULT
 
 from moldau.serialization.structs.shapes import SCHEMA_DEFAULTS
+from moldau.streams.columnar.computed_field import ComputedField
 from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.merging import DeduplicationNode, MergeNode
@@ -187,6 +188,8 @@ class FieldUse:
         for selector in selectors:
             if isinstance(selector, str | Expr):
                 yield from [selector] if isinstance(selector, str) else fields_of(selector)
+            elif isinstance(selector, ComputedField):
+                yield from selector.fields
             elif selector is not None:
                 attributes, names = _attributes_read(selector), self._names(value)
                 yield from attributes if attributes <= names and not value.is_dict else names

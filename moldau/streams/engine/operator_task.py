@@ -31,10 +31,11 @@ from moldau.streams.columnar.frames import drop_columns, select_columns
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
+from moldau.streams.dsl.clock_filters import ClockFilterNode
 from moldau.streams.dsl.current_joins import CurrentJoinNode
 from moldau.streams.dsl.plan import OperatorPlan
 from moldau.streams.dsl.row_versions import computes_versions
-from moldau.streams.dsl.table_lookups import TableLookupNode
+from moldau.streams.dsl.table_lookups import CurrentLookupNode, TableLookupNode
 from moldau.streams.dsl.tables import LatestRowsNode, MatchNode, TableJoinNode
 from moldau.streams.dsl.topology import calls_functions
 from moldau.streams.dsl.windowing import aggregation_of
@@ -62,7 +63,9 @@ _FIRST_PIECE = 4096  # the row limit for the first call in `in_pieces`
 _EXAMPLES = 5  # One call keeps at most this many dropped records as examples.
 _PACKED = (
     CapturedRowsNode,
+    ClockFilterNode,
     CurrentJoinNode,
+    CurrentLookupNode,
     LatestRowsNode,
     MatchNode,
     TableJoinNode,

@@ -43,6 +43,7 @@ from moldau.streams.columnar.batch import (
     LazyValues,
     row_numbers,
 )
+from moldau.streams.columnar.computed_field import ComputedField
 from moldau.streams.columnar.frames import constant_column, frame_of
 from moldau.streams.columnar.headers import headers_column
 from moldau.streams.columnar.projection import passes_json
@@ -53,7 +54,7 @@ from moldau.streams.dsl.plan import JoinPlan
 from moldau.streams.dsl.row_metadata import SOURCE_OFFSET, SOURCE_PARTITION, SOURCE_TIMESTAMP, reads_source_columns
 from moldau.streams.dsl.topology import AggregationNode, SinkNode, Step, steps
 from moldau.streams.dsl.values.row_formats import row_format
-from moldau.streams.dsl.values.timestamps import event_times
+from moldau.streams.dsl.values.timestamps import event_times, to_milliseconds
 from moldau.streams.dsl.windows import Hopping
 from moldau.streams.engine.copied_bytes import output_headers
 from moldau.streams.engine.error_handling import (
@@ -235,7 +236,8 @@ class StreamReader:
         self.time = time
         self._place = place
         self._field = flow.policy.source.timestamp
-        self._times = None if self._field is None else event_times(self._field, flow.root.value)
+        self._computed = self._field if isinstance(self._field, ComputedField) else None
+        self._times = None if self._field is None or self._computed else event_times(self._field, flow.root.value)
         self._format = flow.formats.row_decoder(flow.policy.source, flow.root.value)
         self._converter = _converter(flow, place[1])
         self._projection = flow.formats.projection(flow.root)
@@ -304,9 +306,9 @@ class StreamReader:
         if columns is None:
             return None
         timestamps = records.timestamps
-        if isinstance(self._field, str):
-            times = columns[self._field]
-            if times.null_count():
+        if isinstance(self._field, str | ComputedField):
+            times = columns[self._field] if isinstance(self._field, str) else self._field.of_columns(columns)
+            if times is None or times.null_count():
                 return None
             timestamps = times.to_physical().to_numpy() // 1000 if times.dtype == pl.Datetime else times.to_numpy()
         if not _are_valid(timestamps):
@@ -327,6 +329,8 @@ class StreamReader:
                 rows = self._format.decode(records.values)  # type: ignore[arg-type]  # none is null
             if self._times is not None:
                 timestamps = np.fromiter(self._times(rows), np.int64, len(rows))
+            elif self._computed:
+                timestamps = np.fromiter(map(to_milliseconds, self._computed.of_rows(rows)), np.int64, len(rows))
         except (Broken, TypeError, ValueError, OverflowError):
             return None
         if not _are_valid(timestamps):
@@ -342,12 +346,15 @@ class StreamReader:
                 continue
             try:
                 (row,) = [None] if value is None else self._format.decode([value])
-                times.append(_checked(time if self._times is None else self._times([row])[0]))
+                if not self._computed:
+                    times.append(_checked(time if self._times is None else self._times([row])[0]))
             except (Broken, ValueError) as error:
                 rejections.fail(place, error)
                 continue
             rows.append(row)
             places.append(place)
+        if self._computed and rows:
+            rows, places, times = _with_computed_times(self._computed, rows, places, rejections)
         if self._tombstone_sinks:
             self.flow.sinks.hold_tombstones(self._tombstone_sinks, nulls)
         else:
@@ -381,6 +388,19 @@ def _converter(flow: Subtopology, partition: int) -> RecordConverter:
     if (row := captured_row(root)) is not None:
         return TableChanges(source, row, flow.formats, partition)
     return StreamChanges(source, root.value, flow.formats)
+
+
+def _with_computed_times(
+    computed: ComputedField, rows: list[Any], places: list[int], rejections: DroppedRecords
+) -> tuple[list[Any], list[int], list[int]]:
+    """Compute the times of rows, and report the rows that fail. Return the other rows, their places and their times."""
+    times = {}
+    for index, time in enumerate(computed.of_rows(rows)):
+        try:
+            times[index] = _checked(to_milliseconds(time))
+        except ValueError as error:
+            rejections.fail(places[index], time if isinstance(time, ValueError) else error)
+    return [rows[index] for index in times], [places[index] for index in times], list(times.values())
 
 
 def _are_valid(timestamps: Timestamps) -> bool:

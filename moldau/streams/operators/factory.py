@@ -11,6 +11,7 @@ from moldau.streams.aggregation.stored.stored_aggregation import StoredAggregati
 from moldau.streams.dsl.asof_joins import AsofJoinNode
 from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
+from moldau.streams.dsl.clock_filters import ClockFilterNode
 from moldau.streams.dsl.current_joins import CurrentJoinNode
 from moldau.streams.dsl.final_results import FinalResultsNode
 from moldau.streams.dsl.keyed_rows import KeyedRowsNode
@@ -28,12 +29,14 @@ from moldau.streams.dsl.row_versions import (
 )
 from moldau.streams.dsl.sinks import OutputKeysNode
 from moldau.streams.dsl.stream_joins import SemiJoinNode, StreamJoinNode
-from moldau.streams.dsl.table_lookups import ExactLookupNode, JoinedRowsNode, TableLookupNode
+from moldau.streams.dsl.table_lookups import CurrentLookupNode, ExactLookupNode, JoinedRowsNode, TableLookupNode
 from moldau.streams.dsl.tables import ForeignKeyJoinNode, LatestRowsNode, MatchNode, TableJoinNode
 from moldau.streams.dsl.topology import OperatorNode
 from moldau.streams.dsl.windowing import SessionNode, SlidingNode
 from moldau.streams.operators.async_calls import AsyncOperator
 from moldau.streams.operators.captured_table import CapturedTable
+from moldau.streams.operators.clock_filter import ClockFilter
+from moldau.streams.operators.current_lookup import CurrentLookup
 from moldau.streams.operators.deduplication import DeduplicationOperator
 from moldau.streams.operators.exact_lookup import ExactLookup
 from moldau.streams.operators.final_results import FinalResults
@@ -63,7 +66,9 @@ OPERATORS: dict[type[OperatorNode], Callable[[Any, OperatorContext], Operator]] 
     AsofJoinNode: AsofJoin,
     AsyncNode: AsyncOperator,
     CapturedRowsNode: CapturedTable,
+    ClockFilterNode: ClockFilter,
     CurrentJoinNode: CurrentJoin,
+    CurrentLookupNode: CurrentLookup,
     DeduplicationNode: DeduplicationOperator,
     FinalResultsNode: FinalResults,
     ForeignKeyJoinNode: JoinedTable,

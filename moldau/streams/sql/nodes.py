@@ -179,6 +179,7 @@ class Join(Node):
     conditions: Sequence[exp.Expr]
     at: exp.Expr
     is_asof: bool = False
+    is_lookup: bool = False  # true for FOR SYSTEM_TIME AS OF, which also sets `is_asof`
 
     @property
     def fields(self) -> list[str]:

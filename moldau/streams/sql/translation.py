@@ -19,6 +19,8 @@ from moldau.streams.sql.nodes import Node, field
 from moldau.streams.sql.relations import Relation
 from moldau.streams.sql.values.scalars import Scalars
 
+_FORGETTING = "To remove rows as they age, add a condition such as WHERE _timestamp > now() - INTERVAL '1 day'"
+
 
 class Source(Protocol):
     """A table that FROM can name: a declared table, a materialized view, or a Python program's stream."""
@@ -82,7 +84,7 @@ class Translation:
 
     def warn_of_growth(self, advice: str, at: exp.Expr) -> None:
         """Add a warning that the view's state grows without bound. `advice` says why, and how to limit it."""
-        self.warnings.append((f"the state of {self.view} grows without bound: {advice}", at))
+        self.warnings.append((f"the state of {self.view} grows without bound: {advice}. {_FORGETTING}", at))
 
     def type_of(self, value: exp.Expr) -> DuckDBPyType:
         return self.scalars.type_of(value, self.types)

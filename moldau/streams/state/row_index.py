@@ -11,13 +11,14 @@ change rewrites only one small page even if its key has millions of rows. No loo
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import islice
 from typing import NamedTuple
 from zlib import crc32
 
 import numpy as np
 import polars as pl
 
-from moldau.streams.columnar.binary import Flags, first_indexes, fixed_size, numbered, pack, taken, unpack
+from moldau.streams.columnar.binary import Flags, binary, first_indexes, fixed_size, numbered, pack, taken, unpack
 from moldau.streams.columnar.frames import take_columns
 from moldau.streams.columnar.records import Numbers, ValueSpans
 from moldau.streams.state.keyed_store import KeyedStore
@@ -51,6 +52,11 @@ class RowIndex:
 
     def has_rows(self, keys: pl.Series) -> Flags:
         return self._store.get_column(keys, self._prefixes[0]).sizes >= 0
+
+    def first_keys(self, start: bytes, stop: bytes, most: int) -> pl.Series:
+        """Return the lowest `most` keys with `start <= key < stop` that have rows."""
+        prefix = self._prefixes[0]
+        return binary([key[len(prefix) :] for key, _ in islice(self._store.range(prefix + start, prefix + stop), most)])
 
     def rows(self, keys: pl.Series) -> Iterator[tuple[Numbers, pl.Series, Numbers]]:
         """Yield the rows of the keys in batches: for each row the index of its key, the row and its count.

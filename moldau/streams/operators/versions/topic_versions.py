@@ -5,14 +5,16 @@ The versions are the same as a direct lookup in the topic would see. A `RowHisto
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 import polars as pl
 
 from moldau.streams.columnar.batch import CHANGE, TIME, ChangeKind
+from moldau.streams.columnar.computed_field import ComputedField
 from moldau.streams.columnar.frames import cells
 from moldau.streams.dsl.row_versions import MICROS_PER_MS, Backdating, TopicVersionsNode
-from moldau.streams.dsl.values.timestamps import event_microseconds, event_times
+from moldau.streams.dsl.values.timestamps import TimestampSource, event_microseconds, event_times
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, OperatorContext
 from moldau.streams.operators.versions.spans import ACTUAL, BACKDATED, VersionsOperator, decoded
 from moldau.streams.state.replaced_rows import Version
@@ -47,7 +49,7 @@ class TopicVersions(VersionsOperator):
         times = frame[TIME].to_list()
         has_own_times = self._options.is_exact or self._times is not None
         if self._options.is_exact:
-            times = list(map(self._exact_time, decoded(self._context, 0, values), times))
+            times = self._exact_times(decoded(self._context, 0, values), times)
         elif has_own_times:
             times = list(map(self._row_time, decoded(self._context, 0, values), times))
         by_key: dict[bytes, list[Version]] = {}
@@ -71,11 +73,18 @@ class TopicVersions(VersionsOperator):
             return timestamp
         return time if type(time) is int and 0 <= time <= _LAST_TIME else timestamp
 
-    def _exact_time(self, row: Any, timestamp: int) -> int | None:
+    def _exact_times(self, rows: list[Any], timestamps: list[int]) -> list[int | None]:
+        """Return the event time of each row in microseconds. A computed time is evaluated for all rows at once."""
+        source = self._timestamp
+        if isinstance(source, ComputedField):
+            source = partial(next, iter(source.of_rows([row for row in rows if row is not None])))
+        return list(map(partial(self._exact_time, source), rows, timestamps))
+
+    def _exact_time(self, source: TimestampSource | None, row: Any, timestamp: int) -> int | None:
         """Return a row's event time in microseconds, or None if its time field is null or cannot be read."""
         time: int | None = timestamp * MICROS_PER_MS
-        if row is not None and self._timestamp is not None:
-            time = event_microseconds(self._timestamp, self._context.plan.step.value, row)
+        if row is not None and source is not None:
+            time = event_microseconds(source, self._context.plan.step.value, row)
         return None if time is None else min(max(time, BEGINNING), _LAST_TIME)
 
     def _update(self, key: bytes, versions: list[Version]) -> None:

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator
 from msgspec import inspect as mi
 
 from moldau.client.pipeline.reports import ColumnOrigin
+from moldau.streams.columnar.computed_field import timestamp_fields
 from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
@@ -83,8 +84,8 @@ def column_origin(graph: ProgramGraph, table: Step, field: str) -> ColumnOrigin:
         if isinstance(what, CapturedRowsNode):
             if _has(what.row, name):
                 _add_source(origin, graph.plan.stream_of(step), what.row, name)
-            if name == TIMESTAMP and isinstance(what.timestamp, str):
-                pending.append((step, what.timestamp))
+            if name == TIMESTAMP:
+                pending += [(step, timed) for timed in timestamp_fields(what.timestamp)]
             continue
         joined = [what.table] if isinstance(what, JoinNode) else []
         for earlier in _input_fields(step, name, [*(sent.value for sent in inputs), *(side.value for side in joined)]):
@@ -105,8 +106,9 @@ def _add_source(origin: ColumnOrigin, source: SourceNode | TableSource, value: V
     if name == RECORD_KEY:
         origin.has_key = True
         origin.fields += form.key_columns if form else ()
-    elif name == TIMESTAMP and isinstance(source.timestamp, str):
-        _add_source(origin, source, value, source.timestamp)
+    elif name == TIMESTAMP:
+        for timed in timestamp_fields(source.timestamp):
+            _add_source(origin, source, value, timed)
     elif not name.startswith(RECORD_MARK):
         kind = value.schema.get(name, FieldType.ANY)
         origin.is_nested |= kind.family in ("any", "other", "list", "map", "struct")

@@ -25,6 +25,7 @@ from moldau.streams.sql.binding.trees import (
 from moldau.streams.sql.nodes import Join, JoinKind, Node, TimeWindows, Unnest, field
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.syntax.statements import WindowCall
+from moldau.streams.sql.syntax.system_time import check_system_time
 from moldau.streams.sql.syntax.window_calls import function_name, window_call
 from moldau.streams.sql.translation import Translation
 
@@ -54,7 +55,9 @@ def _table(binder: QueryBinder, table: exp.Expr) -> Rows:
         raise unsupported(f"{table.key.upper()} at this place", table, advice)
     if table.args.get("db"):
         raise SqlError(f'write a name with dots in double quotes: "{table.text("db")}.{table.name}"', table)
-    reject_other_clauses(table, ("this", "alias", "joins"))
+    reject_other_clauses(table, ("this", "alias", "joins", "version"))
+    if version := table.args.get("version"):
+        check_system_time(version, binder.clock_columns)
     inner = table.this
     if isinstance(table, exp.Subquery):
         is_join = isinstance(inner, exp.Table) or (isinstance(inner, exp.Subquery) and inner.args.get("joins"))
@@ -131,7 +134,9 @@ def _join(binder: QueryBinder, left: Rows, join: exp.Join, kind: JoinKind) -> Ro
         template = "a >= b" if join.method == "ASOF" and ours == pairs[-1][0] else "a = b"
         condition = placed(filled(template, a=field(ours.field), b=field(theirs.field)), join)
         conditions.append(as_condition(condition, binder.translation))
-    node: Node = joined(Join(left.node, right.node, kind, [], join, join.method == "ASOF"), conditions)
+    is_lookup = bool(table.args.get("version"))
+    is_asof = is_lookup or join.method == "ASOF"
+    node: Node = joined(Join(left.node, right.node, kind, [], join, is_asof, is_lookup), conditions)
     if kind in ("semi", "anti"):
         return Rows(node, left.columns)
     columns = [*left.columns, *right.columns]

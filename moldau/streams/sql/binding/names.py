@@ -21,7 +21,7 @@ _COMPARISONS |= {exp.LTE: ("<=", ">"), exp.GT: (">", "<="), exp.GTE: (">=", "<")
 
 _WINDOW_ADVICE = "a window belongs in FROM: write FROM tumble(table, time, INTERVAL '1 minute') GROUP BY window_start"
 _MISPLACED = dict.fromkeys(("tumble", "hop", "session"), _WINDOW_ADVICE)
-_MISPLACED["proctime"] = "proctime() is allowed only as the time of tumble, hop or session: use _timestamp or _offset"
+_MISPLACED["proctime"] = "proctime() is allowed only in tumble, hop, session and AS OF: use _timestamp or _offset"
 
 
 class Names:
@@ -144,6 +144,10 @@ def _find(scope: Scope, parts: Sequence[exp.Expr]) -> exp.Expr | None:
     column = column or scope.find("", first.name, first)
     if column is None:
         return None
+    # A nested event time has a hidden column, whose name is the path. Only that column is known to be the event time.
+    path = ".".join([column.name, *(member.name for member in members)])
+    if members and (nested := scope.find(column.table, path, first)) and nested.is_hidden:
+        column, members = nested, []
     value = placed(field(column.field), first)
     value.meta["name"] = column.name
     return dotted([exp.Paren(this=value), *members]) if members else value

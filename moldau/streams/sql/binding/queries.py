@@ -45,6 +45,11 @@ class Binder:
     tables: Mapping[str, Source | NamedQuery]
     needs_versions: bool = False
 
+    @property
+    def clock_columns(self) -> set[str]:
+        """The lower-case names of the columns that tables have declared `AS proctime()`."""
+        return {name for table in self.tables.values() for name in getattr(table, "clock_columns", ())}
+
     def with_versions(self) -> Binder:
         """Return a binder for the right side of an ASOF JOIN, which needs earlier versions of rows."""
         return replace(self, needs_versions=True)

@@ -83,6 +83,9 @@ class QueryBinder(Protocol):
     @property
     def translation(self) -> Translation: ...
 
+    @property
+    def clock_columns(self) -> set[str]: ...
+
     def with_versions(self) -> QueryBinder:
         """Return a binder for the right side of an ASOF JOIN, which needs earlier versions of rows.
 

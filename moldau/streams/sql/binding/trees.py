@@ -11,12 +11,10 @@ from moldau.streams.sql.syntax.dialect import parse, sql_of
 from moldau.streams.sql.syntax.errors import SqlError, start_of
 
 _CLAUSE_NAMES = {"pivots": "PIVOT", "by_name": "BY NAME", "laterals": "LATERAL", "when": "AT", "ilike": "ILIKE"}
-_CLAUSE_NAMES["version"] = "FOR SYSTEM_TIME AS OF"
 _STORED_ADVICE = "`moldau sql` can run it over stored records"
 ALTERNATIVES = {
     "PIVOT": "write an aggregate with FILTER for each column; instead of UNPIVOT, use UNION ALL",
     "LATERAL": "use a join, and QUALIFY row_number() for the first rows of each group",
-    "FOR SYSTEM_TIME AS OF": "write ASOF JOIN ... ON orders.item = prices.id AND orders.placed >= prices.since",
 }
 
 

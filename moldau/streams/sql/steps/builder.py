@@ -7,6 +7,7 @@ from typing import Any
 
 from moldau.streams.sql import nodes
 from moldau.streams.sql.relations import Relation
+from moldau.streams.sql.steps.clock.filters import build_with_clock, has_clock_condition
 from moldau.streams.sql.steps.grouping.aggregation import build_aggregation
 from moldau.streams.sql.steps.grouping.time_windows import build_time_windows
 from moldau.streams.sql.steps.joins.join import build_join
@@ -36,7 +37,8 @@ def build(node: nodes.Node, needed: set[str], translation: Translation) -> Relat
     A TypeError or ValueError of the DSL is raised as a `SqlError` with the node's source position.
     """
     try:
-        return _BUILDERS[type(node)](node, needed, translation)
+        builder = build_with_clock if has_clock_condition(node) else _BUILDERS[type(node)]
+        return builder(node, needed, translation)
     except SqlError:
         raise
     except (TypeError, ValueError) as error:

@@ -112,9 +112,9 @@ class _DeclarationParser(VerbatimParser):
         options = self._options()
         if self._match(TokenType.ALIAS):
             return None
-        spellings = {column.name.lower(): column.name for column in columns}
-        if columns and (unknown := [part for part in key if part.lower() not in spellings]):
-            raise SqlError(f"the primary key column {unknown[0]} is not a column of {name}", whole.start)
+        spellings = {column.name.lower(): column.name for column in columns if column.value is None}
+        if spellings and (unknown := [part for part in key if part.lower() not in spellings]):
+            raise SqlError(f"the primary key column {unknown[0]} is not a stored column of {name}", whole.start)
         key = [spellings.get(part.lower(), part) for part in key]
         return CreateTable(whole.text, whole.start, name, columns, key, options)
 
@@ -128,9 +128,14 @@ class _DeclarationParser(VerbatimParser):
         if name.lower() in (column.name.lower() for column in columns):
             raise SqlError(f"the column {name} is declared twice", start)
         first = self._curr
-        if self._parse_types(schema=True) is None:
-            self.raise_error(f"expected the type of {name}; a computed column belongs in a view")
+        if not self._match_texts(("AS", "GENERATED"), advance=False) and self._parse_types(schema=True) is None:
+            self.raise_error(f"expected the type of {name}")
         kind, is_required = self.sql[first.start : self._prev.end + 1], False
+        if self._match_text_seq("GENERATED", "ALWAYS", "AS") or self._match(TokenType.ALIAS):
+            value = self._parse_disjunction() or self.raise_error("expected an expression")
+            self._match_texts(("VIRTUAL", "STORED"))
+            columns.append(ColumnDeclaration(name, kind, False, start, value.unnest()))
+            return
         while self._curr and self._curr.token_type not in (TokenType.COMMA, TokenType.R_PAREN):
             if self._match_pair(TokenType.NOT, TokenType.NULL):
                 is_required = True

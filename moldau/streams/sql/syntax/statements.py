@@ -20,12 +20,16 @@ class Option(NamedTuple):
 
 
 class ColumnDeclaration(NamedTuple):
-    """A column of CREATE TABLE. `type` is the SQL text of its type, and `is_required` means NOT NULL."""
+    """A column of CREATE TABLE. `type` is the SQL text of its type, and `is_required` means NOT NULL.
+
+    `value` is the expression of a computed column, whose `type` may be empty.
+    """
 
     name: str
     type: str
     is_required: bool
     start: int
+    value: exp.Expr | None = None
 
 
 @dataclass(frozen=True)

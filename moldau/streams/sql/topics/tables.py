@@ -7,11 +7,13 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Protocol
 
 import duckdb
 from duckdb.sqltypes import DuckDBPyType
+from sqlglot import exp
 
 from moldau.streams.dsl.row_metadata import SOURCE_TIMESTAMP
 from moldau.streams.dsl.stream import Stream
@@ -19,8 +21,11 @@ from moldau.streams.dsl.topology import JSON
 from moldau.streams.dsl.values.expressions import Expr
 from moldau.streams.dsl.values.field_types import FieldType
 from moldau.streams.sql.relations import Changes, Relation
+from moldau.streams.sql.syntax.dialect import dotted
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.syntax.statements import ColumnDeclaration, CreateTable
+from moldau.streams.sql.syntax.window_calls import function_name
+from moldau.streams.sql.topics.computed_columns import ComputedColumns
 from moldau.streams.sql.topics.options import KEYED_OPTIONS, STREAM_OPTIONS, TABLE_OPTIONS, TEXT, parsed_options
 from moldau.streams.sql.topics.rows import SqlRows
 from moldau.streams.sql.topics.selection import KEY, RECORD_COLUMNS, TIMESTAMP, selected_fields
@@ -33,10 +38,7 @@ from moldau.streams.sql.values.types import field_type
 if TYPE_CHECKING:
     from moldau.serialization.schema_cache import CachedSchema, SchemaCache
 
-COMPUTED_TIME = (
-    "For a computed time, pass the expression to tumble or hop, or read the topic in Python with "
-    "app.stream(timestamp=function)"
-)
+COMPUTED_TIME = "For a computed time, declare a column such as placed AS to_timestamp(seconds)"
 
 logger = logging.getLogger("moldau.streams")
 
@@ -67,7 +69,10 @@ class DeclaredTable:
 
         If `schemas` is given, it is used instead of the registry in the app's settings.
         """
-        self._statement = statement
+        computed = [column for column in statement.columns if column.value is not None]
+        order = [column.name for column in statement.columns]
+        stored = [column for column in statement.columns if column.value is None]
+        self._statement = statement = replace(statement, columns=stored)
         self._app = app
         self._streams: dict[str | None, Stream] = {}  # by time column
         self.options = parsed_options(statement, TABLE_OPTIONS)
@@ -81,12 +86,9 @@ class DeclaredTable:
         self.primary_key = tuple(dict.fromkeys(self._column(name, statement.start) for name in statement.primary_key))
         hidden = [KEY, TIMESTAMP] if self.primary_key else list(RECORD_COLUMNS)
         self.hidden_columns = {
-            name: RECORD_COLUMNS[name][0] for name in hidden if name not in map(folded, self.columns)
+            name: RECORD_COLUMNS[name][0] for name in hidden if name not in map(folded, [*self.columns, *order])
         }
         self.grace: timedelta = self.options.pop("grace", timedelta(0))
-        self.time_column: str | None = None
-        if self.options.pop("timestamp", None) is not None:
-            self.time_column = self._time_column(*statement.options["timestamp"])
         required = [declaration.name for declaration in declarations if declaration.is_required]
         form = self._take_format()
         # A string in a JSON column may be either JSON text or a plain string. The reader need not guess for change
@@ -103,11 +105,37 @@ class DeclaredTable:
             key_form=self.options.get("key_format", JSON),
             schema=schema,
         )
+        self.computed = ComputedColumns(self.rows, scalars)
+        self.clock_columns = {column.name.lower() for column in computed if function_name(column.value) == "proctime"}
+        self._add_computed(computed, order if stored else [*self.columns, *order], scalars)
+        self.time_column: str | None = None
+        if self.options.pop("timestamp", None) is not None:
+            self._add_nested_time(statement.options["timestamp"].value)
+            self.time_column = self._time_column(*statement.options["timestamp"])
         # Editing a column in `significant` requires a rebuild. At first these are only the key and time columns, so an
         # unused column can be added without a rebuild. The exception is a table with a primary key and declared
         # columns: all its columns are significant, and `FieldEdits` handles their edits.
         if schema is not None or not self.primary_key:
-            self.rows.significant = {*self.primary_key, *filter(None, [self.time_column])}
+            self.rows.significant = self.computed.with_inputs({*self.primary_key, *filter(None, [self.time_column])})
+
+    def _add_computed(self, computed: list[ColumnDeclaration], order: list[str], scalars: Scalars) -> None:
+        """Add the computed columns to `columns`, and sort all columns as in the list of names `order`."""
+        kinds = dict(self.columns)
+        for column in computed:
+            if column.name.lower() not in self.clock_columns and column.value is not None:
+                kind = _column_type(column, scalars) if column.type else None
+                kinds[column.name] = self.computed.add(column.name, column.value, kind)
+        self.columns = {name: kinds[name] for name in order if name in kinds}
+
+    def _add_nested_time(self, path: str) -> None:
+        """Add a hidden column for the event time if `path` names a member of a STRUCT, as in `meta.created`."""
+        first, *members = (exp.to_identifier(part, quoted=True) for part in path.split("."))
+        if members and folded(path) not in map(folded, self.columns):
+            self.hidden_columns[path] = self.computed.add(path, dotted([exp.Column(this=first), *members]))
+
+    def type_of(self, column: str) -> DuckDBPyType:
+        """Return the type of a declared or hidden column."""
+        return (self.columns | self.hidden_columns)[column]
 
     @property
     def is_read(self) -> bool:
@@ -130,7 +158,7 @@ class DeclaredTable:
                 text = "%s has no PRIMARY KEY, so each update adds a row, and deletes are ignored"
                 logger.warning(text, self._statement.name)
             read = self._app.table if self.primary_key else self._app.stream
-            timestamp = None if time_column is None else self.rows.attributes[time_column]
+            timestamp = time_column and (self.computed.fields.get(time_column) or self.rows.attributes[time_column])
             self._streams[time_column] = read(value=self.rows.value.type, timestamp=timestamp, **self.options)
         return self._streams[time_column]
 
@@ -144,7 +172,7 @@ class DeclaredTable:
         fields = {column: name for name, column in columns.items()}
         key = tuple(fields[column] for column in self.primary_key)
         values = {name: self._value(column) for name, column in columns.items() if name in needed or name in key}
-        used = {columns[name] for name in values}
+        used = self.computed.with_inputs({columns[name] for name in values})
         stream = selected_fields(stream, values, translation, self.rows.declared(used))
         if key:
             self.rows.significant |= used
@@ -155,7 +183,9 @@ class DeclaredTable:
         )
 
     def _value(self, column: str) -> str | Expr:
-        """Return the row attribute of a declared column, or the expression for a metadata column."""
+        """Return the row attribute of a stored column, or the expression for any other column."""
+        if column in self.computed.fields:
+            return self.computed.fields[column].expr
         if column in self.columns:
             return self.rows.attributes[column]
         # In a stream, the record timestamp was overwritten with the time column, so read the original timestamp from
@@ -207,12 +237,12 @@ class DeclaredTable:
         """
         if folded(name) == TIMESTAMP and TIMESTAMP in self.hidden_columns:
             return None
-        if not name.isidentifier() and folded(name) not in map(folded, self.columns):
+        if not name.isidentifier() and folded(name) not in map(folded, self.columns | self.hidden_columns):
             raise SqlError(f"timestamp must name a column. {COMPUTED_TIME}", start)
-        column = self._column(name, start)
-        if field_type(self.columns[column]) not in (FieldType.INT, FieldType.DATETIME):
+        column = name if name in self.computed.fields else self._column(name, start)
+        if field_type(self.type_of(column)) not in (FieldType.INT, FieldType.DATETIME):
             raise SqlError(
-                f"{column} is {self.columns[column]}, so it cannot be a row's time: declare it as TIMESTAMPTZ, "
+                f"{column} is {self.type_of(column)}, so it cannot be a row's time: declare it as TIMESTAMPTZ, "
                 f"TIMESTAMP, or BIGINT for epoch milliseconds. {COMPUTED_TIME}",
                 start,
             )

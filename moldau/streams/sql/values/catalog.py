@@ -22,6 +22,10 @@ CLOCK_FUNCTIONS = frozenset(
     | {"current_date", "current_time", "current_timestamp", "current_localtime", "current_localtimestamp"}
     | {"localtime", "localtimestamp"}
 )
+CLOCK_ADVICE = (
+    "use the clock only in WHERE, HAVING or an inner join's ON, and compare it with columns on the other side, as in "
+    "sold > now() - INTERVAL '1 day'. For the time of a record, use _timestamp"
+)
 _SESSION_FUNCTIONS = frozenset({"current_setting", "getvariable", "txid_current", "version", "get_block_size", "alias"})
 AGGREGATE_MACROS = frozenset(
     {"geomean", "geometric_mean", "wavg", "weighted_avg"}

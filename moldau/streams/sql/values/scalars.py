@@ -262,9 +262,7 @@ def _check_functions(value: exp.Expr) -> None:
         name = call.name.lower() if isinstance(call, exp.Anonymous) else sql_of(call).lower()
         is_age = name == "age" and len(call.expressions) == 1
         if is_age or name in catalog.CLOCK_FUNCTIONS or isinstance(call, _CLOCK_KEYWORDS):
-            raise SqlError(
-                f"{name} reads the clock, so a replay would give other results: use _timestamp, or a window", call
-            )
+            raise SqlError(f"{name} reads the clock, which is not supported here: {catalog.CLOCK_ADVICE}", call)
         if not catalog.is_repeatable(name):
             raise SqlError(
                 f"{name} would give other results in a replay: derive the value from columns, as with md5()", call

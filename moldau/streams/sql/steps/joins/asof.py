@@ -201,7 +201,7 @@ def _version_time(order: Comparison, left: Relation, scan: _KeyedScan, translati
             f"stream's column as its event time in WITH (timestamp = '...'), {_AS_STREAM}",
             order.condition,
         )
-    if column in scan.table.hidden_columns and (declared := scan.table.time_column):
+    if column in scan.table.hidden_columns and (declared := scan.table.time_column or column) != column:
         raise SqlError(f"the timestamp column of this table is {declared}: compare that column", order.condition)
     return column
 
@@ -244,7 +244,7 @@ def _lookup_time(order: Comparison, scan: _KeyedScan, translation: Translation) 
     if order.operator == ">":
         time -= 1 if is_epoch else timedelta(microseconds=1)
     # The hidden column `_timestamp` has only millisecond precision.
-    has_whole_ms = scan.column(uncast(order.right)) in scan.table.hidden_columns
+    has_whole_ms = scan.column(uncast(order.right)) in scan.table.hidden_columns and not scan.table.time_column
     return time.cast(int) if has_whole_ms else time
 
 

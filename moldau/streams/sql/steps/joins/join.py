@@ -1,6 +1,7 @@
 """Translates a SQL join to the kind of DSL join that suits it.
 
 SQL join                                    DSL join
+FOR SYSTEM_TIME AS OF                       see `lookup`
 ASOF                                        see `asof`
 the conditions bound the event times        `join(window=...)` or `join(within=...)`
 an inner join of rows that never change     `join(ttl=None)`
@@ -22,12 +23,13 @@ from moldau.streams.sql.nodes import Join, fields_in
 from moldau.streams.sql.relations import Changes, Relation
 from moldau.streams.sql.steps.joins.asof import build_asof_join
 from moldau.streams.sql.steps.joins.conditions import Comparison, all_of, join_keys, split_conditions
+from moldau.streams.sql.steps.joins.lookup import build_current_lookup
 from moldau.streams.sql.steps.joins.time_bounds import time_bound, window_size
 from moldau.streams.sql.translation import Translation
 
 _GROWTH = (
     "this join stores every row of a stream. Limit the difference between the two timestamp columns with BETWEEN, "
-    "join on window_start, or look up a keyed table with ASOF JOIN"
+    "join on window_start, or look up a keyed table with ASOF JOIN or FOR SYSTEM_TIME AS OF proctime()"
 )
 
 
@@ -36,6 +38,8 @@ def build_join(node: Join, needed: set[str], translation: Translation) -> Relati
 
     The DSL join depends on whether the conditions bound the event times, and on whether the inputs can be updated.
     """
+    if node.is_lookup:
+        return build_current_lookup(node, needed, translation)
     # ASOF makes no difference to a semi or anti join, which only tests whether any row matches.
     if node.is_asof and node.kind not in LEFT_ONLY:
         return build_asof_join(node, needed, translation)
@@ -63,6 +67,11 @@ def build_join(node: Join, needed: set[str], translation: Translation) -> Relati
     if not bound and (left.grows or right.grows):
         translation.warn_of_growth(_GROWTH, node.at)
     return replace(joined, key=key, grows=left.grows or (right.grows and node.kind not in LEFT_ONLY))
+
+
+def has_time_bound(node: Join, left: Relation, right: Relation, translation: Translation) -> bool:
+    """Return whether a join's conditions limit the difference between the event times of its sides."""
+    return bool(_bound(node, split_conditions(node, translation)[0], left, right, translation)[0])
 
 
 def _bound(

@@ -1,0 +1,105 @@
+"""The operator of a filter that compares rows with the wall clock.
+
+The `RowIndex` "A" holds the rows that the filter's bound has not reached yet. Its key is a row's time in eight bytes
+that sort in time order. Input that is not processed yet waits in a `RowQueue`.
+
+Only the index decides whether a retraction is passed on, and the clock is not stored. Therefore, a clock that goes back
+cannot make the operator emit or retract a row twice.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+import numpy as np
+import polars as pl
+
+from moldau.streams.columnar.batch import ChangeKind, numbered_batch
+from moldau.streams.columnar.binary import are_true, fixed_size, nulls, taken
+from moldau.streams.columnar.encoded_rows import EncodedRows
+from moldau.streams.columnar.polars_expressions import to_polars
+from moldau.streams.columnar.records import Numbers
+from moldau.streams.dsl.clock_filters import CLOCK, NOW, ClockFilterNode
+from moldau.streams.engine.stream_time import TimeProgress
+from moldau.streams.operators.joins.changing_rows import summed
+from moldau.streams.operators.joins.stored_values import change_frame, signs
+from moldau.streams.operators.operator import VALUE, InputProgress, OperatorContext, Sender
+from moldau.streams.state.row_index import Changes, RowIndex
+from moldau.streams.state.row_queue import RowQueue
+
+_SIGN_BIT = np.int64(-1 << 63)
+
+
+class ClockFilter:
+    """Stores rows until a bound that follows the clock reaches them, and then retracts or emits them."""
+
+    def __init__(self, node: ClockFilterNode, context: OperatorContext) -> None:
+        self._node = node
+        self._context = context
+        self._bound = to_polars(node.bound, CLOCK.schema)
+        self._encoded = EncodedRows(node.name, node.row)
+        self._rows = RowIndex(context.store, b"A")
+        self._queue = RowQueue(context.store, b"")
+        self._start = b""  # No stored key is lower. A scan starts here, to skip the deleted keys.
+        self._now_ms = 0
+
+    def add(self, _sender: Sender, frame: pl.DataFrame) -> None:
+        self._queue.append(frame)
+
+    def advance(self, _progress: InputProgress, now_ms: int) -> TimeProgress:
+        """Handle the stored rows that are due, and then the new rows, as far as the commit has time."""
+        # A run with `--once` reads the clock only at its start. If rows kept expiring, the run would never end.
+        if not (self._context.clock.once and self._now_ms):
+            self._now_ms = now_ms
+        clock = pl.Series(NOW, [self._now_ms * 1000]).cast(pl.Datetime("us", "UTC")).to_frame()
+        stop = _sort_keys(clock.select(self._bound).to_series())[0]
+        if self._node.operator in (">", "<="):  # A row that equals the bound is due too.
+            stop += b"\0"
+        if self._context.in_pieces(partial(self._remove_due, stop)):
+            self._context.in_pieces(partial(self._apply_queued, stop))
+        self._queue.save()
+        return TimeProgress(idle=True)
+
+    def _remove_due(self, stop: bytes, most: int) -> int:
+        """Remove up to `most` stored rows with keys below `stop`, and retract or emit them. Return their number."""
+        if not len(keys := self._rows.first_keys(self._start, stop, most)):
+            self._start = stop
+            return 0
+        self._start = keys[0]
+        at, rows, copies = next(self._rows.rows(keys))
+        counts = np.diff(copies.cumsum().clip(max=most), prepend=0)
+        due = Changes(taken(keys, at), rows, -counts).taken(counts.nonzero()[0])
+        self._rows.apply(due)
+        self._emit(due.rows, due.counts if self._node.expires else -due.counts)
+        return int(counts.sum())
+
+    def _apply_queued(self, stop: bytes, most: int) -> int:
+        """Filter up to `most` queued rows, and return their number. A row with a key below `stop` is not stored."""
+        if not len(self._queue):
+            return 0
+        frame, node = self._queue.take(most), self._node
+        rows = self._encoded.canonical(frame[VALUE]) if self._context.plan.inputs[0].step.is_updating else frame[VALUE]
+        times = numbered_batch(frame, node.row, self._encoded.lazy(rows)).with_fields([node.time])[node.time]
+        at, counts = summed(signs(frame) * are_true(times.is_not_null()), rows)
+        changes = Changes(taken(_sort_keys(times), at), taken(rows, at), counts)
+        (indexed,) = ((counts < 0) | are_true(changes.keys >= stop)).nonzero()
+        stored = np.zeros_like(counts)
+        stored[indexed] = np.maximum(counts[indexed], -self._rows.apply(changes.taken(indexed)))
+        self._emit(changes.rows, stored if node.expires else counts - stored)
+        return frame.height
+
+    def _emit(self, rows: pl.Series, counts: Numbers) -> None:
+        """Emit copies of rows. A negative count retracts its row, and retractions come first."""
+        order = np.argsort(counts > 0, kind="stable")
+        if len(at := order.repeat(np.abs(counts[order]))):
+            kinds = np.where(counts[at] > 0, ChangeKind.INSERT, ChangeKind.RETRACT)
+            self._context.emit(change_frame(nulls(len(at)), kinds, self._now_ms), self._encoded.lazy(taken(rows, at)))
+
+
+def _sort_keys(times: pl.Series) -> pl.Series:
+    """Encode each time or number as eight bytes that sort like the values. As in SQL, NaN is the highest float."""
+    numbers = times.to_physical().fill_null(0).to_numpy()
+    if times.dtype.is_float():
+        magnitudes = np.abs(numbers).view(np.int64)
+        numbers = np.where(numbers < 0, -magnitudes, magnitudes)
+    return fixed_size((numbers.astype(np.int64) ^ _SIGN_BIT).astype(">i8")).to_column()

@@ -1,0 +1,1 @@
+"""Translates conditions on `now()` to filters that follow the wall clock."""

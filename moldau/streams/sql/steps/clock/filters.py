@@ -1,0 +1,109 @@
+"""Chooses the place of each condition on the clock, and adds its steps.
+
+A filter that follows the clock stores rows, and its results have no event time. So it runs after ordinary filters, and
+after the joins that limit their own state by event time. It runs before all other joins, to free their state.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from duckdb.sqltypes import TIMESTAMP_TZ
+from sqlglot import exp
+
+from moldau.streams.dsl.clock_filters import NOW, ClockFilterNode, add_clock_filter
+from moldau.streams.dsl.stream import Stream
+from moldau.streams.dsl.values.expressions import col, lit
+from moldau.streams.sql.binding.placement import as_fields
+from moldau.streams.sql.nodes import Computation, Filter, Join, Node, fields_in
+from moldau.streams.sql.relations import Changes, Relation
+from moldau.streams.sql.steps.clock.bounds import clock_bounds, comparisons, reads_clock
+from moldau.streams.sql.steps.grouping.time_windows import as_node
+from moldau.streams.sql.steps.joins.join import has_time_bound
+from moldau.streams.sql.translation import Translation
+
+Postponed = tuple[Relation, list[exp.Expr]]  # rows, and the conditions on the clock that are not applied to them yet
+
+
+def has_clock_condition(node: Node) -> bool:
+    """Return whether a condition on the clock is in `node`, or could move up to it through filters and joins."""
+    if isinstance(node, Join):
+        sides = [node.left] if node.is_asof else [node.left, node.right]
+        return bool(_own_conditions(node)) or any(map(has_clock_condition, sides))
+    if isinstance(node, Filter) and reads_clock(node.condition):
+        return True
+    return isinstance(node, Filter | Computation) and has_clock_condition(node.input)
+
+
+def _own_conditions(join: Join) -> list[exp.Expr]:
+    """Return a join's conditions on the clock, if they can be applied to its results instead."""
+    is_plain = join.kind == "inner" and (join.is_lookup or not join.is_asof)
+    return list(filter(reads_clock, join.conditions)) if is_plain else []
+
+
+def build_with_clock(node: Node, needed: set[str], translation: Translation) -> Relation:
+    """Add the steps of a node that has conditions on the clock, and return its relation."""
+    return _applied(*_postponed(node, needed, translation), needed, translation)
+
+
+def _postponed(node: Node, needed: set[str], translation: Translation) -> Postponed:
+    """Build a node without the conditions on the clock that should be applied later."""
+    if not has_clock_condition(node):
+        return translation.build(node, needed), []
+    if isinstance(node, Join):
+        return _postponed_join(node, needed, translation)
+    assert isinstance(node, Filter | Computation)
+    read = [node.condition] if isinstance(node, Filter) else map(node.values.get, needed)
+    relation, conditions = _postponed(node.input, needed | fields_in(*read), translation)
+    if isinstance(node, Filter) and reads_clock(node.condition):
+        return relation, [*conditions, node.condition]
+    return translation.build(replace(node, input=as_node(relation)), needed | fields_in(*conditions)), conditions
+
+
+def _postponed_join(node: Join, needed: set[str], translation: Translation) -> Postponed:
+    """Build a join. If it needs its inputs' event time, return their conditions on the clock without applying them."""
+    conditions, kept = _own_conditions(node), needed | fields_in(*node.conditions)
+    node = replace(node, conditions=[condition for condition in node.conditions if condition not in conditions])
+    left, of_left = _postponed(node.left, kept, translation)
+    if node.is_asof:
+        is_timed = node.is_lookup or bool(fields_in(*node.conditions) & set(left.times))
+    else:
+        right, of_right = _postponed(node.right, kept, translation)
+        is_timed = has_time_bound(node, left, right, translation)
+        if is_timed and node.kind in ("inner", "right"):
+            conditions, of_right = [*of_right, *conditions], []
+        node = replace(node, right=as_node(_applied(right, of_right, kept, translation)))
+    if is_timed and node.kind not in ("right", "outer"):
+        conditions, of_left = [*of_left, *conditions], []
+    node = replace(node, left=as_node(_applied(left, of_left, kept, translation)))
+    return translation.build(node, needed | fields_in(*conditions)), conditions
+
+
+def _applied(
+    relation: Relation, conditions: Sequence[exp.Expr], needed: set[str], translation: Translation
+) -> Relation:
+    """Filter a relation by conditions on the clock, with one step for each lower or upper bound."""
+    bounds = []
+    for part in (part for condition in conditions for part in comparisons(condition)):
+        if reads_clock(part):
+            bounds += clock_bounds(part, translation)
+        else:
+            relation = translation.filtered(relation, part)
+    # Upper bounds come first. Otherwise, both steps would store a row that is still waiting.
+    bounds.sort(key=lambda bound: bound.operator)
+    for index, (value, operator, bound, limits_rows) in enumerate(bounds):
+        timed, (time,) = as_fields(as_node(relation), [("time", value)], translation)
+        kept = {*needed, time, *fields_in(*(later.time for later in bounds[index + 1 :]))}
+        relation = translation.selected(translation.build(timed, kept), kept)
+        source, register = relation.stream._step, relation.stream._register
+        name = translation.step_name("expiring" if operator.startswith(">") else "waiting")
+        limit = translation.scalars.compiled(bound, {NOW: TIMESTAMP_TZ})
+        # Partition by the key if there is one, so that both halves of an update are passed on in the same commit.
+        by = list(map(col, relation.fields if relation.key is None else relation.key)) or [lit(0)]
+        node = ClockFilterNode(name, source.value, time, operator, limit)
+        stream = Stream(add_clock_filter(source, node, by if source.is_updating else (), register), register)
+        relation = Relation(stream, Changes.UPDATES, relation.key, grows=relation.grows and not limits_rows)
+    if bounds and relation.grows:
+        translation.warn_of_growth("this condition lets rows stay forever", conditions[0])
+    return relation

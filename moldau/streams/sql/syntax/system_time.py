@@ -1,0 +1,27 @@
+"""Recognizes `JOIN table FOR SYSTEM_TIME AS OF proctime()`, the join with a table's current row."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from sqlglot import exp
+
+from moldau.streams.sql.syntax.errors import SqlError
+from moldau.streams.sql.syntax.window_calls import function_name
+
+
+def check_system_time(clause: exp.Version, clock_columns: Collection[str]) -> None:
+    """Raise SqlError unless a FOR SYSTEM_TIME clause asks for the current row in an inner or left join.
+
+    `clock_columns` holds the lower-case names of the columns that are declared `AS proctime()`.
+    """
+    time, join = clause.expression, clause.parent and clause.parent.parent
+    is_now = time.name.lower() in clock_columns if isinstance(time, exp.Column) else function_name(time) == "proctime"
+    if not is_now:
+        raise SqlError(
+            "for a table's current row, write FOR SYSTEM_TIME AS OF proctime(). For its row at an event time, write "
+            "ASOF JOIN ... ON orders.item = prices.id AND orders.placed >= prices.since",
+            clause,
+        )
+    if not isinstance(join, exp.Join) or join.method or join.side in ("RIGHT", "FULL") or join.is_semi_or_anti_join:
+        raise SqlError("FOR SYSTEM_TIME AS OF belongs after the right table of a JOIN or a LEFT JOIN", clause)
