@@ -199,3 +199,34 @@ class QueryGenerator:
         if self._rng.random() < 0.5:
             return self._select([*self._items(outer.columns), ("bool", condition)], outer.sql)
         return self._select(self._items(outer.columns), f"{outer.sql} WHERE {condition}")
+
+
+class ClockQueryGenerator(QueryGenerator):
+    """Adds conditions on the clock, and lookups. `view_rows` ends three hours after the last of its events."""
+
+    CONDITIONS = (
+        "$time > now() - INTERVAL 182 MINUTES; $time + INTERVAL 182 MINUTES >= now(); ($time)::DATE = now()::DATE;"
+        "$time >= date_trunc('day', now()); now() - INTERVAL 181 MINUTES > $time; epoch($time) > epoch(now()) - 10920;"
+        "$time BETWEEN now() - INTERVAL 183 MINUTES AND now() - INTERVAL 181 MINUTES;"
+        "($bool OR $time > now() - INTERVAL 182 MINUTES); ($time)::TIMESTAMP > now() - INTERVAL 182 MINUTES;"
+        "$int < epoch_ms(now()) // 3600000 - 475513"
+    )
+
+    def _sometimes(self, templates, columns):
+        if templates == "WHERE $bool" and self._rng.random() < 0.6:
+            return f"WHERE {self._filled(self.CONDITIONS, columns)} {super()._sometimes('AND $bool', columns)}"
+        if templates.startswith("HAVING"):
+            templates += "; HAVING max($time) > now() - INTERVAL 181 MINUTES"
+        return super()._sometimes(templates, columns)
+
+    def _rows(self, depth):
+        if depth > 0 or self._rng.random() < 0.4:
+            return super()._rows(depth)
+        sql, columns = self._table(self._rng.choice(["bids", "asks"]))
+        if self._rng.random() < 0.5:
+            table = self._table("items", "items FOR SYSTEM_TIME AS OF proctime()")
+            condition = self._sometimes("AND $bool", self._rng.choice([columns, table.columns]))
+            sql += f" {self._rng.choice(['', 'LEFT'])} JOIN {table.sql} ON item = id {condition}"
+            columns = {kind: columns.get(kind, []) + table.columns.get(kind, []) for kind in KINDS}
+        items = self._items(columns, ["int", "text", "time"])
+        return self._select(items, f"{sql} {self._sometimes('WHERE $bool', columns)}")

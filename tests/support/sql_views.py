@@ -59,10 +59,12 @@ def _named_tables(text):
     return [name for name in COLUMNS if name in text.lower()]
 
 
-def view_app(query, setup=""):
+def view_app(query, setup="", *, computes_time=False):
     """Return the program that writes `query` to the topic `v`. The query starts in line 5 of its script."""
     named = _named_tables(f"{setup};{query}")  # declaring all tables takes longer than compiling most queries
     tables = "".join(f"{_DECLARED[name]}\n" if name in named else "\n" for name in COLUMNS)
+    if computes_time:
+        tables = tables.replace("placed TIMESTAMPTZ", "raw TEXT, placed AS raw::TIMESTAMPTZ")
     zone, views = (setup, "") if setup.startswith("SET") else ("", setup)
     app = App("shop")
     app.sql(f"{zone};{tables}{views};CREATE MATERIALIZED VIEW v AS {query}")
@@ -91,7 +93,7 @@ def view_rows(app, events, *, partitions=2, commit_every=COMMIT_EVERY, edited=No
 
     The restart rebuilds for the program `edited`, if there is one.
     """
-    driver = TestDriver(app, partitions=partitions, now_ms=int(events[-1][3].timestamp() * 1000))
+    driver = TestDriver(app, partitions=partitions, now_ms=int(max(event[3] for event in events).timestamp() * 1000))
     topics = {topic for topic, _, _ in app.plan().formats}
     for number, (table, key, row, now) in enumerate(events, 1):
         if table in topics:

@@ -15,7 +15,7 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.batch import ChangeKind, numbered_batch
-from moldau.streams.columnar.binary import are_true, fixed_size, nulls, taken
+from moldau.streams.columnar.binary import are_true, binary, fixed_size, nulls, taken
 from moldau.streams.columnar.encoded_rows import EncodedRows
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.records import Numbers
@@ -82,7 +82,7 @@ class ClockFilter:
         times = numbered_batch(frame, node.row, self._encoded.lazy(rows)).with_fields([node.time])[node.time]
         at, counts = summed(signs(frame) * are_true(times.is_not_null()), rows)
         changes = Changes(taken(_sort_keys(times), at), taken(rows, at), counts)
-        (indexed,) = ((counts < 0) | are_true(changes.keys >= stop)).nonzero()
+        (indexed,) = ((counts < 0) | are_true(changes.keys >= binary([stop]))).nonzero()
         stored = np.zeros_like(counts)
         stored[indexed] = np.maximum(counts[indexed], -self._rows.apply(changes.taken(indexed)))
         self._emit(changes.rows, stored if node.expires else counts - stored)

@@ -28,6 +28,10 @@ def change(operation, position, **row):
 RECORDS = [
     *((table, key, row, int(now.timestamp() * 1000)) for table, key, row, now in EVENTS),
     *(("mixed", None, value, 1) for value in ({"N": 1}, {"n": 1.5}, None, "text", {"n": 3}, {})),
+    *(
+        ("nested", None, {"id": "a", "meta": {"ms": ms, "day": day}}, 1)
+        for ms, day in ((9, "3"), (5, "x"), (None, "4"))
+    ),
     ("prices", "a", {"since": 10, "cents": 1}, 500),
     ("prices", "a", {"since": 10, "cents": 2}, 501),
     ("prices", "a", None, 502),
@@ -192,3 +196,15 @@ def test_a_number_is_rounded_to_its_decimal_column(connection, key, options):
     with Database(connection) as database:
         table = f"CREATE TABLE t (id INT {key}, fee DECIMAL(4, 2)) WITH ({options})"
         assert rows(database, f"{table}; SELECT sum(fee)::TEXT FROM t") == [("1.14",)]
+
+
+def test_a_query_reads_computed_columns_and_looks_up_current_rows(database):
+    script = """
+        CREATE TABLE nested (day INT AS meta.day, id TEXT, meta STRUCT(ms BIGINT, day TEXT), seen AS proctime())
+        WITH (timestamp = 'meta.ms', errors = 'skip');
+        CREATE TABLE rates (id TEXT PRIMARY KEY, cents INT, since BIGINT, valid AS since - 3)
+        WITH (topic = 'prices', timestamp = 'valid');
+        SELECT day, cents FROM nested n JOIN rates FOR SYSTEM_TIME AS OF n.seen AS r USING (id)"""
+    assert rows(database, script) == [(3, 3)]
+    assert rows(database, "SELECT list(meta.day) FROM nested") == [(["x", "3"],)]
+    assert rows(database, "SELECT cents FROM nested n ASOF JOIN rates r ON n.id = r.id AND meta.ms >= valid") == [(2,)]

@@ -10,8 +10,8 @@ import pytest
 from moldau.streams import App, TestDriver
 from tests.support.column_paths import column_paths
 from tests.support.scale import seed_range
-from tests.support.sql_generator import COLUMNS, KINDS, QueryGenerator, for_duckdb
-from tests.support.sql_views import TABLES, assert_same_rows, changes, check_query, database, view_app, view_rows
+from tests.support.sql_generator import COLUMNS, KINDS, ClockQueryGenerator, QueryGenerator, for_duckdb
+from tests.support.sql_views import KEYS, TABLES, assert_same_rows, changes, check_query, database, view_app, view_rows
 
 pytestmark = pytest.mark.slow
 
@@ -73,3 +73,18 @@ def test_a_rebuild_follows_a_random_edit(seed):
     rows = view_rows(view_app(query), events, commit_every=15, edited=view_app(edited))
     with database(events, edited) as db:
         assert_same_rows(db, edited, rows)
+
+
+@pytest.mark.parametrize("seed", seed_range("sql_clock_queries", test=1, prove=2000))
+def test_a_random_query_with_the_clock_equals_duckdb(seed):
+    rng = random.Random(seed)
+    query, setup = ClockQueryGenerator(rng).query(rng.randint(1, 2)), f"SET TimeZone = '{rng.choice(ZONES)}'"
+    print(query)
+    events = [(table, key, row and {**row, "raw": row.get("placed")}, at) for table, key, row, at in changes(seed, 60)]
+    expected = for_duckdb(query).replace("now()", f"(TIMESTAMPTZ '{events[-1][3]}' + INTERVAL 3 HOURS)")
+    if "SYSTEM_TIME" in query:  # A lookup equals a join only if the table does not change afterwards.
+        events.sort(key=lambda event: event[0] not in KEYS)
+    app = view_app(query, setup, computes_time=rng.random() < 0.5)
+    rows = view_rows(app, events, partitions=rng.randint(1, 3), commit_every=rng.choice([15, 25]))
+    with database(list(changes(seed, 60)), query, setup) as db:
+        assert_same_rows(db, expected.replace("FOR SYSTEM_TIME AS OF proctime()", ""), rows)

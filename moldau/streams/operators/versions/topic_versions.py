@@ -5,7 +5,6 @@ The versions are the same as a direct lookup in the topic would see. A `RowHisto
 
 from __future__ import annotations
 
-from functools import partial
 from typing import Any
 
 import polars as pl
@@ -75,10 +74,11 @@ class TopicVersions(VersionsOperator):
 
     def _exact_times(self, rows: list[Any], timestamps: list[int]) -> list[int | None]:
         """Return the event time of each row in microseconds. A computed time is evaluated for all rows at once."""
-        source = self._timestamp
-        if isinstance(source, ComputedField):
-            source = partial(next, iter(source.of_rows([row for row in rows if row is not None])))
-        return list(map(partial(self._exact_time, source), rows, timestamps))
+        pairs = zip(rows, timestamps, strict=True)
+        if not isinstance(self._timestamp, ComputedField):
+            return [self._exact_time(self._timestamp, *pair) for pair in pairs]
+        times = iter(self._timestamp.of_rows([row for row in rows if row is not None]))
+        return [self._exact_time(lambda _: next(times), *pair) for pair in pairs]
 
     def _exact_time(self, source: TimestampSource | None, row: Any, timestamp: int) -> int | None:
         """Return a row's event time in microseconds, or None if its time field is null or cannot be read."""

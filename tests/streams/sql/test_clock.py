@@ -1,0 +1,152 @@
+"""Conditions on now() remove rows as they age, and free their state."""
+
+import json
+from datetime import UTC, datetime
+
+import pytest
+
+from moldau.streams import App, TestDriver
+from moldau.streams.engine import operator_task, work_budget
+from moldau.streams.sql.syntax.errors import UnboundedStateWarning
+from tests.support.sql_views import current_rows
+
+pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("error:.*grows without bound")]
+
+NOON = int(datetime(2024, 3, 31, 12, tzinfo=UTC).timestamp() * 1000)
+MINUTE_MS = 60_000
+SALES = "CREATE TABLE sales (id INT, sold TIMESTAMPTZ) WITH (timestamp = 'sold');"
+KEYED = "CREATE TABLE sales (id INT PRIMARY KEY, sold TIMESTAMPTZ);"
+RECENT = "sold > now() - INTERVAL 2 MINUTES"
+IDS = f"SELECT id FROM sales WHERE {RECENT}"
+
+
+def program(query, tables=SALES):
+    app = App("shop")
+    app.sql(f"{tables} CREATE MATERIALIZED VIEW v AS {query}")
+    return app
+
+
+class Shop(TestDriver):
+    def __init__(self, query, tables=SALES, **options):
+        super().__init__(program(query, tables), now_ms=NOON, **options)
+        self.written = []
+
+    def sell(self, number, minute):
+        self.put(
+            "sales", {"id": number, "sold": None if minute is None else NOON + minute * MINUTE_MS}, key=str(number)
+        )
+
+    def ids_at(self, minute):
+        self.now_ms = NOON + round(minute * MINUTE_MS)
+        self.run()
+        self.written += self.read("v")
+        return sorted(json.loads(row)["id"] for row in current_rows(self.written))
+
+    def stored(self):
+        """Return the live entries of all changelogs."""
+        logs = {topic: records for topic, records in self._order.items() if topic.endswith("-changelog")}
+        latest = {(topic, record.partition, record.key): record.value for topic in logs for record in logs[topic]}
+        return {place: value for place, value in latest.items() if value is not None}
+
+
+@pytest.mark.parametrize(
+    ("condition", "first_ms", "last_ms"),
+    [
+        ("current_timestamp BETWEEN sold AND sold + INTERVAL 1 SECOND", 0, 1000),
+        ("epoch(sold) < epoch(now()) AND epoch_ms(sold) > epoch_ms(now()) - 1000", 1, 999),
+        pytest.param(
+            "sold::DATE = current_date", -13 * 60 * MINUTE_MS, 10 * 60 * MINUTE_MS - 1, marks=pytest.mark.prove
+        ),
+    ],
+)
+def test_a_row_is_in_the_view_exactly_while_the_condition_holds(condition, first_ms, last_ms):
+    shop = Shop(f"SELECT id FROM sales WHERE {condition}", f"SET TimeZone = 'Europe/Prague'; {SALES}")
+    shop.sell(1, 0)
+    times = first_ms - 1, first_ms, last_ms, last_ms + 1
+    assert [shop.ids_at(time / MINUTE_MS) for time in times] == [[], [1], [1], []]
+
+
+def test_updates_downtime_and_a_clock_that_goes_back_count_no_row_twice():
+    shop = Shop(f"SELECT coalesce(sum(id), 0) AS id FROM sales WHERE {RECENT} AND sold <= now()", KEYED)
+    for number, minute in (1, 0), (2, 0), (4, 3), (8, None), (16, 9):
+        shop.sell(number, minute)
+    assert shop.ids_at(0) == [3]
+    shop.sell(2, 2)
+    shop.put("sales", None, key="16")
+    assert shop.ids_at(1) == [1]
+    shop.now_ms += 2 * MINUTE_MS
+    shop.restart()
+    assert shop.ids_at(3) == [6]
+    shop.put("sales", None, key="1")
+    shop.put("sales", None, key="4")
+    shop.sell(32, 0)
+    assert shop.ids_at(0) == [34]
+    assert shop.ids_at(9) == [0]
+
+
+def test_equal_rows_expire_in_bounded_pieces(monkeypatch):
+    shop = Shop(f"SELECT count(*) AS id FROM sales WHERE {RECENT}")
+    for _ in range(5):
+        shop.sell(1, 0)
+    assert shop.ids_at(0) == [5]
+    monkeypatch.setattr(operator_task, "_FIRST_PIECE", 2)
+    monkeypatch.setattr(work_budget, "WORK_S", 1e-9)
+    shop.restart()
+    shop._engine.commit(NOON + 2 * MINUTE_MS)
+    shop.restart()
+    assert [shop.ids_at(0), shop.ids_at(2)] == [[3], [0]]
+
+
+def test_a_run_with_once_reads_the_clock_only_at_its_start():
+    shop = Shop(IDS)
+    shop._clock.once = True
+    shop.sell(1, 0)
+    assert shop.ids_at(0) == shop.ids_at(5) == [1]
+    shop.restart()
+    assert shop.ids_at(5) == []
+
+
+def test_all_stores_stop_growing_although_the_keys_are_always_new():
+    views = f"""{SALES} CREATE MATERIALIZED VIEW recent AS {IDS};
+        CREATE MATERIALIZED VIEW grouped AS SELECT id // 2, min(id), max(id), count(DISTINCT id) FROM recent GROUP BY 1;
+        CREATE MATERIALIZED VIEW top AS FROM recent QUALIFY row_number() OVER (PARTITION BY id // 4 ORDER BY id) < 3;"""
+    shop = Shop(f"SELECT DISTINCT a.id FROM sales a JOIN sales b ON a.id = b.id AND b.{RECENT} WHERE a.{RECENT}", views)
+    sizes = []
+    for minute in range(5):
+        for number in range(4):
+            shop.sell(1000 + 4 * minute + number, minute)
+        assert len(shop.ids_at(minute)) == (8 if minute else 4)
+        sizes.append((len(shop.stored()), sum(map(len, shop.stored().values()))))
+    assert sizes[2] == sizes[3] == sizes[4]
+    assert shop.ids_at(9) == []
+    assert {key for _, _, key in shop.stored()} == {operator_task.CHECKPOINT_KEY}
+
+
+@pytest.mark.parametrize(
+    "join",
+    [
+        "JOIN sales b ON a.id = b.id AND b.sold BETWEEN a.sold AND a.sold + INTERVAL 1 MINUTE",
+        "ASOF JOIN items b ON a.id = b.id AND a.sold >= b._timestamp",
+        "JOIN items FOR SYSTEM_TIME AS OF proctime() b USING (id)",
+    ],
+)
+def test_a_join_that_limits_its_own_state_runs_before_the_condition(join):
+    app = program(
+        f"SELECT a.id FROM sales a {join} WHERE a.{RECENT}", f"{SALES} CREATE TABLE items (id INT PRIMARY KEY);"
+    )
+    assert app.plan().operators["v-expiring"].inputs[0].root.label == "v-join"
+
+
+@pytest.mark.parametrize("rest", ["WHERE sold < now()", f"WHERE id = 1 OR {RECENT}", "GROUP BY id"])
+def test_a_view_that_keeps_rows_forever_recommends_a_condition(rest):
+    with pytest.warns(UnboundedStateWarning, match=r"> now\(\) - INTERVAL"):
+        program(f"SELECT id FROM sales {rest}")
+
+
+def test_a_rebuild_brings_back_the_rows_of_a_longer_interval():
+    shop, longer = Shop(IDS), program(IDS.replace("2 MINUTES", "9 MINUTES"))
+    shop.sell(1, -5)
+    shop.sell(2, 0)
+    assert shop.ids_at(0) == [2]
+    shop.restart(longer, rebuild=True)
+    assert [shop.ids_at(0), shop.ids_at(5)] == [[1, 2], [2]]
