@@ -39,6 +39,7 @@ from bench.rows import Closable, HasCeilings, HasJvms, Measured, Row, Scale, all
 from bench.share_groups import share_rows
 from bench.side_by_side import side_by_side_rows
 from bench.sides import ClientFailed, Side
+from bench.sql_dashboard import SqlDashboard
 from bench.sql_scan import SqlScan
 from bench.stream_index import stream_index_rows
 from bench.stream_latency import StreamsLatency
@@ -85,6 +86,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         StreamsLatency(),
         TwoProcesses(),
         SqlScan(),
+        SqlDashboard(),
         *connect_rows(),
         *transform_rows(),
         *syslog_rows(),

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
+from functools import cached_property
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -17,6 +19,9 @@ from moldau.sql.tables import ScannedTable
 from moldau.sql.topics.decoding import RecordMask
 from moldau.sql.topics.latest import latest_table
 from moldau.sql.topics.table import Reading, topic_table
+
+if TYPE_CHECKING:
+    from moldau.sql.views.cache import ViewCache
 
 
 class TopicTables:
@@ -41,7 +46,13 @@ class TopicTables:
             run.warn(f"{topic} may be out of date, because its program {view.program!r} {problem}; see `moldau status`")
         from moldau.sql.views.tables import view_table  # slow to import
 
-        return view_table(run, view, mask, reading, is_strict=self._is_strict)
+        return view_table(run, view, mask, reading, self._cache, is_strict=self._is_strict)
+
+    @cached_property
+    def _cache(self) -> ViewCache:
+        from moldau.sql.views.cache import ViewCache  # slow to import
+
+        return ViewCache()
 
     def views(self) -> dict[str, ViewDeclaration]:
         """Return the valid declarations by topic, with the column types that queries get."""

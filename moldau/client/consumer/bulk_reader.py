@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 import math
 import time
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from selectors import EVENT_READ, DefaultSelector
 from typing import NamedTuple
 
@@ -97,7 +97,7 @@ class FetchedPartition(NamedTuple):
     next_position: int
     batches: list[RecordBatch]  # data batches only, with verified checksums
     end: int  # the last stable offset with read_committed, or else the high watermark
-    first_batch: RecordBatch | None = None  # the response's first batch, even if it is a marker or aborted
+    all_batches: Sequence[RecordBatch] = ()  # including markers and aborted batches
     # The first offset that compaction may have removed. It is set only if the reader's `finds_gaps` option is on.
     first_gap: int | None = None
 
@@ -489,7 +489,7 @@ class BulkReader:
         self._positions[key] = next_position = batches[-1].next_offset
         committed = list(committed_batches(batches, data.aborted_transactions or []))
         gap = _first_gap(position, batches) if self.finds_gaps else None
-        return FetchedPartition(*key, position, next_position, committed, end, batches[0], gap)
+        return FetchedPartition(*key, position, next_position, committed, end, batches, gap)
 
 
 def _first_gap(position: int, batches: list[RecordBatch]) -> int | None:

@@ -61,7 +61,7 @@ def read_identities(
             continue
         for part in parts:
             reader.forget([(part.topic, part.partition)])
-            if first := _at_position(part):
+            if first := identity_at(part, part.position):
                 records[part.topic, part.partition] = first
         if not parts:
             waiting()
@@ -84,13 +84,12 @@ def fetch_identities(
         return read_identities(reader, offsets, waiting)
 
 
-def _at_position(part: FetchedPartition) -> RecordIdentity | None:
-    """Return the epoch and fingerprint of the record at the fetched offset, or None if it was removed."""
-    batch = part.first_batch
-    assert batch is not None
-    is_delivered = bool(part.batches) and part.batches[0] is batch
-    for record in batch.records():
-        if record.offset == part.position:
-            digest = fingerprint(record.timestamp, record.key, record.value, is_delivered=is_delivered)
-            return RecordIdentity(batch.epoch, digest)
+def identity_at(part: FetchedPartition, offset: int) -> RecordIdentity | None:
+    """Return the epoch and fingerprint of the record at an offset, or None if `part` lacks that record."""
+    for batch in part.all_batches:
+        for record in batch.records() if batch.base_offset <= offset < batch.next_offset else ():
+            if record.offset == offset:
+                is_delivered = any(delivered is batch for delivered in part.batches)
+                digest = fingerprint(record.timestamp, record.key, record.value, is_delivered=is_delivered)
+                return RecordIdentity(batch.epoch, digest)
     return None

@@ -62,8 +62,8 @@ class OriginalRecords:
     def _decode(self, key: PartitionKey, offset: int) -> _DecodedBatch:
         """Fetch and decode the batch at `offset`. Raise Unrecoverable if it is deleted or damaged."""
         part = self._fetch(key, offset)
-        batch = part.first_batch
-        if batch is None or batch.is_control:
+        batch = part.all_batches[0]
+        if batch.is_control:
             raise Unrecoverable(_DELETED)
         try:
             records = {record.offset: record for record in batch.records(RECORD_BYTES_MAX)}

@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TypeVar
 
 import numpy as np
@@ -63,7 +63,7 @@ class TopicLog:
     """Fetches the committed records of one topic for a query, up to fixed end offsets.
 
     `ranges` has the offset range of each partition. `has_limit` and `has_filter` say whether the query seems to have a
-    LIMIT or a filter. They affect only speed.
+    LIMIT or a filter. They affect only speed. `on_fetch` is called with the batches of each response.
     """
 
     connection: Connection
@@ -73,6 +73,7 @@ class TopicLog:
     clock_skew_s: float | None = None
     has_limit: bool = False
     has_filter: bool = False
+    on_fetch: Callable[[FetchedPartition], None] | None = None
 
     def __post_init__(self) -> None:
         self.ranges = self.snapshot.ranges
@@ -100,6 +101,13 @@ class TopicLog:
                 records = selected(records, filter.matches(positions(partition, records)))
             if len(records):
                 yield partition, records
+        self._warn_of_open_transactions(ranges)
+
+    def read_ranges(
+        self, ranges: dict[int, range], on_fetch: Callable[[FetchedPartition], None] | None = None
+    ) -> Chunks:
+        """Yield all records in some offset ranges, which must be within the query's ranges."""
+        yield from replace(self, has_limit=False, on_fetch=on_fetch)._fetch(ranges)
         self._warn_of_open_transactions(ranges)
 
     def sample(self) -> Chunks:
@@ -214,6 +222,8 @@ class TopicLog:
             while reader.forget_finished(ends):
                 for part in self._next_parts(reader):
                     self._warn_of_compaction(part, progress)
+                    if self.on_fetch:
+                        self.on_fetch(part)
                     before = left[part.partition]
                     after = left[part.partition] = range(part.next_position, before.stop)
                     progress.advance(len(before) - len(after), sum(batch.size for batch in part.batches))

@@ -27,7 +27,7 @@ def column_types(view: ViewDeclaration, mask: RecordMask | None) -> dict[str, Du
         raise QueryError(f"the declaration of the view {view.topic} is invalid ({error!s:.100}): {advice}") from None
     if mask is None:
         return types
-    row = _example(types)
+    row = example_row(types)
     masked = mask(DecodedRecord(None, row, [])).value
     return {name: types[name] if type(masked) is dict and masked.get(name) == row[name] else VARCHAR for name in row}
 
@@ -48,7 +48,7 @@ def _parser() -> duckdb.DuckDBPyConnection:
     return duckdb.connect(config={"threads": 1, **dict.fromkeys(disabled, False)})
 
 
-def _example(types: Mapping[str, DuckDBPyType]) -> dict[str, Any]:
+def example_row(types: Mapping[str, DuckDBPyType]) -> dict[str, Any]:
     """Return an object that has all the fields of these types, including nested fields."""
-    fields = {name: _example(members(kind)) or 0 for name, kind in types.items()}
+    fields = {name: example_row(members(kind)) or 0 for name, kind in types.items()}
     return {name: [*value.values()] if value and types[name].id in LISTS else value for name, value in fields.items()}

@@ -25,7 +25,7 @@ from moldau.sql.run import QueryRun
 from moldau.sql.tables import quoted
 from moldau.sql.topics.decoding import RecordMask, TopicDecoder
 from moldau.sql.topics.table import TopicBatch
-from moldau.sql.views.column_types import column_types
+from moldau.sql.views.column_types import column_types, example_row
 from moldau.streams.columnar.columns import field_column
 from moldau.streams.columnar.value_decoders import schema_guids, schema_ids
 from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS
@@ -73,6 +73,11 @@ class ViewRows:
         return pa.table(
             {name: to_arrow(columns[fields[name]]) if name in fields else batch.fixed(name) for name in names}
         )
+
+    def warn_of_masked_columns(self) -> None:
+        """Warn if the query uses a masked column, as `decode` does. A query of cached rows may decode no record."""
+        if self._mask is not None:
+            self._decoders[1].value(exact_json.dumps(example_row(column_types(self._view, None))), [])
 
     @cached_property
     def _rows(self) -> SqlRows:

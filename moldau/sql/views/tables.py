@@ -15,18 +15,30 @@ from moldau.sql.tables import Scan, ScannedTable
 from moldau.sql.topics.decoding import RecordMask
 from moldau.sql.topics.latest import NewestRecords
 from moldau.sql.topics.table import RECORD_COLUMNS, Reading, TopicBatch, TopicReader, checked_batches
+from moldau.sql.views.cache import ViewCache
 from moldau.sql.views.rows import ViewRows
 
 
 def view_table(
-    run: QueryRun, view: ViewDeclaration, mask: RecordMask | None, reading: Reading, *, is_strict: bool
+    run: QueryRun,
+    view: ViewDeclaration,
+    mask: RecordMask | None,
+    reading: Reading,
+    cache: ViewCache,
+    *,
+    is_strict: bool,
 ) -> ScannedTable:
     """Return a view's topic as a table with the declared columns. See `ViewRows` for `is_strict`."""
     rows, reader = ViewRows(run, view, mask, is_strict=is_strict), TopicReader(run, view.topic, mask)
+    record_columns = pa.schema([]) if reading is Reading.TABLE else RECORD_COLUMNS
+    schema, select = pa.schema([*rows.schema, *record_columns]), rows.select(record_columns.names)
     count = reader.log.offset_count
     batches: Callable[[Scan], Iterator[TopicBatch]]
     if reading in (Reading.NAME, Reading.HISTORY):
         batches = checked_batches(reader, reading, is_view=True)
+    elif cached := cache.current_rows(view, reader, rows, schema.names):
+        rows.warn_of_masked_columns()
+        return ScannedTable(schema, cached.scan, select, rows=len(cached.ids))
     elif view.has_row_keys:
         newest = NewestRecords(TopicReader(run, view.topic, None), may_be_captured=False)
         batches, count = newest.batches, newest.count
@@ -37,8 +49,7 @@ def view_table(
         for batch in batches(wanted):
             yield rows.decode(TopicBatch(reader, batch.partition, batch.records), wanted.columns)
 
-    select = rows.select(() if reading is Reading.TABLE else RECORD_COLUMNS.names)
-    return ScannedTable(pa.schema([*rows.schema, *RECORD_COLUMNS]), scan, select, rows=count)
+    return ScannedTable(schema, scan, select, rows=count)
 
 
 def _unretracted(reader: TopicReader, scan: Scan) -> Iterator[TopicBatch]:

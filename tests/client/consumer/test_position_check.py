@@ -77,7 +77,7 @@ class OneBatch:
         self.positions.clear()
 
     def read(self, _timeout_s: float) -> list[FetchedPartition]:
-        return [FetchedPartition(*PLACE, self.positions[PLACE], 3, self._committed, 3, self._batch)]
+        return [FetchedPartition(*PLACE, self.positions[PLACE], 3, self._committed, 3, [self._batch])]
 
 
 def check_record(offset: int, stored: str, *, is_aborted: bool = False) -> PositionCheck:

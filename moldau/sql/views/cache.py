@@ -1,0 +1,60 @@
+"""Keeps the current rows of recently used views in memory, so that a repeated query reads only new records."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import NamedTuple
+
+from moldau.client.views.declaration import ViewDeclaration
+from moldau.sql.topics.table import TopicReader
+from moldau.sql.views.cached_rows import CachedRows, NotCacheable, Refresh
+from moldau.sql.views.rows import ViewRows
+
+RETRY_S = 600  # after a view could not be cached, it is read without the cache for this long
+
+
+class _Entry(NamedTuple):
+    source: object  # what the rows were derived from
+    rows: CachedRows | None  # None if the view could not be cached
+    stored_s: float
+
+
+class ViewCache:
+    """The cached views of one login. The least recently used views are dropped when the cache is full."""
+
+    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+        self._clock = clock
+        self._entries: dict[tuple[str, ...], _Entry] = {}  # by topic and columns, least recently used first
+
+    @property
+    def size_bytes(self) -> int:
+        return sum(entry.rows.size_bytes for entry in self._entries.values() if entry.rows)
+
+    def current_rows(
+        self, view: ViewDeclaration, reader: TopicReader, decoder: ViewRows, columns: list[str]
+    ) -> CachedRows | None:
+        """Return a view's rows at the query's end offsets. Return None if the view must be read without the cache.
+
+        A call that fails or is cancelled leaves the cache as it was.
+        """
+        snapshot, bytes_max, now_s = reader.log.snapshot, reader.run.limits.view_cache_bytes, self._clock()
+        if not bytes_max or len(snapshot.ranges) < snapshot.partition_count:
+            return None
+        self._entries = {key: old for key, old in self._entries.items() if old.rows or now_s < old.stored_s + RETRY_S}
+        key = view.topic, *columns
+        source = view, list(view.columns), reader.decoder.mask, snapshot.topic_id, snapshot.partition_count
+        refresh, rows = Refresh(view, reader, decoder, columns), None
+        if (entry := self._entries.get(key)) and entry.source == source:
+            if entry.rows is None:
+                return None
+            with suppress(NotCacheable):
+                rows = refresh.updated(entry.rows)
+        with suppress(NotCacheable):
+            rows = rows or refresh.updated(CachedRows())
+        self._entries.pop(key, None)
+        self._entries[key] = _Entry(source, rows, now_s)
+        while self.size_bytes > bytes_max:
+            del self._entries[next(key for key, old in self._entries.items() if old.rows)]
+        return rows
