@@ -23,15 +23,21 @@ from moldau.core.protocol.messages.describe_configs import VIEW_CONFIG
 VIEWS_SUFFIX = "-program-views"
 
 
-def read_declarations(connection: Connection, topics: Collection[str] | None = None) -> dict[str, ViewDeclaration]:
-    """Return the declarations of the views among `topics`, by topic. The default is all topics that the user sees."""
+def read_declarations(
+    connection: Connection, topics: Collection[str] | None = None, *, program: str = ""
+) -> dict[str, ViewDeclaration]:
+    """Return the declarations of the views among `topics`, by topic. The default is all topics that the user sees.
+
+    With `program`, the declarations of other programs may be left out.
+    """
     with BrokerPool(connection) as brokers:
         names = all_topics(brokers) if topics is None else topics
         if not names:
             return {}
         if configs := view_configs(brokers, names):
             return {topic: view for topic, text in configs.items() if (view := decode_declaration(topic, text))}
-        return {view.topic: view for view in _from_topics(connection, all_topics(brokers)) if view.topic in names}
+        views = _from_topics(connection, all_topics(brokers), program)
+        return {view.topic: view for view in views if view.topic in names}
 
 
 def view_configs(brokers: BrokerPool, topics: Collection[str]) -> dict[str, str | None]:
@@ -40,14 +46,16 @@ def view_configs(brokers: BrokerPool, topics: Collection[str]) -> dict[str, str 
     return {result.resource_name: config.value for result in results for config in result.configs}
 
 
-def _from_topics(connection: Connection, topics: Mapping[str, TopicDescription]) -> list[ViewDeclaration]:
-    """Return the valid declarations in all readable `APP-program-views` topics, in order of rising precedence.
+def _from_topics(connection: Connection, topics: Mapping[str, TopicDescription], program: str) -> list[ViewDeclaration]:
+    """Return the valid declarations in the readable `APP-program-views` topics, in order of rising precedence.
 
     A view that has moved to another program is declared twice. The newest declaration that names a program wins.
     """
     ranked: list[tuple[tuple[bool, int], ViewDeclaration]] = []
     for source in topics.values():
         if not source.name.endswith(VIEWS_SUFFIX) or "READ" not in source.may:
+            continue
+        if program and source.name != program + VIEWS_SUFFIX:
             continue
         with BulkReader(connection, max_wait_ms=10) as reader:
             newest = {record.key: record for _, record in reader.whole_topic(source.name, connection.timeout_s)}

@@ -35,7 +35,8 @@ def publish_views(
     A removed view keeps its declaration without a program, because its rows are still in its topic. The declaration is
     deleted only if that topic is now one of the program's other `outputs`.
     """
-    stored = read_declarations(connection, None if views or not outputs else outputs)
+    # A program without views checks only its outputs, so that its start stays cheap in a large cluster.
+    stored = read_declarations(connection, None if views or not outputs else outputs, program=app)
     wanted = {
         topic: None if topic in outputs else replace(view, program="")
         for topic, view in stored.items()

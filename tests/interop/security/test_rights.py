@@ -14,15 +14,18 @@ from moldau import sql
 from moldau.client.admin.acls import create_acls
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.configs import TOPIC_RESOURCE, alter_configs
+from moldau.client.admin.tenants import create_tenant, share_topic
 from moldau.client.admin.users import set_password
 from moldau.client.config import Connection
 from moldau.client.net.broker_pool import BrokerPool
+from moldau.client.views.declaration import ViewDeclaration, ViewKind
 from moldau.core.base.errors import MoldauError
 from moldau.eventstore import Store
 from moldau.security import acl_text
 from moldau.security.sasl.scram import ScramMechanism
 from moldau.streams import App, count
 from moldau.streams.runtime import worker as streams
+from moldau.streams.runtime.view_declarations import publish_views
 from moldau.worker.shutdown import ShutdownFlag
 from tests.support.apps.accounts import EVENTS, Opened
 from tests.support.apps.connect_rig import ConnectRig
@@ -166,3 +169,17 @@ def test_a_view_needs_no_rights_beyond_its_topic(tenant: Callable[..., Connectio
     for user, configs in (reader, {"moldau.view": "{}"}), (writer, {"moldau.view": "{}", "retention.ms": "1"}):
         with BrokerPool(user) as brokers, pytest.raises(MoldauError, match="authorization failed"):
             alter_configs(brokers.any, TOPIC_RESOURCE, "stock", configs, ())
+
+
+def test_a_shared_view_has_its_columns_in_the_other_tenant(admin: Connection) -> None:
+    for team in ("north", "south"):
+        create_tenant(admin, team, {"admins": "User:ann"})
+        set_password(admin, f"{team}/ann", "its-password", [ScramMechanism.SCRAM_SHA_256])
+    owner, reader = (login(admin.bootstrap, f"{team}/ann", "its-password") for team in ("north", "south"))
+    Admin(owner).create_topic("days", 1, 1, {})
+    view = ViewDeclaration("", "days", "days", "", ViewKind.APPEND_ONLY, {"day": "DATE"})
+    publish_views(owner, Admin(owner), "calendar", [view], ["days"])
+    share_topic(admin, "north", "days", "south", "shared")
+    with sql.Database(reader, views_as_tables=True) as database:
+        result = database.query("FROM shared")
+        assert (list(database.views()), result.types, result.warnings) == (["shared"], ["DATE"], [])
