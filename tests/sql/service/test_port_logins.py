@@ -4,16 +4,21 @@ import json
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
+import msgspec
 import psycopg
 import pytest
 
 from moldau.cli import main
-from moldau.client.admin import users
+from moldau.client.admin import acls, users
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.errors import LoginFailed
 from moldau.client.net.user_logins import LoginTarget
+from moldau.client.views.declaration import ViewDeclaration, ViewKind
+from moldau.client.views.store import VIEW_CONFIG
 from moldau.core.base.errors import ConfigError, KafkaError
+from moldau.security import acl_text
+from moldau.security.acl import AclFilter, AclOperation
 from moldau.serialization.masking import MaskingRules
 from moldau.sql.postgres.backend import Backend
 from moldau.sql.service.limits import SqlLimits
@@ -27,6 +32,8 @@ from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.external
 
+COLUMNS = {"shop": "VARCHAR", "email": "VARCHAR"}
+VIEW = ViewDeclaration("", "orders", "orders", "", ViewKind.UPDATING, COLUMNS, ("shop",), has_row_keys=True)
 PLATFORM = """
 [client]
 config = "root.properties"
@@ -45,9 +52,10 @@ def site(tmp_path_factory):
         site.add_user("red/nobody")
         for tenant in ("red", "blue"):
             connection = site.connection(f"{tenant}/admin")
-            Admin(connection).create_replicated_topic("orders", 1, -1, {})
+            config = {VIEW_CONFIG: msgspec.json.encode(VIEW).decode()} if tenant == "red" else {}
+            Admin(connection).create_replicated_topic("orders", 1, -1, config)
             producer = connection.producer({})
-            producer.produce("orders", json.dumps({"shop": tenant, "email": "ann@example.org"}))
+            producer.produce("orders", json.dumps({"shop": tenant, "email": "ann@example.org"}), tenant)
             assert producer.flush(30) == 0
         yield site
 
@@ -84,13 +92,26 @@ def test_the_consoles_masks_apply(query):
     assert "example" not in str(query("red/admin", "FROM records('orders')"))
 
 
-def test_a_user_without_rights_reads_nothing(query):
+def test_a_user_reads_a_view_only_while_an_acl_allows_it(query, site):
     assert query("red/nobody", "SHOW TABLES") == []
-    with pytest.raises(psycopg.ProgrammingError, match="orders"):
-        query("red/nobody", "FROM orders")
+
+    def can_read():
+        try:
+            return query("red/nobody", "FROM orders") == [("red", "•••")]
+        except psycopg.ProgrammingError:
+            return False
+
+    assert not can_read()
+    admin = site.connection("red/admin")
+    acls.create_acls(admin, acl_text.parse("allow User:nobody read,describe on topic orders"))
+    wait_until(can_read, "the ACL applies")
+    acls.delete_acls(admin, [AclFilter(operation=AclOperation.READ)])
+    wait_until(lambda: not can_read(), "the cached rows are no longer served")
 
 
-@pytest.mark.parametrize(("options", "error"), [({"password": "wrong"}, "password"), ({"sslmode": "disable"}, "TLS")])
+@pytest.mark.parametrize(
+    ("options", "error"), [({"password": "wrong"}, "invalid credentials"), ({"sslmode": "disable"}, "TLS")]
+)
 def test_a_login_needs_the_password_and_tls(query, options, error):
     with pytest.raises(psycopg.OperationalError, match=error):
         query("root", "SELECT 1", **options)
