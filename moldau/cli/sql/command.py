@@ -112,9 +112,9 @@ def sql(
         registry = url or profile_for(context.params["bootstrap"], context.params["profile"]).registry
         serve(connection, registry or _platform_addresses(connection).get("registry", ""), port_flags)
         return Exit.OK
-    for name in port_flags:
-        if context.get_parameter_source(name) is ParameterSource.COMMANDLINE:
-            raise click.UsageError(f"--{name.replace('_', '-')} needs --listen")
+    for option in context.command.params:
+        if option.name in port_flags and context.get_parameter_source(option.name) is ParameterSource.COMMANDLINE:
+            raise click.UsageError(f"{option.opts[0]} needs --listen")
     if to and context.get_parameter_source("output") is not ParameterSource.COMMANDLINE:
         suffix = Path(to).suffix.lower()
         if suffix not in (*_BY_SUFFIX, "", ".txt"):

@@ -14,12 +14,21 @@ from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.option_kinds import choice_option, file_option, limit_option
 from moldau.cli.common.options import F, NumberRange
 from moldau.cli.common.output import message
+from moldau.sql.postgres.protocol.limits import PortLimits
 from moldau.sql.service.limits import SqlLimits
 
 if TYPE_CHECKING:
     from moldau.client.config import Connection
 
 _COUNT = click.IntRange(1)
+_PORT_LIMITS = {
+    "connections_max": ("--max-connections", "The most connections in all."),
+    "user_connections_max": ("--max-user-connections", "The most connections of one user."),
+    "login_timeout_s": ("--login-timeout", "The seconds in which a client must log in."),
+    "message_bytes_max": ("--max-message-bytes", "The size limit for a query or its parameters."),
+    "statements_max": ("--max-statements", "The most prepared statements, or cursors, of a connection."),
+    "session_bytes_max": ("--max-session-bytes", "The size limit for a connection's statements, or cursors."),
+}
 
 
 def sandbox_option(flag: str) -> Callable[[F], F]:
@@ -38,8 +47,10 @@ def listen_options(command: F) -> F:
         limit_option("--cache", click.IntRange(0), 128, "The part of that memory for cached views.", metavar="MIB"),
         limit_option("--max-rows", _COUNT, 10_000_000, "A query with a larger result fails.", metavar="N"),
         limit_option("--max-queries", click.IntRange(1, 64), 4, "The number of query processes.", metavar="N"),
-        limit_option("--max-connections", _COUNT, 100, "The most connections in all.", metavar="N"),
-        limit_option("--max-user-connections", _COUNT, 50, "The most connections of one user.", metavar="N"),
+        *(
+            click.option(flag, field, type=_COUNT, default=getattr(PortLimits(), field), show_default=True, help=text)
+            for field, (flag, text) in _PORT_LIMITS.items()
+        ),
         sandbox_option("--sandbox"),
     ]
     for option in reversed(options):
@@ -57,7 +68,6 @@ def serve(connection: Connection, registry: str, flags: dict[str, Any]) -> None:
     from moldau.serialization import masking
     from moldau.serialization.settings import is_serializer_setting
     from moldau.sql.postgres.backend import Backend
-    from moldau.sql.postgres.protocol.limits import PortLimits
     from moldau.sql.postgres.server import PostgresServer
     from moldau.worker.certificate import ReloadingCertificate
     from moldau.worker.listener import is_loopback
@@ -83,8 +93,7 @@ def serve(connection: Connection, registry: str, flags: dict[str, Any]) -> None:
             listener = listen(host, port)
         except OSError as error:
             raise CliError(f"cannot listen on {host}:{port}: {error.strerror}; choose another address") from None
-        limits = PortLimits(flags["max_connections"], flags["max_user_connections"])
-        server = PostgresServer(listener, backend, tls, limits)
+        server = PostgresServer(listener, backend, tls, PortLimits(**{field: flags[field] for field in _PORT_LIMITS}))
         with listener, signal_handler(lambda *_: server.stop(), (signal.SIGINT, signal.SIGTERM)):
             message(f"SQL is ready: postgresql://{join_address(host, listener.getsockname()[1])}/moldau")
             notify_ready()
