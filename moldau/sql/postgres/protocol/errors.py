@@ -62,7 +62,7 @@ _STATES = (
     (QueryCancelled, "", SqlState.CANCELLED),
     (LimitExceeded, "", SqlState.LIMIT_EXCEEDED),
     (ResultTypeChanged, "", SqlState.NOT_SUPPORTED),
-    (MoldauError, "Permission Error|.*AUTHORIZATION_FAILED", SqlState.NOT_AUTHORIZED),
+    (MoldauError, "Permission Error|the query needs READ|.*AUTHORIZATION_FAILED", SqlState.NOT_AUTHORIZED),
     (ClusterError, "", SqlState.SYSTEM_ERROR),
     (QueryError, "Parser Error", SqlState.SYNTAX_ERROR),
     (QueryError, "topic .* does not exist|Catalog Error: Table with", SqlState.UNKNOWN_TABLE),
