@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from functools import cached_property
 
 from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
@@ -49,7 +50,7 @@ class ProgramGraph:
         """The declared topics to which the program writes tables."""
         return [topic for topic in self.sinks if topic != ANY_TOPIC and self.table_sinks(topic)]
 
-    @property
+    @cached_property
     def created_streams(self) -> list[str]:
         """The stream output topics that the program creates itself, such as the topics of SQL views.
 

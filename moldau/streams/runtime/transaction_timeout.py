@@ -15,6 +15,8 @@ logger = logging.getLogger("moldau.streams")
 
 SETTING = "transaction.timeout.ms"
 DEFAULT_MS = 10_000
+# Each stateful step adds partitions to a transaction, so a large program starts with a longer timeout.
+_MS_PER_STAGE, _LONGEST_DEFAULT_MS = 250, 60_000
 # The longest transaction timeout. It is below max.poll.interval.ms, because the consumer is not polled during the work.
 _LONGEST_MS = 240_000
 _FACTOR = 4
@@ -26,12 +28,16 @@ _QUICK_COMMITS = 300  # return to the default after this many quick commits in a
 class TransactionTimeout:
     """Adapts the transaction timeout to the duration of commits, across sessions.
 
-    A timeout that the user has set in the client `settings` never changes.
+    A timeout that the user has set in the client `settings` never changes. `stages` is the number of the program's
+    stateful steps.
     """
 
-    def __init__(self, settings: Mapping[str, object], now_s: Callable[[], float] = time.monotonic) -> None:
+    def __init__(
+        self, settings: Mapping[str, object], now_s: Callable[[], float] = time.monotonic, *, stages: int = 0
+    ) -> None:
+        self._default_ms = min(max(DEFAULT_MS, stages * _MS_PER_STAGE), _LONGEST_DEFAULT_MS)
         self._is_fixed = SETTING in settings
-        self.ms = int(str(settings.get(SETTING, DEFAULT_MS)))
+        self.ms = int(str(settings.get(SETTING, self._default_ms)))
         self._now_s = now_s
         self._worked_s = 0.0  # the time spent on work since the last commit
         self._overruns = 0
@@ -51,7 +57,7 @@ class TransactionTimeout:
 
     def committed(self) -> None:
         """Record a successful commit. After many quick commits, return to the default timeout."""
-        is_quick = 2000 * self._take_worked_s() < DEFAULT_MS
+        is_quick = 2000 * self._take_worked_s() < self._default_ms
         self._quick_commits = self._quick_commits + 1 if is_quick else 0
         if self._quick_commits >= _QUICK_COMMITS:
             self.reset()
@@ -74,7 +80,7 @@ class TransactionTimeout:
     def reset(self) -> None:
         self._overruns = 0
         if not self._is_fixed:
-            self.ms = DEFAULT_MS
+            self.ms = self._default_ms
 
     def _take_worked_s(self) -> float:
         worked_s, self._worked_s = self._worked_s, 0.0

@@ -44,4 +44,4 @@ class WorkerContext(ProgramContext):
         )
         self.tracer = tracer_from_environment(plan.app)
         self.refusals = RejectedRecords()
-        self.timeout = TransactionTimeout(self.connection.settings)
+        self.timeout = TransactionTimeout(self.connection.settings, stages=len(plan.stages))

@@ -45,3 +45,8 @@ def test_a_timeout_that_is_set_stays(caplog: pytest.LogCaptureFixture) -> None:
     worker = Worker({SETTING: "3000"})
     assert [worker.work(5) for _ in range(3)] == [False] * 3
     assert "transaction.timeout.ms is 3000: set it higher" in caplog.text
+
+
+def test_a_large_program_starts_with_a_longer_timeout() -> None:
+    assert [TransactionTimeout({}, stages=stages).ms for stages in (40, 120, 600)] == [10_000, 30_000, 60_000]
+    assert TransactionTimeout({"transaction.timeout.ms": 5000}, stages=600).ms == 5000

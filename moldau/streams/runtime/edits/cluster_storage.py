@@ -237,7 +237,8 @@ class ClusterStorage:
 
     def open_writer(self, topics: Collection[str]) -> None:
         """Open the transactional producer that writes a rebuild's results to these topics."""
-        app, refusals, timeout = self._plan.app, RejectedRecords(), TransactionTimeout(self._connection.settings)
+        app, refusals = self._plan.app, RejectedRecords()
+        timeout = TransactionTimeout(self._connection.settings, stages=len(self._plan.stages))
         refusals.use_batch_settings(batch_settings(self._cluster, list(topics)))
         self._lock.check()
         self._writer = TransactionalWriter(
