@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 
 from moldau.streams.dsl.plan import JoinPlan
 from moldau.streams.dsl.stateless import SelectNode
-from moldau.streams.dsl.table_lookups import TableLookupNode
+from moldau.streams.dsl.table_lookups import CurrentLookupNode, TableLookupNode
 from moldau.streams.dsl.topology import FilterNode, JoinNode, Step
 from moldau.streams.editing.differences import Comparison
 from moldau.streams.editing.errors import HistoryMissing
@@ -61,7 +61,8 @@ def find_history(
     """
     graph, history, needed = scope.graph, History(), scope.needing_history()
     _reject_clocks(scope)
-    lookups = graph.before(step for step in needed if isinstance(step.what, JoinNode | TableLookupNode))
+    joins = (step for step in needed if isinstance(step.what, JoinNode | TableLookupNode))
+    lookups = graph.before(step for step in joins if not isinstance(step.what, CurrentLookupNode))
     for step in sorted(filter(topic_read_by, scope.running), key=lambda reader: reader.number):
         topic, is_table = topic_read_by(step), reads_table(step)
         extent, known = storage.extent(topic), comparison.input(topic)

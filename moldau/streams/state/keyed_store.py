@@ -151,6 +151,11 @@ class KeyedStore:
         for key, value in self._map.items(*_bounds(start, stop), reverse):
             yield key[1:], value if self._is_plain else _whole(self._map.get, key[1:], value)
 
+    def possible_keys(self, start: bytes, stop: bytes) -> Iterator[bytes]:
+        """Yield the keys with `start <= key < stop`. This is faster than `range`, but may include deleted keys."""
+        scan = self._map.possible_keys if isinstance(self._map, PackedMap) else self._map.items
+        return (key[1:] for key, _ in scan(*_bounds(start, stop)))
+
     def delete_range(self, start: bytes, stop: bytes | None = None) -> None:
         for key, _ in self._map.items(*_bounds(start, stop)):
             self.delete(key[1:])

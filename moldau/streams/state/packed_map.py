@@ -90,6 +90,10 @@ class PackedMap:
     def items(self, start: bytes, stop: bytes, reverse: bool = False) -> Iterator[Entry]:
         return self._scan(start, stop, reverse, self.get)
 
+    def possible_keys(self, start: bytes, stop: bytes) -> Iterator[Entry]:
+        """Scan a range without reading its values. The entries have an empty value, and may include deleted keys."""
+        return self._scan(start, stop, False, lambda _: b"")
+
     def _scan(self, start: bytes, stop: bytes, reverse: bool, get: Callable[[bytes], bytes | None]) -> Iterator[Entry]:
         """Yield the keys of a range in order, each with its value from `get`. Skip the keys without a value."""
         runs = self.prepare_ranges()

@@ -54,9 +54,13 @@ class RowIndex:
         return self._store.get_column(keys, self._prefixes[0]).sizes >= 0
 
     def first_keys(self, start: bytes, stop: bytes, most: int) -> pl.Series:
-        """Return the lowest `most` keys with `start <= key < stop` that have rows."""
+        """Return up to `most` of the lowest keys with `start <= key < stop`, and at least one if there are any."""
         prefix = self._prefixes[0]
-        return binary([key[len(prefix) :] for key, _ in islice(self._store.range(prefix + start, prefix + stop), most)])
+        names = self._store.possible_keys(prefix + start, prefix + stop)
+        while len(keys := binary([name[len(prefix) :] for name in islice(names, min(most, PAGES_MAX))])):
+            if (has_rows := self.has_rows(keys)).any():
+                return keys.filter(has_rows)
+        return keys
 
     def rows(self, keys: pl.Series) -> Iterator[tuple[Numbers, pl.Series, Numbers]]:
         """Yield the rows of the keys in batches: for each row the index of its key, the row and its count.

@@ -150,3 +150,11 @@ def test_a_rebuild_brings_back_the_rows_of_a_longer_interval():
     assert shop.ids_at(0) == [2]
     shop.restart(longer, rebuild=True)
     assert [shop.ids_at(0), shop.ids_at(5)] == [[1, 2], [2]]
+
+
+def test_a_stored_row_has_its_documented_format():
+    shop = Shop(IDS)
+    shop.sell(1, 0)
+    shop.run()
+    page = b'\0\0\0\1&\0\0\0\1\0\0\0\0\0\0\0{"id":1,"sold":"2024-03-31T12:00:00Z"}'
+    assert shop.stored()["shop-v-expiring-changelog", 0, b"kA\0" + (2**63 + NOON * 1000).to_bytes(8)] == page

@@ -43,3 +43,14 @@ def test_a_join_that_cannot_be_a_lookup_is_rejected(join, reason):
     totals = "WITH totals AS (SELECT item, count(*) FROM orders GROUP BY item)"
     with pytest.raises(SqlError, match=reason):
         program(f"{totals} SELECT 1 FROM {join.format('FOR SYSTEM_TIME AS OF proctime()')}")
+
+
+def test_a_rebuild_looks_up_the_current_rows():
+    query = "SELECT sum(cents) AS total FROM orders JOIN prices FOR SYSTEM_TIME AS OF proctime() ON item = id"
+    driver = TestDriver(program(query))
+    for cents in 1, 10:
+        driver.put("prices", {"cents": cents}, key="lamp")
+        driver.send("orders", {"item": "lamp"})
+    assert driver.read("v")[-1].json() == {"total": 11}
+    driver.restart(program(query.replace("(cents)", "(-cents)")), rebuild=True)
+    assert driver.read("v")[-1].json() == {"total": -20}
