@@ -81,6 +81,7 @@ class QueryGenerator:
             return self._table(self._rng.choice(list(COLUMNS)))
         forms = [self._projection, self._grouping, self._grouping, self._join, self._join, self._ranking]
         forms += [self._running, self._set_operation, self._subquery, self._windows, self._timed_join]
+        forms += [self._comma_join, self._subtotals]
         return self._rng.choice(forms)(depth - 1)
 
     def _table(self, name, sql=""):
@@ -131,7 +132,27 @@ class QueryGenerator:
         return f"{self.expression(kind, left.columns, 0)} {operator} {self.expression(kind, right.columns, 0)}"
 
     def _sides(self, depth):
-        return self._rng.sample([self._rows(depth), self._rows(depth - 1)], 2)
+        other = self._values() if self._rng.random() < 0.25 else self._rows(depth - 1)
+        return self._rng.sample([self._rows(depth), other], 2)
+
+    def _values(self):
+        rows = ", ".join(self._filled("($int, $text)", {}, 0) for _ in range(self._rng.randint(1, 4)))
+        return self._aliased(f"(VALUES {rows})", {"int": ["col0"], "text": ["col1"]})
+
+    def _comma_join(self, depth):
+        tables = [*self._sides(depth), self._rows(0)]
+        columns = {kind: [name for table in tables for name in table.columns.get(kind, [])] for kind in KINDS}
+        forms = "{0}; {0}; ({0} AND $bool OR $bool AND {0})"
+        links = [self._filled(forms.format(self._equality(table, tables[2])), columns) for table in tables[:2]]
+        listed = ", ".join(table.sql for table in self._rng.sample(tables, 3))
+        return self._select(self._items(columns), f"{listed} WHERE {' AND '.join(links)}")
+
+    def _subtotals(self, depth):
+        sql, columns = self._projection(depth)
+        a, b = columns["int"][0], columns["text"][0]
+        sets = self._rng.choice([f"ROLLUP ({a}, {b})", f"{a}, CUBE ({b})", f"GROUPING SETS ({a}, {b}, ())"])
+        totals = [("int", self._filled(AGGREGATES["int"], columns)), ("int", f"grouping({b}, {a})")]
+        return self._select([("int", a), ("text", b), *totals], f"{sql} GROUP BY {sets}")
 
     def _join(self, depth):
         left, right = self._sides(depth)

@@ -170,11 +170,12 @@ def diff(program: str, connection: Connection) -> int:
     from moldau.client.admin.admin_client import Admin
     from moldau.streams.editing.errors import with_commands
     from moldau.streams.runtime.edits.edit_guard import EditGuard, EditPolicy
+    from moldau.streams.runtime.edits.stored_joins import with_stored_joins
     from moldau.streams.runtime.output_topics import check_outputs
     from moldau.streams.runtime.worker_context import ProgramContext
     from moldau.worker.shutdown import ShutdownFlag
 
-    context = ProgramContext(app.plan(), connection, ShutdownFlag(), once=True)
+    context = ProgramContext(with_stored_joins(app.plan(), connection), connection, ShutdownFlag(), once=True)
     with closing(context.registry):
         cluster = Admin(context.connection)
         check_outputs(cluster, context.plan)

@@ -38,6 +38,7 @@ def load_sql(path: str, settings: Mapping[str, str], *, quiet: bool = False) -> 
     """
     from moldau.streams import App
     from moldau.streams.errors import require_sql_extra
+    from moldau.streams.sql.syntax.errors import SqlNote
     from moldau.streams.sql.topics.errors import SchemaUnavailable
 
     text = read_script(path)
@@ -56,7 +57,7 @@ def load_sql(path: str, settings: Mapping[str, str], *, quiet: bool = False) -> 
             raise CliError(reason, hint=f"`moldau sql --file {path}` answers a query once", code=Exit.USAGE)
         app.plan()
     for warning in () if quiet else caught:
-        message(f"warning: {warning.message}")
+        message(f"{'note' if warning.category is SqlNote else 'warning'}: {warning.message}")
     return app
 
 

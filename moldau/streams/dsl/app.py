@@ -454,6 +454,7 @@ class App:
         plan.sql_stages = self._sql_stages
         if self._sql is not None:
             self._sql.complete(plan)
+            plan.with_written_order = partial(self._with_written_order, self._sql)
         plan.lifespans = self._lifespans
         return plan
 
@@ -541,6 +542,15 @@ class App:
             peers: The client for queries to the program's other processes.
         """
         self._engine, self._peers = engine, peers
+
+    def _with_written_order(self, sql: SqlProgram, queries: Sequence[str]) -> ExecutionPlan:
+        """Make the named SQL queries join their tables in the order of FROM, and return the new plan."""
+        self._tables -= self._sql_stages  # the new steps reuse the names
+        others = set(self._tables)
+        sql.translate_again(queries, self._roots)
+        self._sql_stages |= self._tables - others
+        self._tables |= self._sql_stages
+        return self.plan()
 
     def _register(self, table: str) -> None:
         """Reserve the name of a table or stateful step. Raise ValueError if the name is taken."""

@@ -5,7 +5,7 @@ Internal topics are named as in Kafka Streams.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from zlib import crc32
 
@@ -119,6 +119,9 @@ class ExecutionPlan:
         self.sql_stages: set[str] = set()  # names of the stages that SQL queries added
         self.views: Sequence[ViewDeclaration] = ()  # the materialized views, without their program and topic ids
         self.sql_texts: dict[str, list[str]] = {}  # by stage name: the `Translation.texts` of its SQL query
+        self.reordered_queries: dict[str, list[str]] = {}  # the texts of SQL queries with rearranged joins, by name
+        # Returns a plan in which the named queries join in the order of FROM. This plan cannot be used afterwards.
+        self.with_written_order: Callable[[Sequence[str]], ExecutionPlan] = lambda _names: self
         # The partitions of these output topics should stay in time order, even if some tasks are ahead of others. So
         # each task writes to its own partition. This applies only if the topic has as many partitions as there are
         # tasks.

@@ -48,7 +48,7 @@ TIMELESS = "the results of a table without windows, or of an outer join with ttl
 # The valid names of apps and steps. They are restricted, because they become part of topic names.
 _NAME = re.compile(r"[A-Za-z0-9._-]{1,150}")
 
-_step_number = count().__next__
+next_step_number = count().__next__
 
 
 @dataclass(eq=False)
@@ -65,7 +65,7 @@ class Step:
     is_updating: bool = False
     is_keyed: bool = True
     input_count: int = 1
-    number: int = field(default_factory=_step_number)
+    number: int = field(default_factory=next_step_number)
     follows: str = ""  # the `label` of the step before it
     previous: Step | None = field(default=None, repr=False)  # its input; for an operator, the first input
     inputs: Sequence[OperatorInput] = field(default=(), repr=False)  # set only for an operator
@@ -117,7 +117,7 @@ class Step:
 
     def then_copy(self, step: Step) -> Step:
         """Add a copy of a stateless step, without the steps after it."""
-        self.next.append(replace(step, next=[], number=_step_number(), follows=self.label, previous=self))
+        self.next.append(replace(step, next=[], number=next_step_number(), follows=self.label, previous=self))
         return self.next[-1]
 
 

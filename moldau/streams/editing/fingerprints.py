@@ -130,7 +130,7 @@ def program_manifest(graph: ProgramGraph, program: ProgramFingerprints | None = 
         stored.used = used.stage(stage).meaning, used.logic(step)
         stored.rows = [{field.path: field.fingerprint for field in row} for row in program.fields.stored_by(step)]
         if step.label in graph.plan.sql_texts:
-            stored.query = _digest(graph.plan.sql_texts[step.label])
+            stored.query = query_fingerprint(graph.plan.sql_texts[step.label])
         if step.label in graph.plan.sql_stages:
             stored.column_types = _column_types(graph.before([step]))
             if isinstance(step.what, OperatorNode):
@@ -151,6 +151,11 @@ def program_manifest(graph: ProgramGraph, program: ProgramFingerprints | None = 
         if graph.table_sinks(topic) == [sink] and aggregation_of(table := graph.inputs[sink][0]):
             manifest.outputs[topic].direct = _digest([_text(sink.what, _IGNORED, []), prints.meaning(table)])
     return manifest
+
+
+def query_fingerprint(texts: list[str]) -> str:
+    """Return `StoredStage.query` for a SQL query with these texts."""
+    return _digest(texts)
 
 
 class _Fingerprints:

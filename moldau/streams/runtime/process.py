@@ -19,10 +19,12 @@ from moldau.client.net.tls_files import inline_pem_files
 from moldau.client.pipeline.reports import ProgramReport
 from moldau.core.base.memory import keep_freed_memory, reduce_gc_frequency
 from moldau.streams.dsl.plan import ExecutionPlan
+from moldau.streams.editing.decision import OnEdit
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.engine.recent_drops import describe_drops
 from moldau.streams.runtime.config import split_settings
 from moldau.streams.runtime.edits.edit_guard import EditPolicy
+from moldau.streams.runtime.edits.stored_joins import with_stored_joins
 from moldau.streams.runtime.process_pool import ChildReport, ChildSpec, ParentLink, ProcessPool
 from moldau.streams.runtime.queries.interactive_queries import http_routes, stream_metrics
 from moldau.streams.runtime.queries.peers import QueryPeers, advertised_address, with_https
@@ -75,6 +77,9 @@ def run(
     if pool is not None:
         share = split_settings(connection)[0].memory_bytes // pool.processes
         connection = connection.with_settings({"moldau.state.memory.bytes": str(share)})
+    if edits is None or edits.mode is not OnEdit.REBUILD_ALL:
+        with shutdown_on_signals(stopping):
+            plan = with_stored_joins(plan, connection, None if once else stopping)
     worker = StreamWorker(plan, connection, stopping, once=once, edits=edits)
     worker.delayed = delayed or worker.delayed
     worker.is_child = parent is not None

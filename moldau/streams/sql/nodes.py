@@ -76,6 +76,24 @@ class Scan(Node):
 
 
 @dataclass(frozen=True, eq=False)
+class Values(Node):
+    """Provides `count` constant rows. `lists` maps each field to a SQL list with the field's value in each row.
+
+    The field `number` counts the rows from 1. `key` holds the fields that identify a row.
+    """
+
+    lists: Mapping[str, exp.Expr]
+    count: int
+    number: str
+    key: tuple[str, ...]
+    at: exp.Expr
+
+    @property
+    def fields(self) -> list[str]:
+        return list(self.lists)
+
+
+@dataclass(frozen=True, eq=False)
 class Computation(Node):
     input: Node
     values: Mapping[str, exp.Expr]
@@ -164,6 +182,22 @@ class Aggregation(Node):
     @property
     def fields(self) -> list[str]:
         return [*self.groups, *self.calls]
+
+
+@dataclass(frozen=True, eq=False)
+class GroupingSets(Node):
+    """Computes an aggregation once for each set of group keys in `sets`. Keys outside a row's set are NULL.
+
+    The field `number` says which set a row belongs to, counted from 1.
+    """
+
+    aggregation: Aggregation
+    sets: Sequence[Sequence[str]]
+    number: str
+
+    @property
+    def fields(self) -> list[str]:
+        return [*self.aggregation.fields, self.number]
 
 
 @dataclass(frozen=True, eq=False)

@@ -12,14 +12,17 @@ from sqlglot import exp
 
 from moldau.client.views.declaration import ViewDeclaration
 from moldau.streams.dsl.plan import ExecutionPlan
+from moldau.streams.dsl.replacing import move_step, remove_dead_ends
 from moldau.streams.dsl.stream import Stream
-from moldau.streams.dsl.topology import checked_name
+from moldau.streams.dsl.topology import Step, checked_name, next_step_number, steps
 from moldau.streams.dsl.windows import milliseconds
 from moldau.streams.sql.binding.queries import Binder, NamedQuery
+from moldau.streams.sql.binding.row_order import ignore_final_order
 from moldau.streams.sql.relations import Changes, Relation
 from moldau.streams.sql.steps.builder import build
 from moldau.streams.sql.steps.joins.asof import has_versions
-from moldau.streams.sql.syntax.errors import SqlError, UnboundedStateWarning, located
+from moldau.streams.sql.steps.joins.order import with_fewer_cross_products
+from moldau.streams.sql.syntax.errors import SqlError, SqlNote, UnboundedStateWarning, located
 from moldau.streams.sql.syntax.misreadings import check_columns_kept
 from moldau.streams.sql.syntax.script import parse_query, parse_script
 from moldau.streams.sql.syntax.statements import CreateFunction, CreateTable, CreateView, SetTimeZone, Statement
@@ -32,6 +35,8 @@ from moldau.streams.sql.view_sources import ViewSource
 from moldau.worker.user_code import describe_user_error
 
 _AS_VIEW = "to write a query's rows to a topic, use CREATE MATERIALIZED VIEW name AS SELECT ..."
+_IGNORED_ORDER = "this ORDER BY has no effect, because the rows of a view have no order: sort them when you read them"
+_CROSS_PRODUCT = "this join is a cross product, so one partition compares all pairs of rows: link its tables with ="
 
 
 class SqlProgram:
@@ -45,9 +50,14 @@ class SqlProgram:
         self._streams: dict[str, Stream] = {}
         self._views: list[ViewDeclaration] = []
         self._topics = WrittenTopics()
-        self._warnings: list[SqlError] = []
+        self._warnings: list[tuple[SqlError, type[Warning]]] = []
         self._is_zone_used = False
         self._unnamed_queries = 0
+        self._reordered: dict[str, list[str]] = {}  # the texts of each query whose joins were rearranged
+        # `translate_again` needs the following.
+        self._queries: list[CreateView | tuple[Statement, str, Stream]] = []
+        self._step_numbers: set[int] = set()
+        self._in_written_order: Sequence[str] = ()
 
     def add_streams(self, streams: Mapping[str, Stream], grace: timedelta) -> None:
         """Make Python streams available to SQL as tables, under the given names."""
@@ -70,23 +80,46 @@ class SqlProgram:
 
         Errors are raised as SqlError, with their position in the script. See `App.sql` for the arguments.
         """
-        result, start = None, 0
+        result, start, first_step = None, 0, next_step_number()
         try:
             for statement in parse_script(text):
                 if result is not None:
                     raise SqlError(f"only the last statement can be a query; {_AS_VIEW}")
                 start, self._warnings = statement.start, []
                 result = self._add(statement, name, is_file=bool(file))
-                for warning in self._warnings:
+                for warning, category in self._warnings:
                     message = str(located(warning, text, file, start)).partition("\n")[0]
-                    warnings.warn(message, UnboundedStateWarning, stacklevel=3)
+                    warnings.warn(message, category, stacklevel=3)
         except SqlError as error:
             raise located(error, text, file, start) from error.__cause__
         except (TypeError, ValueError) as error:  # the DSL reports invalid arguments with these
             raise located(SqlError(str(error)), text, file, start) from error
         except RecursionError:
             raise located(SqlError("the query is nested too deeply: split it into views"), text, file, start) from None
+        self._step_numbers.update(range(first_step, next_step_number()))
         return result
+
+    def translate_again(self, in_written_order: Sequence[str], roots: list[Step]) -> None:
+        """Replace the steps of all queries. The queries that `in_written_order` names do not reorder their joins.
+
+        The other queries are replaced too, because the order of a view's joins can change the key that they read.
+        `roots` are the app's source steps.
+        """
+        self._in_written_order = in_written_order
+        self._reordered, self._views, self._topics = {}, [], WrittenTopics()
+        outdated = {step for _, step in steps(roots) if step.number in self._step_numbers}
+        queries, self._queries = self._queries, []
+        for query in queries:
+            if isinstance(query, CreateView):
+                self._tables[query.name.lower()] = self._view(query)
+                continue
+            statement, name, result = query
+            new = self._query(statement, name, is_file=False)
+            if new._step.is_table != result._step.is_table:
+                raise SqlError(f"without its cross product, {name} is no longer a table: start with --rebuild-all")
+            move_step(result._step, new._step)
+        for root in roots:
+            remove_dead_ends(root, outdated)
 
     def complete(self, plan: ExecutionPlan) -> None:
         """Add the SQL-specific settings to a plan. Raise SqlError if the plan conflicts with a view's topic."""
@@ -94,6 +127,7 @@ class SqlProgram:
         plan.ordered_outputs = self._topics.appended
         plan.views = self._views
         plan.sql_texts = self._texts
+        plan.reordered_queries = self._reordered
 
     def _add(self, statement: Statement, name: str, *, is_file: bool) -> Stream | None:
         """Add one statement to the program. Return its stream if it is a query, and otherwise None."""
@@ -128,6 +162,7 @@ class SqlProgram:
         A materialized view is built now and written to its topic. A plain view is only checked, and is built at each
         use.
         """
+        self._queries.append(statement)
         query = self._parsed(statement.query)
         translation = Translation(statement.name, self._scalars, build)
         if not statement.is_materialized:
@@ -158,12 +193,15 @@ class SqlProgram:
         translation = Translation(name, self._scalars, build)
         stream = as_stream(*self._translated(query, (), translation), translation)
         self._finish(translation)
+        self._queries.append((statement, name, stream))
         return stream
 
     def _parsed(self, statement: Statement) -> exp.Expr:
-        """Parse a query, and check that the parser has not lost any column references."""
+        """Parse a query, and check that the parser has not lost any column references. Note an unused ORDER BY."""
         query = parse_query(statement)
         check_columns_kept(statement.text, query, self._scalars.connection)
+        if (order := ignore_final_order(query)) is not None:
+            self._warnings.append((SqlError(_IGNORED_ORDER, order), SqlNote))
         return query
 
     def _translated(
@@ -171,16 +209,21 @@ class SqlProgram:
     ) -> tuple[Relation, dict[str, str]]:
         """Translate a query into processing steps. Return its relation, and the field that holds each result column."""
         node, columns = Binder(translation, self._tables).derived_table(query, "", names)
+        plan = node if translation.view in self._in_written_order else with_fewer_cross_products(node)
+        if plan is not node:
+            self._reordered[translation.view] = list(translation.texts)
+            translation.texts.append("reordered")  # distinguishes its stored state from state in the order of FROM
         fields = {column.name: column.field for column in columns}
-        return translation.build(node, fields.values()), fields
+        return translation.build(plan, fields.values()), fields
 
     def _finish(self, translation: Translation) -> None:
-        """Record the SQL texts of a translated query, and its first warning about unbounded state.
+        """Record the SQL texts of a translated query, and its first warning of each kind.
 
         Later warnings are dropped, because they are usually consequences of the first.
         """
         self._texts |= dict.fromkeys(translation.step_names, translation.texts)
-        self._warnings += [SqlError(*warning) for warning in translation.warnings[:1]]
+        self._warnings += [(SqlError(*warning), UnboundedStateWarning) for warning in translation.warnings[:1]]
+        self._warnings += [(SqlError(_CROSS_PRODUCT, at), UserWarning) for at in translation.cross_products[:1]]
 
 
 def imported_function(statement: CreateFunction) -> Callable[..., Any]:

@@ -50,6 +50,8 @@ class Translation:
         self.warnings: list[tuple[str, exp.Expr]] = []
         self.texts: list[str] = []  # the SQL of the query, and of the subqueries and plain views in it
         self.step_names = [view]
+        self.cross_products: list[exp.Expr] = []  # the joins that compare all pairs of rows
+        self.first_scan: Node | None = None  # reads the first table that the query names
         self._build = build
         self._steps: Counter[str] = Counter()
 

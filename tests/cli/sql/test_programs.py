@@ -76,6 +76,18 @@ def test_a_section_with_a_file_needs_no_app():
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("query", ["SELECT DISTINCT price > 0 FROM bids", "FROM bids UNION ALL FROM bids"])
+def test_a_final_order_by_only_adds_a_note(query, capsys):
+    outputs = []
+    for order in "", "ORDER BY 1 DESC":
+        Path("shop.sql").write_text(f"{TABLE} CREATE MATERIALIZED VIEW v AS {query} {order}")
+        assert run(["streams", "describe", "shop.sql"]) == Exit.OK
+        outputs.append(capsys.readouterr())
+    assert outputs[0].out == outputs[1].out
+    assert outputs[1].err.startswith("note: shop.sql, line")
+
+
+@pytest.mark.slow
 def test_a_process_runs_a_file_and_writes_its_view(tmp_path):
     Path("shop.sql").write_text(TABLE + VIEW)
     with InProcessBroker(tmp_path / "data", SMALL_INTERNAL_TOPICS) as broker:

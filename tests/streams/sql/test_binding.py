@@ -35,6 +35,7 @@ NAMES = [
     "SELECT id, unnest([stock, stock]) + 1 AS n FROM items",
 ]
 SUBQUERIES = [
+    "SELECT seq FROM bids SEMI JOIN asks ON price = amount WHERE price IN (1, 2, 5)",
     "SELECT seq FROM bids WHERE item IN (SELECT id FROM items) AND NOT EXISTS (FROM asks a WHERE a.seq = bids.seq + 1)",
     "SELECT seq, price NOT IN (SELECT amount FROM asks WHERE asks.item = bids.item) AS a FROM bids",
     "SELECT seq, price > ALL (SELECT stock FROM items) a, price <> ANY (SELECT rating FROM sellers) b FROM bids",

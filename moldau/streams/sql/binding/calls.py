@@ -8,11 +8,12 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from duckdb.sqltypes import INTEGER
 from sqlglot import exp
 
 from moldau.streams.sql.binding.row_order import reject_implied_order
-from moldau.streams.sql.binding.trees import bare, identity, placed, reject_other_clauses, unsupported
-from moldau.streams.sql.nodes import Call, Node, Ordering, Over, field, fields_in
+from moldau.streams.sql.binding.trees import bare, filled, identity, placed, reject_other_clauses, unsupported
+from moldau.streams.sql.nodes import Aggregation, Call, GroupingSets, Node, Ordering, Over, field, fields_in
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.syntax.window_calls import function_name
 from moldau.streams.sql.translation import Translation
@@ -96,6 +97,8 @@ class AggregateCalls:
         self._translation = translation
         self._prepare = prepare
         self._fields: dict[object, str] = {}
+        self._sets: list[list[str]] = []  # the key fields of each grouping, if there are several groupings
+        self._set_number = ""  # the field that says which grouping a result belongs to
 
     def add_group(self, value: exp.Expr, like: str) -> None:
         """Add a GROUP BY expression. If it needs a new field, the field's name is based on `like`."""
@@ -109,6 +112,16 @@ class AggregateCalls:
             if fields_in(prepared):
                 self._fields[identity(value)] = name
 
+    def use_sets(self, sets: Sequence[Sequence[exp.Expr]]) -> None:
+        """Group by each of these sets of keys, instead of by all keys at once. Call `add_group` for the keys first."""
+        self._sets = [list(map(self._key_field, keys)) for keys in sets]
+        self._set_number = self._translation.new_field("grouping", INTEGER)
+
+    def added_to(self, node: Node, at: exp.Expr) -> Node:
+        """Return `node` followed by the aggregation. `at` is the position for error messages."""
+        aggregation = Aggregation(node, self.groups, self.calls, at)
+        return GroupingSets(aggregation, self._sets, self._set_number) if self._sets else aggregation
+
     def replaced(self, value: exp.Expr, like: str = "") -> exp.Expr:
         """Return `value` with its aggregate calls and group keys replaced by the aggregation's fields.
 
@@ -120,6 +133,8 @@ class AggregateCalls:
             """Replace an aggregate call or a GROUP BY expression with the field that holds its result."""
             if node.arg_key == "this" and isinstance(node.parent, (exp.Window, *_MODIFIERS)):
                 return node
+            if function_name(node) in ("grouping", "grouping_id") and node.expressions:
+                return self._grouping_bits(list(map(self._key_field, node.expressions)))
             key = identity(node)
             if key not in self._fields and is_aggregate(node):
                 self._fields[key] = self._add_call(self._prepare(node), "" if node.parent else like)
@@ -134,6 +149,17 @@ class AggregateCalls:
             return node
 
         return value.transform(replace)
+
+    def _key_field(self, value: exp.Expr) -> str:
+        """Return the field of a GROUP BY key. Raise SqlError for a constant, or for any other expression."""
+        if (name := self._fields.get(identity(value), "")) not in self.groups:
+            raise SqlError("expected a key of GROUP BY that is not a constant", value)
+        return name
+
+    def _grouping_bits(self, names: Sequence[str]) -> exp.Expr:
+        """Return the value of SQL's grouping(). It has one bit for each key, which is set if a row totals that key."""
+        bits = [sum(1 << at for at, name in enumerate(reversed(names)) if name not in keys) for keys in self._sets]
+        return filled(f"list_extract({bits}, n)::BIGINT" if bits else "0::BIGINT", n=field(self._set_number))
 
     def _add_call(self, node: exp.Expr, like: str) -> str:
         """Register an aggregate call, and return the name of the field for its result."""

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from duckdb.sqltypes import TIMESTAMP_TZ
+from duckdb.sqltypes import BIGINT, TIMESTAMP_TZ
 from sqlglot import exp
 
 from moldau.streams.dsl.topology import WINDOW_END, WINDOW_START
 from moldau.streams.sql.binding.calls import reject_calls
+from moldau.streams.sql.binding.constant_rows import bind_values
 from moldau.streams.sql.binding.names import Names
 from moldau.streams.sql.binding.placement import as_fields, filtered, joined
 from moldau.streams.sql.binding.scopes import Column, QueryBinder, Rows, Scope, renamed, unknown
@@ -22,7 +23,7 @@ from moldau.streams.sql.binding.trees import (
     reject_other_clauses,
     unsupported,
 )
-from moldau.streams.sql.nodes import Join, JoinKind, Node, TimeWindows, Unnest, field
+from moldau.streams.sql.nodes import Join, JoinKind, Node, TimeWindows, Unnest, Values, field
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.syntax.statements import WindowCall
 from moldau.streams.sql.syntax.system_time import check_system_time
@@ -36,7 +37,7 @@ _KINDS |= {"LEFT": "left", "RIGHT": "right", "FULL": "outer", "LEFT SEMI": "semi
 def bind_from(binder: QueryBinder, select: exp.Select) -> Rows:
     """Return the node and the visible columns for the FROM clause of a SELECT, including its joins."""
     if not select.args.get("from_"):
-        raise unsupported("SELECT without FROM", select, "a view reads tables")
+        return Rows(Values({}, 1, binder.translation.new_field("row_number", BIGINT), (), select), [])
     return _with_joins(binder, _table(binder, select.args["from_"].this), select)
 
 
@@ -49,7 +50,11 @@ def unnested(node: Node, arguments: Sequence[exp.Expr], like: str, at: exp.Expr,
 
 
 def _table(binder: QueryBinder, table: exp.Expr) -> Rows:
-    """Resolve one item of FROM: a table name, a subquery, a window call or a join in parentheses."""
+    """Resolve one item of FROM: a table name, a subquery, VALUES, a window call or a join in parentheses."""
+    if isinstance(table, exp.Values):
+        reject_other_clauses(table, ("expressions", "alias"))
+        node, columns = bind_values(binder, table)
+        return Rows(node, _aliased(columns, table))
     if not isinstance(table, exp.Table | exp.Subquery):
         advice = ALTERNATIVES.get(table.key.upper(), "read a table, or use CASE or a join")
         raise unsupported(f"{table.key.upper()} at this place", table, advice)
@@ -62,6 +67,8 @@ def _table(binder: QueryBinder, table: exp.Expr) -> Rows:
     if isinstance(table, exp.Subquery):
         is_join = isinstance(inner, exp.Table) or (isinstance(inner, exp.Subquery) and inner.args.get("joins"))
         rows = _table(binder, inner) if is_join else binder.derived_table(inner)
+    elif isinstance(inner, exp.Values):
+        rows = _table(binder, inner)
     elif call := window_call(table):
         rows = _time_windows(binder, call, table)
     elif isinstance(inner, exp.Identifier):

@@ -56,6 +56,8 @@ class Binder:
 
     def query(self, query: exp.Expr, outer: Scope | None = None) -> BoundQuery:
         """Translate a SELECT or a set operation. For a subquery, `outer` is the enclosing query's scope."""
+        if isinstance(query, exp.Values):
+            query = exp.Select(expressions=[exp.Star()], from_=exp.From(this=query.copy()))
         if not isinstance(query, exp.Select | exp.Subquery | exp.SetOperation):
             raise unsupported(query.key.upper(), query, ALTERNATIVES.get(query.key.upper(), "write a SELECT"))
         if not isinstance(query, exp.Select) and any(map(query.args.get, _ROW_CLAUSES)):
@@ -91,7 +93,9 @@ class Binder:
             Column(column, self.translation.new_field(column, kind), name, is_hidden=column in hidden)
             for column, kind in {**source.columns, **hidden}.items()
         ]
-        return Rows(Scan(source.read, {column.field: column.name for column in columns}, source), columns)
+        scan = Scan(source.read, {column.field: column.name for column in columns}, source)
+        self.translation.first_scan = self.translation.first_scan or scan
+        return Rows(scan, columns)
 
     def _with(self, clause: exp.With) -> Binder:
         """Return a binder that also knows the queries of a WITH clause."""

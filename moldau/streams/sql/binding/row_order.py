@@ -1,6 +1,6 @@
-"""Rejects aggregates and window functions that rely on an implicit row order.
+"""Finds the parts of a query that rely on the order of rows: a final ORDER BY, aggregates and window functions.
 
-DuckDB passes rows on in the order of `ORDER BY ... LIMIT` or of `unnest`, but a continuous query does not.
+DuckDB passes rows on in the order of `ORDER BY ... LIMIT`, VALUES or `unnest`, but a continuous query does not.
 """
 
 from __future__ import annotations
@@ -9,8 +9,10 @@ from collections.abc import Iterable
 
 from sqlglot import exp
 
-from moldau.streams.sql.nodes import Call, Computation, Filter, Node, Over, TimeWindows, Unnest
+from moldau.streams.sql.nodes import Call, Computation, Filter, Node, Over, TimeWindows, Unnest, Values
 from moldau.streams.sql.syntax.errors import SqlError
+
+IS_IGNORED = "is_ignored"  # marks an ORDER BY clause without effect, in the `meta` of its syntax node
 
 _READ_ORDER = frozenset(
     {"first", "last", "list", "array_agg", "string_agg", "group_concat", "listagg"}
@@ -21,6 +23,18 @@ _OF_UNNEST = (
     "unnest: add ORDER BY to the call, or to its OVER (...). For the items' positions, unnest "
     "generate_series(1, len(items)), and index the list"
 )
+
+
+def ignore_final_order(query: exp.Expr) -> exp.Expr | None:
+    """Mark and return a query's final ORDER BY if it only sorts the result. Return None if there is no such clause."""
+    while isinstance(query, exp.Subquery) and not query.args.get("order"):
+        query = query.this
+    order: exp.Expr | None = query.args.get("order")
+    distinct = query.args.get("distinct")
+    if order is None or query.args.get("limit") or (isinstance(distinct, exp.Distinct) and distinct.args.get("on")):
+        return None
+    order.meta[IS_IGNORED] = True
+    return order
 
 
 def reject_implied_order(node: Node, calls: Iterable[Call]) -> None:
@@ -41,4 +55,6 @@ def _lost_order(node: Node) -> str:
         if isinstance(node, Over) and isinstance(node.at, exp.Limit | exp.Fetch):
             return _OF_LIMIT
         node = node.input
+    if isinstance(node, Values):
+        return "VALUES: add ORDER BY to the call, or to its OVER (...)"
     return _OF_UNNEST if isinstance(node, Unnest) else ""

@@ -84,6 +84,8 @@ def _columns(star: exp.Expr, scope: Scope, names: Names, translation: Translatio
                 value.meta["name"] = column.name
                 yield column, value
         return
+    if not path:
+        raise SqlError("* needs a table: add FROM", star)
     struct = names.resolved(exp.column(*reversed(path)))  # type: ignore[call-overload]
     kind = translation.type_of(struct)
     if kind.id != "struct":

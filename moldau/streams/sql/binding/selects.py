@@ -17,9 +17,10 @@ from moldau.streams.sql.binding.calls import (
     reject_calls,
 )
 from moldau.streams.sql.binding.from_clause import bind_from, unnested
+from moldau.streams.sql.binding.grouping_sets import groupings
 from moldau.streams.sql.binding.names import Names
 from moldau.streams.sql.binding.placement import as_fields
-from moldau.streams.sql.binding.row_order import reject_implied_order
+from moldau.streams.sql.binding.row_order import IS_IGNORED, reject_implied_order
 from moldau.streams.sql.binding.scopes import BoundQuery, QueryBinder, Scope, named
 from moldau.streams.sql.binding.select_list import Item, select_items
 from moldau.streams.sql.binding.subqueries import Subqueries, SubqueryUse, correlation_keys
@@ -108,10 +109,14 @@ class SelectBinder:
         return self._names.resolved(term)
 
     def _order_by(self) -> list[Ordering]:
-        terms = orderings(self._select.args.get("order"))
+        """Return the resolved terms of ORDER BY. If the clause has no effect, only check its names."""
+        clause = self._select.args.get("order")
+        terms = orderings(clause)
         if terms and isinstance(terms[0].value, exp.Var):  # ORDER BY ALL sorts by every selected column
-            return [terms[0]._replace(value=item.value) for item in self._items]
-        return [term._replace(value=self._term(term.value)) for term in terms]
+            terms = [terms[0]._replace(value=item.value) for item in self._items]
+        else:
+            terms = [term._replace(value=self._term(term.value)) for term in terms]
+        return [] if clause and clause.meta.get(IS_IGNORED) else terms
 
     def _uncorrelated(self, value: exp.Expr) -> exp.Expr:
         """Return `value` unchanged. Raise SqlError if it uses a column of the outer query."""
@@ -145,9 +150,14 @@ class SelectBinder:
             return
         calls = AggregateCalls(self._translation, self._rows.joined)
         labels = {identity(item.value): item.name for item in self._items}
-        groups = self._groups(clause) if clause else []
+        sets = self._groupings(clause) if clause else []
+        groups = [value for keys in sets for value in keys]
         for value in *self._keys(), *map(self._uncorrelated, groups):
             calls.add_group(value, labels.get(identity(value), "group"))
+        if len(sets) > 1:
+            if self._correlations:
+                raise unsupported("a correlated subquery with subtotals", self._select, "join a WITH query instead")
+            calls.use_sets(sets)
         self._rewrite(calls.replaced)
         conditions = [calls.replaced(self._uncorrelated(part)) for part in self._conditions("having", [*calls.groups])]
         for condition in conditions:
@@ -157,22 +167,19 @@ class SelectBinder:
         reject_implied_order(self._rows.node, calls.calls.values())
         # `at` is the position for error messages. GROUP BY ALL has no position, so the SELECT is used.
         at = clause if clause and clause.expressions else self._select
-        self._rows.node = Aggregation(self._rows.node, calls.groups, calls.calls, at)
+        self._rows.node = calls.added_to(self._rows.node, at)
         self._rows.filter(conditions)
-        self._is_single = not groups
+        self._is_single = not groups and len(sets) < 2
         if self._correlations and not groups:
             self._when_empty = self._empty_result(calls)
 
-    def _groups(self, clause: exp.Group) -> list[exp.Expr]:
-        """Return the resolved expressions of GROUP BY, with GROUP BY ALL expanded."""
+    def _groupings(self, clause: exp.Group) -> list[list[exp.Expr]]:
+        """Return the resolved keys of each grouping in GROUP BY. ROLLUP, CUBE and GROUPING SETS give several."""
         reject_other_clauses(clause, ("expressions", "all"))
-        if sets := clause.find(exp.Rollup, exp.Cube, exp.GroupingSets):
-            raise unsupported("ROLLUP, CUBE or GROUPING SETS", sets, "combine several groupings with UNION ALL")
         if clause.args.get("all") and not clause.expressions:
             plain = [item.value for item in self._items if first_call(item.value) is None]
-            return [value for value in plain if value.find(exp.Column, SubqueryUse)]
-        lists = [term.expressions if isinstance(term, exp.Tuple) else [term] for term in clause.expressions]
-        return [self._term(term, prefers_items=False) for terms in lists for term in terms]
+            return [[value for value in plain if value.find(exp.Column, SubqueryUse)]]
+        return [[self._term(term, prefers_items=False) for term in terms] for terms in groupings(clause)]
 
     def _empty_result(self, calls: AggregateCalls) -> exp.Expr:
         """Return a correlated aggregate's value for the case that no rows match the outer row."""

@@ -14,6 +14,7 @@ _CLAUSE_NAMES = {"pivots": "PIVOT", "by_name": "BY NAME", "laterals": "LATERAL",
 _STORED_ADVICE = "`moldau sql` can run it over stored records"
 ALTERNATIVES = {
     "PIVOT": "write an aggregate with FILTER for each column; instead of UNPIVOT, use UNION ALL",
+    "ROLLUP": "instead of WITH ROLLUP, write GROUP BY ROLLUP (a, b)",
     "LATERAL": "use a join, and QUALIFY row_number() for the first rows of each group",
 }
 

@@ -8,7 +8,9 @@ from typing import Any
 from moldau.streams.sql import nodes
 from moldau.streams.sql.relations import Relation
 from moldau.streams.sql.steps.clock.filters import build_with_clock, has_clock_condition
+from moldau.streams.sql.steps.constant_rows import build_values
 from moldau.streams.sql.steps.grouping.aggregation import build_aggregation
+from moldau.streams.sql.steps.grouping.grouping_sets import build_grouping_sets
 from moldau.streams.sql.steps.grouping.time_windows import build_time_windows
 from moldau.streams.sql.steps.joins.join import build_join
 from moldau.streams.sql.steps.over.over import build_over
@@ -21,6 +23,7 @@ _BUILDERS: dict[type[nodes.Node], Callable[[Any, set[str], Translation], Relatio
     nodes.Aggregation: build_aggregation,
     nodes.Computation: build_computation,
     nodes.Filter: build_filter,
+    nodes.GroupingSets: build_grouping_sets,
     nodes.Join: build_join,
     nodes.Lookup: build_lookup,
     nodes.Over: build_over,
@@ -28,6 +31,7 @@ _BUILDERS: dict[type[nodes.Node], Callable[[Any, set[str], Translation], Relatio
     nodes.TimeWindows: build_time_windows,
     nodes.Union: build_union,
     nodes.Unnest: build_unnest,
+    nodes.Values: build_values,
 }
 
 

@@ -35,6 +35,10 @@ class UnboundedStateWarning(UserWarning):
     """The state of a continuous query grows without bound. The message says why, and how to limit it."""
 
 
+class SqlNote(UserWarning):
+    """A clause of a continuous query is accepted, but has no effect."""
+
+
 def start_of(node: exp.Expr) -> int | None:
     """Return a node's start index in the SQL text, or None if it is unknown.
 

@@ -95,7 +95,7 @@ def _grouped_bounds(node: Aggregation, source: TimeWindows, steps: Sequence[RowS
     return {name: bounds[column] for name, column in _column_groups(node).items() if column in bounds}
 
 
-def _fields_before(steps: Sequence[RowStep], needed: set[str]) -> set[str]:
+def fields_before(steps: Sequence[RowStep], needed: set[str]) -> set[str]:
     """Return the input fields that `steps` need to apply their filters and to provide `needed`."""
     for step in reversed(steps):
         if isinstance(step, Filter):
@@ -116,7 +116,7 @@ def _direct_groups(
     plain = set(source.input.fields)
     groups = {name: value for name, value in node.groups.items() if fields_in(value) <= plain}
     later = fields_in(*(value for name, value in node.groups.items() if name not in groups))
-    return groups if read <= plain and _fields_before(steps, later) <= {source.start, source.end} else None
+    return groups if read <= plain and fields_before(steps, later) <= {source.start, source.end} else None
 
 
 def _windowed_input(
@@ -128,7 +128,7 @@ def _windowed_input(
     only decides when a group is complete. The window is None if the query's time is unrelated to event time.
     """
     window, needed = window_of(source, translation), read | fields_in(*node.groups.values())
-    relation = translation.build(source.input, _fields_before(steps, needed) | fields_in(source.time))
+    relation = translation.build(source.input, fields_before(steps, needed) | fields_in(source.time))
     delay_ms = timestamp_delay_ms(source, window, relation)
     if delay_ms is None and isinstance(window, Session):
         reason = "a session needs append-only rows and their event time: use the table's timestamp column"

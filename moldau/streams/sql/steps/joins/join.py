@@ -3,6 +3,7 @@
 SQL join                                    DSL join
 FOR SYSTEM_TIME AS OF                       see `lookup`
 ASOF                                        see `asof`
+one side is VALUES                          usually none; see `constant_rows`
 the conditions bound the event times        `join(window=...)` or `join(within=...)`
 an inner join of rows that never change     `join(ttl=None)`
 any other                                   `join_current`
@@ -21,6 +22,7 @@ from moldau.streams.dsl.join_results import LEFT_ONLY, OUTER_SIDES
 from moldau.streams.dsl.windows import Tumbling
 from moldau.streams.sql.nodes import Join, fields_in
 from moldau.streams.sql.relations import Changes, Relation
+from moldau.streams.sql.steps.constant_rows import build_join_with_values
 from moldau.streams.sql.steps.joins.asof import build_asof_join
 from moldau.streams.sql.steps.joins.conditions import Comparison, all_of, join_keys, split_conditions
 from moldau.streams.sql.steps.joins.lookup import build_current_lookup
@@ -43,10 +45,14 @@ def build_join(node: Join, needed: set[str], translation: Translation) -> Relati
     # ASOF makes no difference to a semi or anti join, which only tests whether any row matches.
     if node.is_asof and node.kind not in LEFT_ONLY:
         return build_asof_join(node, needed, translation)
+    if (looked_up := build_join_with_values(node, needed, translation)) is not None:
+        return looked_up
     equalities, others = split_conditions(node, translation)
     left, right = (translation.build(side, needed | fields_in(*node.conditions)) for side in (node.left, node.right))
     key = _result_key(node, equalities, left, right)
     bound, equalities = _bound(node, equalities, left, right, translation)
+    if not (equalities or bound) and () not in (left.key, right.key):
+        translation.cross_products.append(node.at)
     kept = needed | fields_in(*others, *(equality.condition for equality in equalities)) | set(key or ())
     left, right = (translation.selected(replace(side, key=None), kept) for side in (left, right))
     on, right_on = join_keys(equalities, translation)
