@@ -59,7 +59,7 @@ class Reading(Enum):
     HISTORY = auto()  # topic('name')
     LATEST = auto()  # latest('name')
     NAME = auto()  # the bare name, which means all records
-    TABLE = auto()  # the bare name with `views_as_tables`, which must never include old versions of rows
+    TABLE = auto()  # the bare name with `views_as_tables`, which for a view means its current rows
 
 
 class TopicReader:
@@ -205,7 +205,8 @@ def checked_batches(
 ) -> Callable[[Scan], Iterator[TopicBatch]]:
     """Return a function that reads all records, and warns if the user probably wants only current rows.
 
-    For `Reading.TABLE`, the function raises QueryError instead, because dashboards do not show warnings.
+    For `Reading.TABLE`, the function raises QueryError if the topic may be a view whose declaration cannot be read.
+    A warning is not enough, because dashboards do not show it.
     """
     run, topic = reader.run, reader.log.name
     is_compacted = False if reading is Reading.HISTORY else reader.log.is_compacted()
@@ -213,10 +214,10 @@ def checked_batches(
     def batches(scan: Scan) -> Iterator[TopicBatch]:
         for batch in reader.batches(scan):
             has_corrections = batch.may_have_header(*_CORRECTION_HEADERS)
-            if reading is Reading.TABLE and not scan.is_sample:
-                if has_corrections or (is_compacted is not False and not batch.records.keys.null_count()):
-                    raise QueryError(_OLD_VERSIONS.format(topic) + (_RIGHTS if is_compacted is None else ""))
-            elif has_corrections and is_view:
+            may_be_view = has_corrections or (is_compacted is None and not batch.records.keys.null_count())
+            if may_be_view and reading is Reading.TABLE and not scan.is_sample:
+                raise QueryError(_OLD_VERSIONS.format(topic) + (_RIGHTS if is_compacted is None else ""))
+            if has_corrections and is_view:
                 run.warn(f"{topic}: corrections of earlier results count as rows; latest('{topic}') applies them")
             elif has_corrections:
                 advice = "declare the view WITH (updating = true) and a new topic, and read that topic with latest()"

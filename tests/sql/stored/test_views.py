@@ -138,10 +138,17 @@ def test_the_bare_name_means_current_rows_only_for_dashboards(database, dashboar
     assert database.query(f"SELECT n FROM {view}").rows() == [(1,), (2,), (3,), (None,)]
 
 
-def test_a_dashboard_never_counts_the_old_rows_of_an_undeclared_topic(dashboard, topics):
+def test_a_compacted_topic_is_a_table_of_its_records_for_a_dashboard_too(dashboard, topics):
     topic = topics.new([Sent({"n": 1}, "a"), Sent({"n": 2}, "a")])
     assert dashboard.query(f"SELECT count(*) FROM {topic}").rows() == [(2,)]
     configure(topics, topic, {"cleanup.policy": "compact"})
+    result = dashboard.query(f"SELECT count(*) FROM {topic}")
+    assert result.rows() == [(2,)]
+    assert "write latest" in result.warnings[0]
+
+
+def test_a_dashboard_never_counts_the_corrections_of_an_undeclared_view(dashboard, topics):
+    topic = topics.new([Sent({"n": 1}, "a"), Sent({"n": 2}, "a", headers=[("moldau.revision", b"1")])])
     with pytest.raises(sql.QueryError, match="write latest"):
         dashboard.query(f"SELECT count(*) FROM {topic}")
 
