@@ -197,13 +197,14 @@ def add_current_lookup(stream: Step, table: Step, options: JoinOptions, register
         OperatorInput(stream, left.by, keeps_null_keys=is_left, is_timed=False),
         OperatorInput(table, right.by, keeps_null_keys=True, is_timed=False),
     ]
+    # The flags say that the table's rows keep their own timestamps, and have no versions.
     node = CurrentLookupNode(name, left.by, is_left, True, False, history_ms=0, history_rows=0, combine=combine)
     return _add_lookup(node, value, inputs, register)
 
 
 def reports_offsets(step: Step) -> bool:
     """Return whether a lookup can learn how far the topics behind `step` have been read."""
-    earlier = [source.step for source in step.inputs] or filter(None, [step.previous])
+    earlier = [source.step for source in step.inputs] or list(filter(None, [step.previous]))
     return not isinstance(step.what, AggregationNode | JoinNode) and all(map(reports_offsets, earlier))
 
 

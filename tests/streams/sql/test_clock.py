@@ -158,3 +158,8 @@ def test_a_stored_row_has_its_documented_format():
     shop.run()
     page = b'\0\0\0\1&\0\0\0\1\0\0\0\0\0\0\0{"id":1,"sold":"2024-03-31T12:00:00Z"}'
     assert shop.stored()["shop-v-expiring-changelog", 0, b"kA\0" + (2**63 + NOON * 1000).to_bytes(8)] == page
+
+
+def test_a_join_with_constant_rows_stays_stateless():
+    app = program("SELECT id FROM sales, (VALUES (1), (7)) ages(days) WHERE sold + to_days(days) > now()")
+    assert set(app.plan().operators) == {"v-expiring", "v"}

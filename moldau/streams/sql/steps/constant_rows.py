@@ -44,9 +44,9 @@ def build_join_with_values(node: Join, needed: set[str], translation: Translatio
 
     Return None if neither side is VALUES, or if the join must also know which rows of VALUES have no partner.
     """
-    if node.kind == "right" or (node.kind == "inner" and _constant_table(node.right) is None):
+    if node.kind == "right" or (node.kind == "inner" and constant_table(node.right) is None):
         node = replace(node, left=node.right, right=node.left, kind="left" if node.kind == "right" else "inner")
-    if node.is_asof or node.kind == "outer" or (table := _constant_table(node.right)) is None:
+    if node.is_asof or node.kind == "outer" or (table := constant_table(node.right)) is None:
         return None
     number, partners = table.rows.number, _partner_numbers(table, node)
     if node.kind in LEFT_ONLY:
@@ -65,11 +65,11 @@ def build_join_with_values(node: Join, needed: set[str], translation: Translatio
     return replace(translation.build(Computation(rows, table.values), {*needed, *(key or ())}), key=key)
 
 
-def _constant_table(node: Node) -> _ConstantTable | None:
+def constant_table(node: Node) -> _ConstantTable | None:
     """Describe a plan that only filters the rows of VALUES and computes fields. Return None for any other plan."""
     if isinstance(node, Values):
         return _ConstantTable(node, _cells(node), [])
-    if not isinstance(node, Filter | Computation) or (table := _constant_table(node.input)) is None:
+    if not isinstance(node, Filter | Computation) or (table := constant_table(node.input)) is None:
         return None
     if isinstance(node, Filter):
         return table._replace(conditions=[*table.conditions, _substituted(node.condition, table.values)])

@@ -19,6 +19,7 @@ from moldau.streams.sql.binding.placement import as_fields
 from moldau.streams.sql.nodes import Computation, Filter, Join, Node, fields_in
 from moldau.streams.sql.relations import Changes, Relation
 from moldau.streams.sql.steps.clock.bounds import clock_bounds, comparisons, reads_clock
+from moldau.streams.sql.steps.constant_rows import constant_table
 from moldau.streams.sql.steps.grouping.time_windows import as_node
 from moldau.streams.sql.steps.joins.join import has_time_bound
 from moldau.streams.sql.translation import Translation
@@ -54,27 +55,29 @@ def _postponed(node: Node, needed: set[str], translation: Translation) -> Postpo
     if isinstance(node, Join):
         return _postponed_join(node, needed, translation)
     assert isinstance(node, Filter | Computation)
-    read = [node.condition] if isinstance(node, Filter) else map(node.values.get, needed)
-    relation, conditions = _postponed(node.input, needed | fields_in(*read), translation)
+    read = fields_in(node.condition) if isinstance(node, Filter) else fields_in(*map(node.values.get, needed))
+    relation, conditions = _postponed(node.input, needed | read, translation)
     if isinstance(node, Filter) and reads_clock(node.condition):
         return relation, [*conditions, node.condition]
     return translation.build(replace(node, input=as_node(relation)), needed | fields_in(*conditions)), conditions
 
 
 def _postponed_join(node: Join, needed: set[str], translation: Translation) -> Postponed:
-    """Build a join. If it needs its inputs' event time, return their conditions on the clock without applying them."""
+    """Build a join. If it limits its own state, return its inputs' conditions on the clock without applying them."""
     conditions, kept = _own_conditions(node), needed | fields_in(*node.conditions)
     node = replace(node, conditions=[condition for condition in node.conditions if condition not in conditions])
     left, of_left = _postponed(node.left, kept, translation)
-    if node.is_asof:
-        is_timed = node.is_lookup or bool(fields_in(*node.conditions) & set(left.times))
+    if node.is_lookup or (constant_table(node.right) is not None and not has_clock_condition(node.right)):
+        is_bounded = True
+    elif node.is_asof:
+        is_bounded = bool(fields_in(*node.conditions) & set(left.times))
     else:
         right, of_right = _postponed(node.right, kept, translation)
-        is_timed = has_time_bound(node, left, right, translation)
-        if is_timed and node.kind in ("inner", "right"):
+        is_bounded = has_time_bound(node, left, right, translation)
+        if is_bounded and node.kind in ("inner", "right"):
             conditions, of_right = [*of_right, *conditions], []
         node = replace(node, right=as_node(_applied(right, of_right, kept, translation)))
-    if is_timed and node.kind not in ("right", "outer"):
+    if is_bounded and node.kind not in ("right", "outer"):
         conditions, of_left = [*of_left, *conditions], []
     node = replace(node, left=as_node(_applied(left, of_left, kept, translation)))
     return translation.build(node, needed | fields_in(*conditions)), conditions

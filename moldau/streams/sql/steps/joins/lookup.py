@@ -20,7 +20,8 @@ from moldau.streams.sql.translation import Translation
 def build_current_lookup(node: Join, needed: set[str], translation: Translation) -> Relation:
     """Add the steps that join each row of a stream with a table's current row, without storing the stream."""
     equalities, others = split_conditions(node, translation)
-    table, compared, guards, later = node.right, [equality.right for equality in equalities], [], []
+    table, compared = node.right, [equality.right for equality in equalities]
+    guards, later = [], []  # conditions on the left side alone, and on the joined rows
     for condition in others:
         if fields_in(condition).issubset(node.left.fields):
             guards.append(condition)
