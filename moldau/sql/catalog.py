@@ -51,11 +51,10 @@ class Catalog:
         for added, open_table in self.tables.items():
             if added.lower() == name.lower():
                 return open_table(run)
-        return self._open_topic(run, self._topic(name, run.text))
+        return self._open_topic(run, self._topic(name, run.text, run.topic_names()))
 
-    def _topic(self, name: str, text: str) -> str:
+    def _topic(self, name: str, text: str, topics: list[str]) -> str:
         """Return the topic that a table name means, ignoring case. Raise QueryError if unknown or ambiguous."""
-        topics = self.topics()
         spellings = [topic for topic in topics if topic.lower() == name.lower()]
         if not spellings:
             similar = difflib.get_close_matches(name, [*topics, *self.tables], 1)

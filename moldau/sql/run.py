@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 
 import duckdb
 
+from moldau.client.admin.metadata import topic_metadata
 from moldau.client.config import Connection, split_address
 from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.protocol.messages.metadata import MetadataResponseTopic
 from moldau.serialization.registry_client import RegistryClient
 from moldau.sql.filters import OFFSET, TIMESTAMP
 from moldau.sql.limits import Limits
@@ -58,9 +61,17 @@ class QueryRun(ScanReport):
         super().__init__()
         self.snapshots = Snapshots()
         self._logs: dict[str, TopicLog] = {}
+        self._listed: Sequence[MetadataResponseTopic] = ()
+
+    def topic_names(self) -> list[str]:
+        """Ask the brokers for the sorted names of all topics. The next call of `topic` reuses the response."""
+        with BrokerPool(self._with_live_servers_first) as brokers:
+            self._listed = topic_metadata(brokers, None).topics
+        return sorted(topic.name for topic in self._listed if topic.name)
 
     def topic(self, name: str) -> TopicLog:
         """Return the reader of a topic's records. All scans of the query end at the same offsets."""
+        listed, self._listed = self._listed, ()
         if name in self._logs:
             return self._logs[name]
         text = self.text.lower()
@@ -68,18 +79,20 @@ class QueryRun(ScanReport):
             self._with_live_servers_first,
             name,
             self,
-            self._snapshot(name),
+            self._snapshot(name, listed),
             self.limits.clock_skew_s,
             has_limit=self.limits.rows_max is not None or "limit" in text,
             has_filter=TIMESTAMP in text or OFFSET in text,
         )
         return self._logs.setdefault(name, log)
 
-    def _snapshot(self, name: str) -> TopicSnapshot:
+    def _snapshot(self, name: str, listed: Sequence[MetadataResponseTopic]) -> TopicSnapshot:
         """Return a topic's offset snapshot, taking it if needed. Warn if it may be inconsistent."""
         topics = self.snapshots.topics
         if name not in topics:
-            topics |= take_snapshots(self._with_live_servers_first, name, self.snapshots.is_missing, self.limits, self)
+            topics |= take_snapshots(
+                self._with_live_servers_first, name, self.snapshots.is_missing, self.limits, self, listed
+            )
         if topics[name].taken_s > min(snapshot.taken_s for snapshot in topics.values()):
             self.warn(
                 f"{name} is read up to a later time than the other topics: it is new, or the query computes its name"

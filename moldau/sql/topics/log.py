@@ -96,7 +96,7 @@ class TopicLog:
         """Yield the records that pass a filter, in the order of their offsets within each partition."""
         self._add_offline_partitions(filter)
         ranges = dict(self.ranges) if filter is None else self._narrowed(filter)
-        for partition, records in self._fetch(ranges):
+        for partition, records in self._fetch(ranges, columns_without_kernels):
             if filter is not None:
                 records = selected(records, filter.matches(positions(partition, records)))
             if len(records):
@@ -107,7 +107,9 @@ class TopicLog:
         self, ranges: dict[int, range], on_fetch: Callable[[FetchedPartition], None] | None = None
     ) -> Chunks:
         """Yield all records in some offset ranges, which must be within the query's ranges."""
-        yield from replace(self, has_limit=False, on_fetch=on_fetch)._fetch(ranges)
+        # The first read of a long topic has loaded the kernels, so the later, short reads can use them at no cost.
+        decode = columns if self.offset_count >= _LONG_SCAN_RECORDS else columns_without_kernels
+        yield from replace(self, has_limit=False, on_fetch=on_fetch)._fetch(ranges, decode)
         self._warn_of_open_transactions(ranges)
 
     def sample(self) -> Chunks:
@@ -185,8 +187,8 @@ class TopicLog:
             later = {partition: offsets for partition, offsets in later.items() if kinds[partition] == {APPEND_TIME}}
         return {partition: offsets.start for partition, offsets in later.items()}
 
-    def _fetch(self, ranges: Mapping[int, range]) -> Chunks:
-        """Yield the records in these offset ranges. A long scan uses large fetches and reads ahead."""
+    def _fetch(self, ranges: Mapping[int, range], decode_short: Callable[[FetchedPartition], RecordColumns]) -> Chunks:
+        """Yield the records in these offset ranges. A long scan uses large fetches and kernels, and reads ahead."""
         progress = self.report
         left = {partition: offsets for partition, offsets in ranges.items() if offsets}
         total = sum(map(len, left.values()))
@@ -194,7 +196,7 @@ class TopicLog:
         count, is_long = 0, total >= _LONG_SCAN_RECORDS
         try:
             for part in self._parts(left, _START_FETCH_BYTES, progress) if self.has_limit or not is_long else ():
-                yield from _chunks([part], ranges, columns_without_kernels)
+                yield from _chunks([part], ranges, decode_short)
                 count += sum(batch.count for batch in part.batches)
                 if is_long and count >= _START_RECORDS:
                     break

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 
@@ -47,17 +47,26 @@ class TopicSnapshot:
 
 
 def take_snapshots(
-    connection: Connection, name: str, may_use: Callable[[str], bool], limits: Limits, report: ScanReport
+    connection: Connection,
+    name: str,
+    may_use: Callable[[str], bool],
+    limits: Limits,
+    report: ScanReport,
+    listed: Sequence[MetadataResponseTopic] = (),
 ) -> dict[str, TopicSnapshot]:
-    """Return the offset ranges to read from the topic `name`, and from other readable topics that the query may use."""
+    """Return the offset ranges to read from the topic `name`, and from other readable topics that the query may use.
+
+    `listed` is the metadata of all topics, if the caller has just requested it.
+    """
     with BrokerPool(connection) as brokers:
-        [requested] = topic_metadata(brokers, [name]).topics
+        listed = listed or topic_metadata(brokers, None).topics
+        [requested] = [topic for topic in listed if topic.name == name] or topic_metadata(brokers, [name]).topics
         if requested.error_code in (*UNKNOWN_TOPIC, ErrorCode.INVALID_TOPIC_EXCEPTION):
             raise QueryError(f"topic {name} does not exist. SHOW TABLES lists the tables.")
         raise_for_error(requested.error_code, resource=f"topic {name}")
         others = {
             topic.name: topic
-            for topic in topic_metadata(brokers, None).topics
+            for topic in listed
             if topic.name and may_use(topic.name) and "READ" in operation_names(topic.topic_authorized_operations)
         }
         return _Partitions(brokers, others | {name: requested}, limits, report).snapshots()
@@ -84,9 +93,7 @@ class _Partitions:
 
     def snapshots(self) -> dict[str, TopicSnapshot]:
         """Determine the offset range of every partition, and return the snapshots by topic name."""
-        # An open transaction is reported if the query's end offset is below the high watermark (`written`). So list the
-        # high watermarks first. If they were listed last, a record that arrived in between would cause a false report.
-        starts, written = self._offsets(EARLIEST), self._offsets(LATEST)
+        starts = self._offsets(EARLIEST)
         tails = self._tails()
         self._wait_for_skipped(tails)
         now_s = time.monotonic()
@@ -97,7 +104,7 @@ class _Partitions:
             snapshot, partition, tail = topics[key[0]], key[1], tails[key]
             snapshot.ranges[partition], snapshot.skipped[partition] = range(starts[key], tail.end), tail.skipped
             snapshot.may_be_torn |= tail.may_be_torn
-            if tail.end < written[key] and (tail.hides_records or tail.may_be_torn):
+            if tail.end < tail.high_watermark and (tail.hides_records or tail.may_be_torn):
                 snapshot.with_open_transaction.append(partition)
         return topics
 
