@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import cached_property, partial
+from functools import cached_property, lru_cache, partial
 from typing import Any
 
 import numpy as np
@@ -25,13 +25,21 @@ from moldau.sql.run import QueryRun
 from moldau.sql.tables import quoted
 from moldau.sql.topics.decoding import RecordMask, TopicDecoder
 from moldau.sql.topics.table import TopicBatch
-from moldau.sql.views.column_types import column_types, example_row
+from moldau.sql.views.column_types import column_types, example_row, parsed_type
 from moldau.streams.columnar.columns import field_column
 from moldau.streams.columnar.value_decoders import schema_guids, schema_ids
 from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS
 from moldau.streams.sql.topics.rows import SqlRows
 from moldau.streams.sql.values.conversions import arrow_type, restored, to_arrow
 from moldau.streams.sql.values.types import field_type
+
+# Creating a view's decoders takes longer than decoding the few new records of a repeated query, so they are kept.
+_json_projection = lru_cache(SqlRows.json_projection)
+
+
+@lru_cache
+def _sql_rows(columns: tuple[tuple[str, str], ...], form: str) -> SqlRows:
+    return SqlRows("Row", {name: parsed_type(text) for name, text in columns}, form=form)
 
 
 class ViewRows:
@@ -67,7 +75,7 @@ class ViewRows:
         fields = {name: self._rows.attributes[self._columns[name]] for name in names if name in self._columns}
         needed, columns = list(fields.values()), None
         if needed and self._mask is None and self._view.format == JSON and batch.records.is_from_kernels:
-            columns = self._rows.json_projection(needed)(batch.records)
+            columns = _json_projection(self._rows, tuple(needed))(batch.records)
         if columns is None:
             batch, columns = self._decode_singly(batch, needed)
         return pa.table(
@@ -81,7 +89,7 @@ class ViewRows:
 
     @cached_property
     def _rows(self) -> SqlRows:
-        return SqlRows("Row", self._types, form=self._view.format)
+        return _sql_rows(tuple((name, str(kind)) for name, kind in self._types.items()), self._view.format)
 
     def _decode_singly(self, batch: TopicBatch, fields: Sequence[str]) -> tuple[TopicBatch, dict[str, pl.Series]]:
         """Decode one record at a time. Return the records that fit the declaration, and their columns."""
