@@ -27,7 +27,8 @@ class Limits:
             If a query finds an idle open transaction, it waits this long for a marker.
         is_locked: Allow only a single query, without files, temporary files, networks, extensions or settings.
         view_cache_bytes: The memory in which a database keeps the current rows of recently used views, in addition to
-            `memory_bytes`. Later queries read only the new records of those views. With 0, no rows are kept.
+            `memory_bytes`. Later queries read only the new records of those views. One view may use half of that
+            memory. With 0, no rows are kept.
     """
 
     memory_bytes: int | None = None

@@ -17,21 +17,13 @@ from moldau.sql.filters import Mask
 from moldau.sql.tables import Scan
 from moldau.sql.topics.snapshots import TopicSnapshot
 from moldau.sql.topics.table import TopicBatch, TopicReader
-from moldau.sql.views.record_index import (
-    EMPTY_INDEX,
-    GROUP,
-    ID,
-    PARTITION,
-    compacted,
-    current_ids,
-    index_of,
-    places_of,
-    record_ids,
-)
+from moldau.sql.views import record_index
+from moldau.sql.views.record_index import EMPTY_INDEX, GROUP, ID, PARTITION, compacted, index_of, places_of, record_ids
 from moldau.sql.views.rows import ViewRows
 from moldau.streams.columnar.records import Numbers, RecordColumns
 
 _HELD_RECORDS = 10_000  # a refresh keeps this many fetched records for decoding; it fetches a larger number again
+_REPEATS_MIN = 20  # a text column is dictionary-encoded if its average value occurs this often
 _APPENDED_SHARE = 0.25  # the cached rows are compacted when their index has grown by this fraction
 
 
@@ -66,9 +58,24 @@ class CachedRows:
 
     def compacted(self, *, has_row_keys: bool) -> CachedRows:
         """Return a copy without the replaced rows and records."""
-        tables = (pa.concat_tables(self.tables).filter(self.are_current).combine_chunks(),) if self.tables else ()
+        tables = (_packed(pa.concat_tables(self.tables).filter(self.are_current)),) if self.tables else ()
         index, ids = compacted(np.hstack(self.index), has_row_keys=has_row_keys), self.ids[self.are_current]
         return replace(self, index=(index, EMPTY_INDEX), tables=tables, ids=ids, are_current=np.ones(len(ids), bool))
+
+
+def _packed(table: pa.Table) -> pa.Table:
+    """Join a table's chunks, and dictionary-encode text that repeats often. DuckDB groups such text faster."""
+    columns = dict(zip(table.column_names, table.combine_chunks().columns, strict=True))
+    for name, column in columns.items():
+        if column.type == pa.large_string() or pa.types.is_dictionary(column.type):
+            texts = column.cast(pa.large_string())
+            columns[name] = texts.dictionary_encode() if len(texts.unique()) * _REPEATS_MIN <= len(texts) else texts
+    return pa.table(columns)
+
+
+def _starts(snapshot: TopicSnapshot) -> Numbers:
+    """Return the log start offset of each partition."""
+    return np.array([offsets.start for _, offsets in sorted(snapshot.ranges.items())])
 
 
 class Refresh:
@@ -80,24 +87,23 @@ class Refresh:
         self._unmasked = TopicReader(reader.run, view.topic, None)
         self._decode = partial(decoder.decode, names=columns)
         self._snapshot = reader.log.snapshot
-        self._bytes_max = reader.run.limits.view_cache_bytes
+        self._bytes_max = reader.run.limits.view_cache_bytes // 2  # compaction needs memory for copies of the view
 
     def updated(self, old: CachedRows) -> CachedRows:
         """Return the rows at the query's snapshot, without changing `old`. Raise NotCacheable if that is impossible."""
         last_records: dict[int, RecordIdentity] = {}
         added, held = self._indexed(self._new_batches(old, last_records))
         index = old.index[0], np.hstack([old.index[1], added])
-        starts = np.array([offsets.start for _, offsets in sorted(self._snapshot.ranges.items())])
-        if old.snapshot.ranges and all(
-            starts[partition] == known.start for partition, known in old.snapshot.ranges.items()
-        ):
+        starts = _starts(self._snapshot)
+        if np.array_equal(starts, _starts(old.snapshot)):
             affected = np.hstack([part[:, places_of(part[GROUP], added[GROUP])] for part in index])
             places = places_of(old.ids, affected[ID])
         else:  # this is the first read, or retention has deleted records
             records = np.hstack(index)
             affected = records[:, records[ID] // len(starts) >= starts[records[PARTITION]]]
             index, places = (EMPTY_INDEX, affected), np.arange(len(old.ids))
-        current, are_current = current_ids(affected, has_row_keys=self._has_row_keys), old.are_current.copy()
+        current = record_index.current_ids(affected, has_row_keys=self._has_row_keys)
+        are_current = old.are_current.copy()
         are_current[places] = np.isin(old.ids[places], current)
         new = CachedRows(self._snapshot, last_records, index, old.tables, old.ids, are_current)
         new = self._with_rows(new, np.setdiff1d(current, old.ids[places]), held)
@@ -112,40 +118,27 @@ class Refresh:
         The last known record of each partition is fetched again, even if no record follows it. That fetch shows whether
         the log has the same history, and it lets the broker check the user's rights.
         """
-        ranges = self._snapshot.ranges
-        ends = {
-            partition: span.stop
-            for partition, span in old.snapshot.ranges.items()
-            if span.stop > ranges[partition].start
-        }
-        # A transaction that the old snapshot skipped may have been committed since.
-        firsts = {
-            partition: min([end, *old.snapshot.skipped.get(partition, {}).values()]) for partition, end in ends.items()
-        }
-        unconfirmed = set(ends)
+        unread, firsts, unconfirmed = dict(self._snapshot.ranges), {}, {}
+        for partition, known in old.snapshot.ranges.items():
+            if (offsets := unread[partition]).start < known.stop:
+                if offsets.start < known.start or partition not in old.last_records:
+                    raise NotCacheable
+                unconfirmed[partition] = ReaderPosition(known.stop, "", *old.last_records[partition])
+                # A transaction that the old snapshot skipped may have been committed since.
+                firsts[partition] = min([known.stop, *old.snapshot.skipped.get(partition, {}).values()])
+                unread[partition] = range(max(offsets.start, firsts[partition] - 1), offsets.stop)
 
         def check(part: FetchedPartition) -> None:
-            partition, stop = part.partition, ranges[part.partition].stop
+            partition, stop = part.partition, unread[part.partition].stop
             if record := identity_at(part, stop - 1):
                 last_records[partition] = record
-            # Compaction may have removed a tombstone in a gap.
             if part.first_gap is not None and max(part.first_gap, firsts.get(partition, stop)) < stop:
-                raise NotCacheable
-            if (
-                partition in ends
-                and partition in old.last_records
-                and (record := identity_at(part, ends[partition] - 1))
-            ):
-                position = ReaderPosition(ends[partition], "", *old.last_records[partition])
-                if compare_position(position, LogFacts(stop, record=record)).is_same:
-                    unconfirmed.discard(partition)
+                raise NotCacheable  # compaction may have removed a tombstone that the cache has never seen
+            if position := unconfirmed.get(partition):
+                history = compare_position(position, LogFacts(stop, record=identity_at(part, position.offset - 1)))
+                if history.is_same and history.is_confirmed:
+                    del unconfirmed[partition]
 
-        if any(ranges[partition].start < span.start for partition, span in old.snapshot.ranges.items()):
-            raise NotCacheable
-        unread = {
-            partition: range(max(span.start, firsts.get(partition, 0) - 1), span.stop)
-            for partition, span in ranges.items()
-        }
         for partition, records in self._reader.log.read_ranges(unread, check):
             batch = TopicBatch(self._unmasked, partition, records).only(records.offsets >= firsts.get(partition, 0))
             if self._has_row_keys and batch.records.keys.null_count():
@@ -174,10 +167,9 @@ class Refresh:
         chunks: Iterable[tuple[int, RecordColumns]] = [(batch.partition, batch.records) for batch in held]
         if not held or not np.isin(wanted, np.concatenate(list(map(record_ids, held)))).all():
             offsets, partitions = np.divmod(wanted, self._snapshot.partition_count)
-            by_partition = {int(partition): offsets[partitions == partition] for partition in np.unique(partitions)}
-            chunks = self._reader.log.read_ranges(
-                {partition: range(span[0], span[-1] + 1) for partition, span in by_partition.items()}
-            )
+            spans = {int(partition): offsets[partitions == partition] for partition in np.unique(partitions)}
+            ranges = {partition: range(span[0], span[-1] + 1) for partition, span in spans.items()}
+            chunks = self._reader.log.read_ranges(ranges)
         tables, ids, size_bytes = [], [rows.ids], 0
         for chunk in chunks:
             numbers = record_ids(batch := TopicBatch(self._reader, *chunk))
@@ -188,7 +180,8 @@ class Refresh:
         if sum(map(len, tables)) < len(wanted):  # some records are unreadable, or were removed meanwhile
             raise NotCacheable
         are_current = np.concatenate([rows.are_current, np.ones(len(wanted), np.bool_)])
-        appended = pa.concat_tables([*rows.tables[1:], *tables]).combine_chunks()
+        decoded = pa.concat_tables(tables).cast((rows.tables or tables)[0].schema)
+        appended = pa.concat_tables([*rows.tables[1:], decoded]).combine_chunks()
         return replace(rows, tables=(*rows.tables[:1], appended), ids=np.concatenate(ids), are_current=are_current)
 
     def _require_room(self, size_bytes: int) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import random
 import uuid
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
 
@@ -143,6 +144,20 @@ def test_a_new_partition_declaration_mask_or_topic_is_noticed(views, broker) -> 
     broker.delete_topic(topic)
     views.declare(broker.create_topic(topic, 2), "VARCHAR")
     assert views.values(topic) == []
+
+
+@pytest.mark.parametrize("usual", [None, "usual"])
+def test_repeated_texts_survive_their_encoding(views, usual: str | None) -> None:
+    views.declare(topic := views.new(), "VARCHAR")
+    rows = {}
+    for changes in (dict.fromkeys(range(40), usual), {1: None}, {2: "b", 3: ""}, {n: str(n) for n in range(9, 30)}):
+        views.append(topic, [Sent({"n": text}, str(key)) for key, text in changes.items()])
+        rows |= changes
+        assert Counter(views.values(topic)) == Counter(rows.values())
+    views.append(topic, [Sent(None, str(key)) for key in rows])
+    assert views.values(topic, "count(*)") == [0]
+    views.append(topic, [Sent({"n": usual}, "0")])
+    assert (views.values(topic, "count(*)"), views.values(topic)) == ([1], [usual])
 
 
 def test_the_least_recently_used_view_is_dropped(views) -> None:
