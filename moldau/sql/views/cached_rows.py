@@ -157,7 +157,7 @@ class Refresh:
                 parts, held = [*parts, index_of(held, has_row_keys=self._has_row_keys)], []
             if sum(part.nbytes for part in parts[1:]) > min(parts[0].nbytes, _APPENDED_SHARE * self._bytes_max):
                 parts = [compacted(np.hstack(parts), has_row_keys=self._has_row_keys)]
-                self._require_room(parts[0].nbytes)
+                self._require_room(2 * parts[0].nbytes)  # give up early, unless as much room is left for the rows
         return np.hstack([*parts, index_of(held, has_row_keys=self._has_row_keys)]), held
 
     def _with_rows(self, rows: CachedRows, wanted: Numbers, held: list[TopicBatch]) -> CachedRows:

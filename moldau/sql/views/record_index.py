@@ -51,10 +51,9 @@ def index_of(batches: Sequence[TopicBatch], *, has_row_keys: bool) -> Numbers:
 def compacted(index: Numbers, *, has_row_keys: bool) -> Numbers:
     """Remove duplicates, and the records that a later record has replaced in their partition."""
     if not has_row_keys:
-        return _last_of_each(index, [ID], [])
-    are_retractions, place = index[KIND] == _RETRACTION, [GROUP, GROUP_LOW, PARTITION]
-    newest = _last_of_each(index[:, ~are_retractions], place, [ID])
-    return np.hstack([newest, _last_of_each(index[:, are_retractions], [*place, CONTENT], [ID])])
+        return _last_of_each(index, [index[ID]], [])
+    retracted_content = index[CONTENT] * (index[KIND] == _RETRACTION)  # a retraction replaces only an equal retraction
+    return _last_of_each(index, [index[GROUP], index[GROUP_LOW], index[PARTITION], retracted_content], [ID])
 
 
 def current_ids(index: Numbers, *, has_row_keys: bool) -> Numbers:
@@ -62,7 +61,7 @@ def current_ids(index: Numbers, *, has_row_keys: bool) -> Numbers:
     index = compacted(index, has_row_keys=has_row_keys)
     rows = index[:, index[KIND] != _RETRACTION]
     if has_row_keys:
-        rows = _last_of_each(rows, [GROUP, GROUP_LOW], [TIMESTAMP, REVISION, PARTITION])
+        rows = _last_of_each(rows, [rows[GROUP], rows[GROUP_LOW]], [TIMESTAMP, REVISION, PARTITION])
     retractions: dict[tuple[int, ...], list[Numbers]] = {}
     for retraction in index[:, index[KIND] == _RETRACTION].T:
         retractions.setdefault(tuple(retraction[GROUP:]), []).append(retraction)
@@ -81,10 +80,10 @@ def _is_after(record: Numbers, other: Numbers) -> bool:
     return tuple(record[order]) > tuple(other[order])
 
 
-def _last_of_each(index: Numbers, fields: list[int], order: list[int]) -> Numbers:
-    """Among the records that are equal in `fields`, keep only the record that is last by the fields in `order`."""
-    places = np.lexsort(index[[*fields, *order][::-1]])
-    are_last = np.append(np.diff(index[fields].take(places, axis=1)).any(axis=0), True)
+def _last_of_each(index: Numbers, keys: list[Numbers], order: list[int]) -> Numbers:
+    """Among the records that are equal in all `keys`, keep only the record that is last by the fields in `order`."""
+    places = np.lexsort([*keys, *(index[field] for field in order)][::-1])
+    are_last = np.append(np.any([np.diff(key[places]) != 0 for key in keys], axis=0), True)
     return index.take(places[are_last[: len(places)]], axis=1)
 
 

@@ -38,9 +38,8 @@ def view_table(
         batches = checked_batches(reader, reading, is_view=True)
     elif cached := cache.current_rows(view, reader, rows, schema.names):
         rows.warn_of_masked_columns()
-        return ScannedTable(
-            cached.tables[0].schema if cached.tables else schema, cached.scan, select, rows=len(cached.ids)
-        )
+        schema = cached.tables[0].schema if cached.tables else schema  # text may be dictionary-encoded
+        return ScannedTable(schema, cached.scan, select, rows=len(cached.ids))
     elif view.has_row_keys:
         newest = NewestRecords(TopicReader(run, view.topic, None), may_be_captured=False)
         batches, count = newest.batches, newest.count
