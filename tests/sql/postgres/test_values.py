@@ -141,7 +141,10 @@ def test_a_prepared_query_follows_the_records_and_their_types(client, topics):
 
 def test_a_statement_is_described_with_its_parameters(client):
     client.pgconn.prepare(b"a", b"SELECT 1.5::DECIMAL(9, 2) FROM range(3) WHERE $1 = 'a' AND range > $2", [1043])
-    described = client.pgconn.describe_prepared(b"a")
+    client.pgconn.send_describe_prepared(b"a")  # describe_prepared would hold the GIL, which the server needs
+    wait_until(lambda: client.pgconn.consume_input() or not client.pgconn.is_busy())
+    described = client.pgconn.get_result()
+    client.close()
     assert (described.param_type(0), described.param_type(1)) == (1043, 20)
     assert (described.ftype(0), described.fmod(0)) == (1700, (9 << 16) + 2 + 4)
 

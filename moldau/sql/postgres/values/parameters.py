@@ -31,9 +31,10 @@ def parameter_value(engine: duckdb.DuckDBPyConnection, oid: int, content: bytes 
         value = _from_binary(kind, content) if is_binary else _from_text(engine, kind, content.decode())
     except (ValueError, ArithmeticError, KeyError, struct.error) as error:
         raise QueryError(f"Conversion Error: a parameter is not a valid {kind.sql_name}: {error}") from None
-    # A plain string gets its type from its place in the query. A Decimal has its own precision.
-    if kind.duckdb_type in ("VARCHAR", "DECIMAL", "DECIMAL[]"):
-        return value
+    if value == []:
+        value = "[]"  # DuckDB ignores the type of an empty Python list
+    elif kind.duckdb_type in ("VARCHAR", "DECIMAL", "DECIMAL[]"):
+        return value  # a plain string gets its type from the query, and a Decimal has its own precision
     return duckdb.Value(value, engine.sqltype(kind.duckdb_type))
 
 
