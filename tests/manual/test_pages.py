@@ -3,12 +3,14 @@
 import importlib
 import re
 
+import click
 import pytest
 
+from tools.manual.commands import command_reference
 from tools.manual.docstrings import as_markdown
 from tools.manual.pages import DOCS, PRINTED_PAGES, ROOT, manual_pages
 from tools.manual.reference import regenerated
-from tools.manual.repeats import Repeats
+from tools.manual.repeats import Repeats, with_common_arguments
 from tools.manual.settings import declarations
 from tools.manual.words import word_count
 
@@ -64,6 +66,29 @@ def test_only_a_long_and_identical_description_becomes_a_link():
     other_default, short = LONG_ENTRY.replace("1", "2"), "- `n`: The count."
     start = f"## `A.b`\n{LONG_ENTRY}\n{short}\n## C\n{other_default}\n{short}\n## D\n"
     assert Repeats().linked(start + LONG_ENTRY, "") == start + "- `wait`: see [`A.b`](#ab)."
+
+
+def test_names_with_the_same_description_share_an_entry():
+    text = "- `a`: No effect.\n- `b` (default `1`): No effect.\n- `c`: No effect."
+    assert Repeats().linked(text, "") == "- `a`, `c`: No effect.\n- `b` (default `1`): No effect."
+
+
+def test_an_option_of_all_subcommands_is_listed_under_their_group():
+    wait, force = click.Option(["--wait"], help="Seconds."), click.Option(["--force"], help="At once.")
+    commands = [click.Command("start", params=[wait]), click.Command("stop", params=[wait, force])]
+    text = command_reference(click.Group(commands=[click.Group("job", commands)]))
+    assert re.findall(r"moldau .*|--\w+", text) == [
+        "moldau job",
+        "--wait",
+        "moldau job start",
+        "moldau job stop",
+        "--force",
+    ]
+
+
+def test_a_common_argument_is_described_once_and_another_meaning_stays():
+    usual, other = "**Arguments:**\n\n- `n`: The count.\n\n", "**Arguments:**\n\n- `n`: The rank.\n\n"
+    assert with_common_arguments(5 * usual + other).endswith(f"argument.\n\n- `n`: The count.\n\n{other}")
 
 
 def test_no_link_leads_to_a_duplicate_heading():

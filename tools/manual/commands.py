@@ -7,6 +7,7 @@ import re
 import textwrap
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from itertools import filterfalse
 
 import click
 
@@ -24,17 +25,40 @@ def command_reference(root: click.Group) -> str:
     common = (option for option, count in reversed(counts.most_common()) if count >= SHARED_BY)
     shared = sorted({_short_form(option[0]): option for option in common}.values())
     connection = [option for option in shared if _short_form(option[0]) in CONNECTION_FLAGS]
-    parts = ["## Connection options", _list(connection)]
+    parts = ["## Connection options", _list(connection), "If a command lists its own `-X`, only that meaning applies."]
     parts += ["## Shared options", _list(option for option in shared if option not in connection)]
     for context in commands:
-        command, path, options = context.command, context.command_path, _options(context)
+        command, path = context.command, context.command_path
         parts.append(f"{'##' if path.count(' ') == 1 else '###'} {path}")
         if arguments := [piece for parameter in command.params for piece in parameter.get_usage_pieces(context)]:
             parts.append(f"Arguments: `{' '.join(arguments)}`")
-        parts += [*_paragraphs(command.help), *_paragraphs(command.epilog)]
-        parts.append(_list(option for option in options if option not in shared))
-        parts.append(_shared_links([_short_form(option[0]) for option in options if option in shared]))
+        # A lone example with one name and no option only repeats the command's arguments.
+        plain_example = re.compile(rf"```text\n{path} \w+\n```")
+        parts += filterfalse(plain_example.fullmatch, [*_paragraphs(command.help), *_paragraphs(command.epilog)])
+        listed_above = _common_options(context.parent, connection) if context.parent and context.parent.parent else []
+        options = [option for option in _common_options(context, connection) if option not in listed_above]
+        own = _list(option for option in options if option not in shared)
+        links = _shared_links([_short_form(option[0]) for option in options if option in shared])
+        if not isinstance(command, click.Group):
+            parts += [own, links and f"Accepts {links}."]
+        elif own:
+            parts += [f"All subcommands accept {links and f'{links} and '}these options:", own]
+        elif links:
+            parts.append(f"All subcommands accept {links}.")
     return "\n\n".join(filter(None, parts))
+
+
+def _common_options(context: click.Context, connection: list[tuple[str, str]]) -> list[tuple[str, str]]:
+    """Return a command's options, or the options that all subcommands of a group have."""
+    if isinstance(context.command, click.Group):
+        first, *others = (_common_options(child, connection) for child in _subcommands(context))
+        return [option for option in first if all(option in options for options in others)]
+    options = _options(context)
+    # The page says once that a command's own -X replaces the connection option -X.
+    missing = [option for option in connection if option not in options]
+    flags = [_short_form(option[0]) for option in options]
+    has_own_x = [_short_form(option[0]) for option in missing] == ["`-X`"] and "`-X`" in flags
+    return options + missing if has_own_x else options
 
 
 def _list(options: Iterable[tuple[str, str]]) -> str:
@@ -42,13 +66,13 @@ def _list(options: Iterable[tuple[str, str]]) -> str:
 
 
 def _shared_links(flags: list[str]) -> str:
-    """Return the line that links to a command's shared options. The connection options are named as one set."""
+    """Return the links to a command's shared options. The connection options are named as one set."""
     links = {flag: f"[{flag}](#{'connection' if flag in CONNECTION_FLAGS else 'shared'}-options)" for flag in flags}
     shown = list(links.values())
     if all(flag in links for flag in CONNECTION_FLAGS):
         shown = [links[flag] for flag in flags if flag not in CONNECTION_FLAGS]
         shown.append("[connection options](#connection-options)")
-    return f"Accepts {', '.join(shown)}." if shown else ""
+    return ", ".join(shown)
 
 
 def _subcommands(parent: click.Context) -> Iterator[click.Context]:

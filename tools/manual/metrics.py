@@ -20,7 +20,7 @@ def metrics_list(*owners: ModuleType | Mapping[str, Metric]) -> str:
     """Return the list of the metrics that are constants of these modules, or values of these mappings."""
     values = (value for owner in owners for value in (owner if isinstance(owner, Mapping) else vars(owner)).values())
     metrics = (value for value in values if isinstance(value, Metric))
-    return "\n".join(list_entry(_series(metric), metric.help, metric.kind) for metric in metrics)
+    return "\n".join(list_entry(_series(metric), metric.help, _unusual_kind(metric)) for metric in metrics)
 
 
 def alerts_list() -> str:
@@ -32,6 +32,11 @@ def alerts_list() -> str:
 def _series(metric: Metric) -> str:
     """Return a metric's name and labels, as in `name{topic,partition}`."""
     return f"{metric.name}{{{','.join(metric.labels)}}}" if metric.labels else metric.name
+
+
+def _unusual_kind(metric: Metric) -> str:
+    """Return a metric's type, or no text if the type follows from the name as the page explains."""
+    return "" if metric.kind == ("counter" if metric.name.endswith("_total") else "gauge") else metric.kind
 
 
 def _alert(rule: Mapping[str, Any]) -> str:

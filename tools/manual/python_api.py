@@ -11,10 +11,11 @@ from typing import Any
 
 from tests.support.public_objects import INTERNAL, NOT_CONSTRUCTED, is_fixture, members, public_objects
 from tools.manual.docstrings import as_markdown, docstring_text
-from tools.manual.repeats import link
+from tools.manual.repeats import link, with_common_arguments
 
 LINE_LENGTH = 80
 _EXAMPLE = re.compile(r"^```pycon\n.*?^```", re.MULTILINE | re.DOTALL)
+_STREAM_SETUP = '```pycon\n>>> app = App("shop")\n>>> orders = app.stream("orders", value=Order)\n'
 # The heading and signature of the first method on a page with each name and description.
 _Methods = dict[tuple[str, str], tuple[str, str]]
 
@@ -29,7 +30,16 @@ def api_reference(subject: Any) -> str:
     package, methods = subject.__name__, _Methods()
     imports = f"Import these names from `{package}`, except where a section says otherwise."
     parts = (part for value in values for part in _section(value, package, methods))
-    return "\n\n".join([docstring_text(subject), imports, *filter(None, parts)])
+    sections = with_common_arguments("\n\n".join(filter(None, parts)))
+    return "\n\n".join([docstring_text(subject), imports, _with_setup_once(sections)])
+
+
+def _with_setup_once(sections: str) -> str:
+    """Move the lines with which most examples of stream programs begin to the top of the page."""
+    if _STREAM_SETUP not in sections:
+        return sections
+    note = f"An example that does not create its own `app` starts with these lines:\n\n{_STREAM_SETUP}```\n\n"
+    return note + sections.replace(_STREAM_SETUP, "```pycon\n")
 
 
 def _section(value: Any, package: str, methods: _Methods) -> Iterator[str]:
@@ -71,6 +81,8 @@ def _member(heading: str, signature: str, text: str, methods: _Methods) -> Itera
         yield f"The same as {link(first)}."
     elif signature == first_signature.replace("async ", "", 1):
         yield f"The synchronous form of {link(first)}."
+    elif first_signature == signature.replace("async ", "", 1):
+        yield f"The asynchronous form of {link(first)}."
     else:
         yield from (signature, f"See {link(first)}.")
     yield from _EXAMPLE.findall(text)

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import re
-from collections import defaultdict
+from collections import Counter, defaultdict
 
 MIN_WORDS = 12  # less text is quicker to read again than to look up
+COMMON_USES = 5  # an argument with this many identical descriptions is described at the top of its page
+_ARGUMENTS = re.compile(r"^\*\*Arguments:\*\*\n\n((?:- .*\n)+)\n", re.MULTILINE)
 _HEADING = re.compile(r"^##+ (.+)", re.MULTILINE)
 _LIST = re.compile(r"^- `[^`]+`(?: \(.*\))?: .*(?:\n(?:- `|  ).*)*", re.MULTILINE)
 
@@ -13,6 +15,22 @@ _LIST = re.compile(r"^- `[^`]+`(?: \(.*\))?: .*(?:\n(?:- `|  ).*)*", re.MULTILIN
 def link(heading: str) -> str:
     """Return a link to a section of the same page."""
     return f"[{heading}](#{_anchor(heading)})"
+
+
+def with_common_arguments(sections: str) -> str:
+    """Move the most common descriptions of arguments from the sections into one list before them."""
+    counts = Counter(entry for block in _ARGUMENTS.findall(sections) for entry in block.splitlines())
+    # A name can have only one common description, so the most frequent one replaces the others.
+    by_name = {_name(entry): entry for entry, count in reversed(counts.most_common()) if count >= COMMON_USES}
+    if not (common := sorted(by_name.values())):
+        return sections
+
+    def remaining(block: re.Match[str]) -> str:
+        entries = "\n".join(entry for entry in block[1].splitlines() if entry not in common)
+        return f"**Arguments:**\n\n{entries}\n\n" if entries else ""
+
+    rule = "These descriptions apply wherever a section does not describe the argument."
+    return "\n\n".join(["## Common arguments", rule, "\n".join(common), _ARGUMENTS.sub(remaining, sections)])
 
 
 class Repeats:
@@ -37,9 +55,24 @@ class Repeats:
                 self._first_sections[entry] = section
         for first, repeats in repeated.items():
             if len(" ".join(repeats).split()) >= MIN_WORDS:
-                names = ", ".join(f"`{entry.split('`')[1]}`" for entry in repeats)
+                names = ", ".join(map(_name, repeats))
                 entries = [*(entry for entry in entries if entry not in repeats), f"- {names}: see {link(first)}."]
-        return "\n".join(entries)
+        return "\n".join(_merged(entries))
+
+
+def _name(entry: str) -> str:
+    """Return the name that a list entry describes. An option is named without its value."""
+    name = entry.split("`")[1]
+    return f"`{re.sub(r' [^-/].*', '', name) if name.startswith('-') else name}`"
+
+
+def _merged(entries: list[str]) -> list[str]:
+    """Combine the entries of one list that differ only in their names."""
+    names = defaultdict[str, list[str]](list)
+    for entry in entries:
+        _, name, description = entry.split("`", 2)
+        names[description].append(f"`{name}`")
+    return [f"- {', '.join(group)}{description}" for description, group in names.items()]
 
 
 def _anchor(heading: str) -> str:

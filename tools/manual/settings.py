@@ -27,10 +27,12 @@ def settings_list(owner: Any, *shown_elsewhere: Any) -> str:
 
 def _entry(setting: Setting[Any] | Option) -> str:
     if isinstance(setting, Setting):
-        valid = _valid(setting.allowed, setting.least, setting.most)
+        valid = _valid(setting, setting.allowed, setting.least, setting.most)
         default = "required" if setting.required else _default(setting.default)
         return list_entry(setting.name, f"{setting.doc} {valid}", default)
-    valid = _valid(setting.choices, setting.at_least, setting.at_most) if setting.acted_on else "It has no effect."
+    valid = (
+        _valid(setting, setting.choices, setting.at_least, setting.at_most) if setting.acted_on else "It has no effect."
+    )
     return list_entry(setting.key, f"{setting.doc} {valid}", "" if setting.nullable else _default(setting.default))
 
 
@@ -48,9 +50,14 @@ def _value(value: object) -> str:
     return "" if value in (None, "") else f"`{value}`".replace("\n", r"\n").replace("\t", r"\t")
 
 
-def _valid(choices: Sequence[object], minimum: float | None, maximum: float | None) -> str:
+def _valid(
+    setting: Setting[Any] | Option, choices: Sequence[object], minimum: float | None, maximum: float | None
+) -> str:
+    """Describe the valid values. The reference says once that the usual minimum is 1."""
     if choices:
         return f"Values: {', '.join(_value(choice) or 'empty' for choice in choices)}."
     if maximum in (None, INT_MAX, LONG_MAX):
-        return "" if minimum is None else f"At least {minimum}."
-    return f"At most {maximum}." if minimum is None else f"From {minimum} to {maximum}."
+        if minimum is None:
+            return "Any number." if setting.type in (int, float) else ""
+        return "" if minimum == 1 else f"At least {minimum}."
+    return f"Any number up to {maximum}." if minimum is None else f"From {minimum} to {maximum}."

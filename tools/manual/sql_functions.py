@@ -86,14 +86,19 @@ def _overloads() -> dict[str, list[_Overload]]:
 
 
 def _arguments(overloads: list[_Overload]) -> str:
-    """Overloads with the same number of arguments share a signature."""
-    signatures = []
+    """Return the signatures. Overloads share one if they have the same length, or if one adds a last argument."""
+    signatures: list[list[str]] = []
+    previous = None
     for count in sorted({len(overload.parameters) for overload in overloads}):
         similar = [overload for overload in overloads if len(overload.parameters) == count]
         parameters = [_alternatives(overload.parameters[index] for overload in similar) for index in range(count)]
         more = ["..."] if any(overload.has_more for overload in similar) else []
-        signatures.append(f"`({', '.join(parameters + more)})`")
-    return " or ".join(signatures)
+        if parameters[:-1] == previous and not more:
+            signatures[-1].append(f"optional {parameters[-1]}")
+        else:
+            signatures.append(parameters + more)
+        previous = parameters + more
+    return " or ".join(f"`({', '.join(signature)})`" for signature in signatures)
 
 
 def _alternatives(types: Iterable[str]) -> str:

@@ -18,13 +18,8 @@ _HEAD = """# Settings
 
 Names, defaults and ranges are those of Apache Kafka 4.3. Settings that only Moldau has begin with `moldau.`.
 
-**Sources.** A broker reads its settings from options of `moldau serve`, `MOLDAU_...` variables, `KAFKA_...` variables
-as in Kafka's container image, and the files of `-c` (Java properties or TOML). The first source that has a setting
-wins. In variables a key is written in upper case, `.` as `_`, `_` as `__` and `-` as `___`: `KAFKA_LOG_DIRS`,
-`MOLDAU_DURABILITY` (without the leading `moldau.`).
-
-**Commands.** `moldau config show` prints the effective settings with their sources. `moldau config validate` checks
-them. `moldau config migrate` translates a `server.properties` of Apache Kafka.
+**Sources.** [`moldau serve`](commands.md#moldau-serve) reads settings from options, variables and files.
+[`moldau config`](commands.md#moldau-config) shows, checks and converts them.
 
 **References.** As in Kafka, `${file:/etc/secrets.properties:password}` reads a value from a file, with
 `config.providers=file` and
@@ -32,13 +27,16 @@ them. `moldau config migrate` translates a `server.properties` of Apache Kafka.
 `EnvVarConfigProvider` are available too.
 
 Each setting is followed by its type, and by its default and valid values if it has any.
+A number must be at least 1, unless its entry says otherwise.
 A setting in *italics* is accepted, validated and shown, but has no effect in this release."""
 
 _BROKER = """A setting marked cluster-wide can be altered at runtime, for one broker or for all
 (`moldau cluster alter`). A setting marked per-broker can be altered at runtime for one broker. All other settings are
-read-only: a change needs a restart."""
+read-only: a change needs a restart. Most defaults for topics are listed under [Topics](#topics)."""
 
-_TOPIC = """All topic settings can be altered at runtime. The settings after "broker:" change the default."""
+_TOPIC = """All topic settings can be altered at runtime. The settings after "broker:" change the default.
+If such a broker setting is not listed above, it is cluster-wide, and has the topic setting's type, default and valid
+values."""
 
 _NAMED = 4
 
@@ -51,7 +49,9 @@ def page() -> str:
 def _lines() -> Iterator[str]:
     yield _HEAD
     yield from ("", "## Brokers", "", _BROKER, "")
-    yield from (_entry(option, "" if option.update == "read-only" else option.update) for option in _shown(options()))
+    for option in _shown(options()):
+        if not _repeats_topic_setting(option):
+            yield _entry(option, "" if option.update == "read-only" else option.update)
     yield from ("", "## Topics", "", _TOPIC, "")
     yield from map(_topic_entry, _shown(topic_options()))
     yield from ("", "## Groups", "", "For `kafka-configs --entity-type groups`.", "")
@@ -66,6 +66,15 @@ def _lines() -> Iterator[str]:
 
 def _shown(rows: Mapping[str, Option]) -> list[Option]:
     return [row for _, row in sorted(rows.items()) if not row.internal]
+
+
+def _repeats_topic_setting(option: Option) -> bool:
+    """Return whether the entry of a topic setting already says everything about this broker setting."""
+    return option.update == "cluster-wide" and any(
+        _entry(topic).replace(topic.key, option.key, 1) == _entry(option)
+        for topic in _shown(topic_options())
+        if option.key in dict(TOPIC_CONFIG_SYNONYMS.get(topic.key, ()))
+    )
 
 
 def _entry(option: Option, note: str = "") -> str:
@@ -100,8 +109,10 @@ def _valid(option: Option) -> str:
     if lowest is not None and highest is not None:
         return f"{lowest} to {highest}"
     if lowest is not None:
-        return f"{lowest} or more"
-    return "" if highest is None else f"up to {highest}"
+        return "" if lowest == 1 else f"{lowest} or more"
+    if highest is not None:
+        return f"any number up to {highest}"
+    return "range unspecified" if option.type in (int, float) else ""
 
 
 def _keys_without_effect() -> dict[str, list[str]]:
