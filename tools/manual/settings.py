@@ -15,7 +15,9 @@ def declarations(owner: Any) -> list[Setting[Any] | Option]:
     """Return the settings of a connector or transform, of a dataclass of options, or of a mapping by name."""
     if isinstance(owner, Mapping):
         return list(owner.values())
-    options = table(owner).values() if dataclasses.is_dataclass(owner) else ()
+    # `table` evaluates annotations, which can fail in a dataclass without options.
+    has_options = dataclasses.is_dataclass(owner) and any(field.metadata for field in dataclasses.fields(owner))
+    options = table(owner).values() if has_options else ()
     return [*declared(owner).values(), *(option for option in options if not option.internal)]
 
 
