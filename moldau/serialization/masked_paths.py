@@ -5,12 +5,15 @@ SQL and the console's pages both mask through this module, so that neither shows
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Container, Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from http import HTTPStatus
 from typing import Any
 
+import msgspec
+
 from moldau.core.protocol.event_records import RECEIPT_PREFIX
+from moldau.serialization.changes.snapshot_marks import RENAMES_HEADER
 from moldau.serialization.changes.wrappers import is_envelope, is_wrapped
 from moldau.serialization.registry_client import RegistryClient, RegistryRejected
 from moldau.serialization.schema_decoder import parse_registered
@@ -23,6 +26,9 @@ from moldau.serialization.schemas.avro.types import AvroArray, AvroMap, AvroReco
 STORE_PREFIXES = (RECEIPT_PREFIX, "moldau.forgotten.")
 STREAM_HEADERS = ("moldau.metadata", "moldau.expect")
 PERSONAL_ENVELOPE = "moldau.personal"
+
+_Synonyms = Mapping[str, frozenset[str]]
+_RENAMES = msgspec.json.Decoder(list[tuple[str, str | None, Any]])
 
 
 class FieldPaths:
@@ -85,9 +91,9 @@ class FieldPaths:
                     self._add_avro(branch, seen)
             case AvroRecord() if kind not in seen:
                 seen.add(kind)
-                self._join({name.short for name in (kind.name, *kind.aliases)})
+                _join(self.synonyms, {name.short for name in (kind.name, *kind.aliases)})
                 for field in kind.fields:
-                    self._join({field.name, *field.aliases})
+                    _join(self.synonyms, {field.name, *field.aliases})
                     self._add_avro(field.type, seen)
 
     def _add_messages(self, messages: Iterable[Any], seen: set[str]) -> None:
@@ -96,14 +102,26 @@ class FieldPaths:
             if message is not None and message.full_name not in seen:
                 seen.add(message.full_name)
                 for field in message.fields:
-                    self._join({field.name, self._by_number.setdefault((message.full_name, field.number), field.name)})
+                    first_name = self._by_number.setdefault((message.full_name, field.number), field.name)
+                    _join(self.synonyms, {field.name, first_name})
                 self._add_messages([*message.nested_types, *(field.message_type for field in message.fields)], seen)
 
-    def _join(self, names: set[str]) -> None:
-        """Merge these names and their known synonyms into one group of synonyms."""
-        if len(names) > 1:
-            joined = frozenset(names.union(*(self.synonyms.get(name, ()) for name in names)))
-            self.synonyms.update(dict.fromkeys(joined, joined))
+
+def with_renames(synonyms: _Synonyms, headers: Iterable[tuple[str, bytes | None]]) -> _Synonyms:
+    """Return the synonyms, extended by the column renames that a capture connector reports in the headers."""
+    for header in {value for name, value in headers if name == RENAMES_HEADER and value}:
+        synonyms = dict(synonyms)
+        with suppress(ValueError, RecursionError):
+            for old, new, _ in _RENAMES.decode(header):
+                _join(synonyms, {old, new or old})
+    return synonyms
+
+
+def _join(synonyms: dict[str, frozenset[str]], names: set[str]) -> None:
+    """Merge these names and their known synonyms into one group of synonyms."""
+    if len(names) > 1:
+        joined = frozenset(names.union(*(synonyms.get(name, ()) for name in names)))
+        synonyms.update(dict.fromkeys(joined, joined))
 
 
 @contextmanager

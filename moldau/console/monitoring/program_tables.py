@@ -25,12 +25,13 @@ from moldau.client.pipeline.reports import ColumnOrigin, ProgramReport, TableRep
 from moldau.console.errors import PageError
 from moldau.console.monitoring.pipeline import pipeline_view
 from moldau.console.page import PageContext
+from moldau.console.records.newest_headers import newest_headers
 from moldau.console.rendering.filters import NONE, moment, number
 from moldau.console.services import TIMEOUT_S, registry
 from moldau.console.site import ConsoleOptions
 from moldau.console.sql.messages import ReadableTable
 from moldau.core.base.errors import MoldauError
-from moldau.serialization.masked_paths import FieldPaths
+from moldau.serialization.masked_paths import FieldPaths, with_renames
 from moldau.serialization.masking import FieldMask, TopicMask, mask_fields
 
 # Kafka Connect and Debezium wrap rows in these fields. A masking rule may start with one of them, although a program's
@@ -164,15 +165,21 @@ def _table_masks(
 
 
 def _topic_mask(context: PageContext, topic: str) -> TopicMask:
-    """Return a topic's masking rules, extended to the other names that each field has in the topic's schemas."""
+    """Return a topic's masking rules, extended to the other names of fields in its schemas or source database."""
     mask, names = context.options.masking.of(topic), FieldPaths()
-    if context.registry and any(rule.fields for rule in mask.value):
+    if not any(rule.fields for rule in mask.value):
+        return mask
+    if context.registry:
         try:
             with registry(context) as client:
                 names.add_subjects(client, [f"{topic}-value"])
         except (ValueError, MoldauError, PageError):
             return replace(mask, value=[FieldMask(whole=True, text="Hidden: the schema registry cannot be read.")])
-    return replace(mask, value=[replace(rule, fields=rule.paths(names.synonyms)) for rule in mask.value])
+    try:
+        synonyms = with_renames(names.synonyms, newest_headers(context, topic))
+    except MoldauError:
+        return replace(mask, value=[FieldMask(whole=True, text=f"Hidden: the topic {topic} cannot be read.")])
+    return replace(mask, value=[replace(rule, fields=rule.paths(synonyms)) for rule in mask.value])
 
 
 def _configured_url(options: ConsoleOptions, url: str) -> str:

@@ -14,7 +14,13 @@ from moldau.console.records.schema_names import RecordNames, SchemaNames
 from moldau.core.protocol.batch import Record
 from moldau.serialization.errors import InvalidData
 from moldau.serialization.formats import FORMATS, DataFormat
-from moldau.serialization.masked_paths import PERSONAL_ENVELOPE, STORE_PREFIXES, STREAM_HEADERS, masked_by_all_paths
+from moldau.serialization.masked_paths import (
+    PERSONAL_ENVELOPE,
+    STORE_PREFIXES,
+    STREAM_HEADERS,
+    masked_by_all_paths,
+    with_renames,
+)
 from moldau.serialization.masking import HIDDEN, UNDECODED, FieldMask, TopicMask, apply_rules
 from moldau.serialization.schema_decoder import DecodedValue
 from moldau.serialization.schemas import exact_json
@@ -186,7 +192,7 @@ class DisplayDecoder:
             names = self._names.of(data, headers, is_key=is_key) if self._names else RecordNames()
             with suppress(RecursionError):
                 if names is not None:
-                    mask = partial(apply_rules, parts, names.synonyms)
+                    mask = partial(apply_rules, parts, with_renames(names.synonyms, headers))
                     value = masked_by_all_paths(content.value, mask, names.type_names)
         if not isinstance(value, dict | list):
             return DisplayContent("masked", None, UNDECODED, None)

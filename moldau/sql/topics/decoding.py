@@ -17,7 +17,7 @@ from moldau.serialization.changes.events import RowHeaders
 from moldau.serialization.changes.headers import TEXTS_HEADER, TYPES_HEADER, VALUES_HEADER
 from moldau.serialization.changes.payloads import CACHED_SCHEMAS, UNREADABLE
 from moldau.serialization.changes.wrappers import is_envelope, is_wrapped
-from moldau.serialization.masked_paths import PERSONAL_ENVELOPE, STREAM_HEADERS, masked_by_all_paths
+from moldau.serialization.masked_paths import PERSONAL_ENVELOPE, STREAM_HEADERS, masked_by_all_paths, with_renames
 from moldau.serialization.schemas import exact_json
 from moldau.serialization.wire_format import KEY_HEADER, VALUE_HEADER, frame, schema_topics
 from moldau.sql.documents.batches import Unreadable
@@ -87,14 +87,14 @@ class TopicDecoder:
         if payload.upgrade is None or type(value) is Unreadable:
             return value
         payload.upgrade(value)
-        return self._masked_payload(payload._replace(value=value), is_key=False)  # defaults are masked too
+        return self._masked_payload(payload._replace(value=value), headers, is_key=False)  # defaults are masked too
 
     def _restored(self, payload: _Payload, headers: list[Header]) -> Any:
         """Mask a decoded value and remove its wrappers. For a CDC record, restore its dates and decimals."""
         value, types, is_avro, problem, *_ = payload
         if problem is not None:
             return problem if self.mask is None else Unreadable("it cannot be decoded with a registered schema")
-        value = self._masked_payload(payload, is_key=False)
+        value = self._masked_payload(payload, headers, is_key=False)
         if payload.message and type(value) is dict:
             value = value[payload.message]
         if is_wrapped(value):
@@ -114,7 +114,7 @@ class TopicDecoder:
         if data is None or (self.mask is None and not headers and data[:1] > b"\1" and b'"payload"' not in data):
             return data
         payload = self._payload(data, headers, is_key=is_key)
-        value = self._masked_payload(payload, is_key=is_key)
+        value = self._masked_payload(payload, headers, is_key=is_key)
         if is_key and is_wrapped(value):
             return value["payload"]
         if frame(data, headers, is_key=is_key) is not None or value != payload.value:
@@ -136,19 +136,20 @@ class TopicDecoder:
             self._warn_if_used("_headers", dict(headers), dict.fromkeys(dict(headers)) | dict(masked))
         return masked
 
-    def _masked_payload(self, payload: _Payload, *, is_key: bool) -> Any:
+    def _masked_payload(self, payload: _Payload, headers: list[Header], *, is_key: bool) -> Any:
         """Return a decoded key or value with the topic's data masking rules applied."""
         if self.mask is None:
             return payload.value
         paths = (self._key_schemas if is_key else self.schemas).paths
         names = paths.branches if payload.is_avro else {payload.message} - {""}
-        return masked_by_all_paths(payload.value, partial(self._masked, self.mask, is_key=is_key), names)
+        synonyms = with_renames(paths.synonyms, headers)
+        return masked_by_all_paths(payload.value, partial(self._masked, self.mask, synonyms, is_key=is_key), names)
 
-    def _masked(self, mask: RecordMask, value: Any, *, is_key: bool) -> Any:
+    def _masked(self, mask: RecordMask, synonyms: Mapping[str, frozenset[str]], value: Any, *, is_key: bool) -> Any:
         if is_key:
-            masked = mask(DecodedRecord(value, None, [], self._key_schemas.paths.synonyms)).key
+            masked = mask(DecodedRecord(value, None, [], synonyms)).key
         else:
-            masked = mask(DecodedRecord(None, value, [], self.schemas.paths.synonyms)).value
+            masked = mask(DecodedRecord(None, value, [], synonyms)).value
         self._warn_if_used("_key" if is_key else "_value", value, masked)
         if type(masked) is dict and PERSONAL_ENVELOPE in masked:
             masked = {**masked, PERSONAL_ENVELOPE: None}

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import json
 from contextlib import closing
+from types import SimpleNamespace
 
 import pytest
 
+from moldau.client.config import Connection
+from moldau.console.monitoring.program_tables import _topic_mask
 from moldau.console.site import ConsoleOptions
 from moldau.core.protocol.event_records import RECEIPT_PREFIX
 from moldau.serialization import masking
@@ -111,3 +114,22 @@ def test_the_copies_that_an_event_store_makes_are_hidden(topics, web) -> None:
     page = web.get(f"/topics/{topic}/export").source
     assert "harmless" in page
     assert "s3cret" not in page
+
+
+def test_a_rule_follows_a_column_that_was_renamed_in_its_database(topics, web) -> None:
+    renames = {"moldau.renames": '[["email", "e", "1"], ["old", null, "2"], ["e", "mail", "3"]]'}
+    topic = topics.new([Sent({"after": RENAMED, "op": "c", "source": {}}, headers=renames)])
+    for page in (web.get(f"/topics/{topic}/export?q=harmless").source, str(run_query(web, f"FROM {topic}"))):
+        assert "harmless" in page
+        assert "s3cret" not in page
+
+
+@pytest.mark.parametrize("name", ["email", "mail"])
+def test_the_mask_for_a_programs_input_has_both_names_of_a_renamed_column(topics, tmp_path, name: str) -> None:
+    topic = topics.new([Sent(ROW), Sent(RENAMED, partition=1, headers={"moldau.renames": '[["email","mail",1]]'})], 3)
+    (tmp_path / "rules").write_text(f"[[mask]]\ntopics = ['*']\nvalue = ['{name}']")
+    options = ConsoleOptions(masking=masking.read(str(tmp_path / "rules")))
+    login = SimpleNamespace(connection=Connection(topics.bootstrap, {}))
+    context = SimpleNamespace(options=options, login=login, registry=None)
+    assert sorted(_topic_mask(context, topic).value[0].fields) == [("email",), ("mail",)]
+    assert _topic_mask(context, "missing") == options.masking.of("missing")
