@@ -100,7 +100,7 @@ class QueryRun(ScanReport):
         if topics[name].may_be_torn:
             self.warn(
                 f"{name}: the query may see only a part of the newest transactions, "
-                "because a transaction stayed open too long or commits were always in progress"
+                "because a transaction stayed open too long or a commit may be in progress; run the query again"
             )
         return topics[name]
 

@@ -88,6 +88,12 @@ def transactions(connection: Connection, states: Sequence[str] = (), longer_ms: 
         return _list(brokers, ListTransactionsRequest(list(states), duration_filter=longer_ms))
 
 
+def producer_states(brokers: BrokerPool, producer_ids: Sequence[int]) -> dict[int, str]:
+    """Return the state of each producer's transaction. Leave out the transactions that the user may not describe."""
+    request = ListTransactionsRequest(producer_id_filters=list(producer_ids))
+    return {listing.producer_id: listing.state for listing in _list(brokers, request)}
+
+
 def _list(brokers: BrokerPool, request: ListTransactionsRequest) -> list[TransactionListing]:
     """Send a ListTransactions request to every broker, and combine the results."""
     listings: list[TransactionListing] = []

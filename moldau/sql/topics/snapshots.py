@@ -9,11 +9,12 @@ from dataclasses import dataclass, field
 
 from moldau.client.admin.metadata import topic_metadata
 from moldau.client.admin.offsets import list_offsets
+from moldau.client.admin.transactions import producer_states
 from moldau.client.config import Connection
 from moldau.client.errors import UNKNOWN_TOPIC, Unreachable, raise_for_error
 from moldau.client.model import EARLIEST, LATEST, PartitionKey, operation_names
 from moldau.client.net.broker_pool import BrokerPool
-from moldau.core.base.errors import ErrorCode
+from moldau.core.base.errors import ErrorCode, MoldauError
 from moldau.core.protocol.batch import read_batches
 from moldau.core.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData
 from moldau.core.protocol.messages.metadata import MetadataResponseTopic
@@ -24,6 +25,7 @@ from moldau.sql.topics.transaction_tail import TransactionTail
 
 _POLL_S = 0.005
 _WAIT_MS = 5
+_UNKNOWN = "Unknown"  # the state of a transaction that no coordinator has reported
 _FETCH_BYTES = 4 << 20
 
 _Tails = Mapping[PartitionKey, TransactionTail]
@@ -103,7 +105,7 @@ class _Partitions:
         for key in sorted(self._leaders):
             snapshot, partition, tail = topics[key[0]], key[1], tails[key]
             snapshot.ranges[partition], snapshot.skipped[partition] = range(starts[key], tail.end), tail.skipped
-            snapshot.may_be_torn |= tail.may_be_torn
+            snapshot.may_be_torn |= tail.may_be_torn or tail.is_unconfirmed
             if tail.end < tail.high_watermark and (tail.hides_records or tail.may_be_torn):
                 snapshot.with_open_transaction.append(partition)
         return topics
@@ -125,24 +127,37 @@ class _Partitions:
     def _follow(self, tails: _Tails, deadline_s: float) -> Iterator[None]:
         """Fetch each partition's newest batches until its end offset is decided.
 
-        Stop early for a partition that stays idle, or when the deadline passes. Yield after each round of fetches.
+        Stop early for a partition that stays idle, unless a coordinator reports that a marker is still to come. A
+        broker failure can delay a marker for seconds. Also stop at the deadline. Yield after each round of fetches.
         """
         silent_at_s = time.monotonic() + self._limits.commit_skew_s
         left = {key: tail for key, tail in tails.items() if not tail.is_decided}
         while left:
             self._report.check()
-            sent_s, responses = time.monotonic(), dict(self._fetch(left))
+            sent_s = time.monotonic()
+            # Ask before the fetch. If "Ongoing" means a later transaction, the fetch then returns the earlier marker.
+            states = self._states(left) if sent_s >= silent_at_s else {}
+            responses = dict(self._fetch(left))
             for key, response in responses.items():
                 for batch in read_batches(response.records or b"", cut_tail=True):
                     tails[key].add(batch)
             TransactionTail.skip_shared_transactions(tails.values())
             for key, tail in list(left.items()):
                 data = responses.get(key)
-                if tail.is_decided or (data and tail.position >= data.high_watermark and sent_s >= silent_at_s):
-                    del left[key]
+                is_idle = data and tail.position >= data.high_watermark and sent_s >= silent_at_s
+                own_states = set(map(states.get, tail.open_producers))
+                if tail.is_decided or (is_idle and own_states <= {"Ongoing", _UNKNOWN}):
+                    left.pop(key).is_unconfirmed = _UNKNOWN in own_states
                 elif data is None or sent_s > max(deadline_s, silent_at_s):
                     left.pop(key).may_be_torn = True
             yield
+
+    def _states(self, tails: _Tails) -> dict[int, str]:
+        """Ask the coordinators for the states of the transactions that look open, and return them by producer id."""
+        states = {producer_id: _UNKNOWN for tail in tails.values() for producer_id in tail.open_producers}
+        with suppress(MoldauError):
+            states |= producer_states(self._brokers, list(states)) if states else {}
+        return states
 
     def _wait_for_skipped(self, tails: _Tails) -> None:
         """Wait for the open transactions that block the query from reading later, committed records.

@@ -37,11 +37,17 @@ class TransactionTail:
     skipped: dict[int, int] = field(default_factory=dict)
     may_be_torn: bool = False
     hides_records: bool = False
+    is_unconfirmed: bool = False  # whether an idle transaction is assumed to be open, although its state is unknown
     _open: dict[int, int] = field(default_factory=dict)
 
     @property
     def is_decided(self) -> bool:
         return self.may_be_torn or (self.position >= self.later_watermark and not self._open)
+
+    @property
+    def open_producers(self) -> Collection[int]:
+        """The ids of the producers whose transactions may be open, or may have a delayed marker."""
+        return self._open.keys()
 
     def add(self, batch: RecordBatch) -> None:
         """Update the open transactions and the query's end offset with the partition's next batch."""

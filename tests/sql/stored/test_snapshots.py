@@ -10,6 +10,7 @@ from confluent_kafka import Producer
 
 from moldau import sql
 from moldau.client.config import Connection
+from moldau.sql.topics import snapshots
 from moldau.sql.topics.log import TopicLog
 from moldau.sql.topics.snapshots import _Partitions
 from moldau.sql.topics.transaction_tail import TransactionTail
@@ -119,6 +120,30 @@ def test_a_tail_waits_if_another_partition_may_have_the_marker(other: str, is_de
     tails = [tail_of("a||"), tail_of(other)]
     TransactionTail.skip_shared_transactions(tails)
     assert tails[0].is_decided == is_decided
+
+
+@pytest.mark.parametrize(
+    ("state", "count", "warns"), [("real", 0, False), (None, 0, True), ("PrepareCommit", 1, False)]
+)
+def test_an_idle_transaction_is_checked_with_its_coordinator(
+    topics, database, monkeypatch, state, count, warns
+) -> None:
+    first, second = topics.new(), topics.new()
+    producer, calls = open_transaction(topics, second), []
+
+    def producer_states(_brokers, producer_ids):
+        calls.append(producer_ids)
+        if len(calls) == 3:
+            producer.commit_transaction()
+        return dict.fromkeys(producer_ids, state) if state else {}
+
+    if state != "real":
+        monkeypatch.setattr(snapshots, "producer_states", producer_states)
+    monkeypatch.setattr(database, "limits", sql.Limits(transaction_wait_s=60, commit_skew_s=0))
+    result = database.query(COUNTS.format(first, second))
+    if not count:
+        producer.abort_transaction()
+    assert (result.rows(), "only a part" in str(result.warnings)) == ([(0, count)], warns)
 
 
 @pytest.mark.parametrize(
