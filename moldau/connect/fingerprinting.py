@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from moldau.client.consumer.position_check import NO_EPOCH
 from moldau.connect.connector import SinkConnector
+from moldau.connect.declared_views import SinkView
 from moldau.connect.origins import Origins
 from moldau.connect.records import Offsets, TopicPartition
 from moldau.core.base.errors import ConfigError
@@ -36,6 +37,7 @@ class FingerprintingSink(SinkConnector, ABC):
     last_records: Mapping[TopicPartition, LastRecord] = {}  # set by the worker before each `put`
     last_read: Mapping[TopicPartition, LastRecord] = {}  # the last records that the worker read, including dropped ones
     origins = Origins()  # set by the worker before `open`
+    views: dict[str, SinkView] | None = None  # If `start` sets a dict, the worker keeps each topic's view in it.
 
     @abstractmethod
     def stored_records(self) -> Mapping[TopicPartition, LastRecord]:
@@ -44,6 +46,9 @@ class FingerprintingSink(SinkConnector, ABC):
     @abstractmethod
     def mark_lost(self, offsets: Offsets) -> None:
         """Store LOST as the fingerprint of these offsets. It stays until the user changes the offsets."""
+
+    def prepare_view(self, topic: str) -> None:
+        """Create the target for the empty topic of a view, if the target is missing."""
 
     def can_rebuild(self) -> bool:
         """Return whether the sink's settings allow `rebuild`."""

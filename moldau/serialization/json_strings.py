@@ -58,13 +58,19 @@ def marked_fields(value: Any, headers: _Headers) -> dict[str, Any]:
     }
 
 
+def with_marks(headers: _Headers, value: Any, fields: Sequence[str]) -> _Headers:
+    """Return the headers, with these fields of the record's value added to the header `moldau.json.strings`."""
+    others = [header for header in headers if header[0] != JSON_STRINGS_HEADER]
+    return [*others, (JSON_STRINGS_HEADER, msgspec.json.encode([*_names(value, headers), *fields]))]
+
+
 def marked_values(value: Any, headers: _Headers) -> list[Any]:
-    """Return the values marked by the header `moldau.json.strings`. They are strings and lists, at any depth.
+    """Return the strings and lists in the fields that the header `moldau.json.strings` names, at any depth.
 
     Raise ValueError if the header is invalid.
     """
-    paths = [name for name in _names(value, headers) if name.startswith("/") and name not in value]
-    return [*marked_fields(value, headers).values(), *(item for path in paths for item in _at(value, _keys(path)))]
+    paths = [[name] if name in value else _keys(name) for name in _names(value, headers)]
+    return [item for path in paths if path for item in _at(value, path)]
 
 
 def with_renamed_marks(headers: _Headers, before: dict[str, Any], marked: Sequence[Any], after: Any) -> _Headers:
@@ -116,14 +122,23 @@ def _has_string(text: bytes | msgspec.Raw, keys: Sequence[str]) -> bool:
     return first == "{" and any(_has_string(field, keys[1:]) for field in _matching(_FIELDS.decode(text), keys[0]))
 
 
-def _at(root: Any, path: Sequence[str]) -> Iterator[Any]:
-    """Yield the strings and lists at a path of keys, descending into every list on the way."""
-    pending = [(root, path)]
+def _at(root: dict[str, Any], path: Sequence[str]) -> Iterator[Any]:
+    """Yield the strings and lists at or below a path of keys, descending into every list on the way.
+
+    CPython shares one object between equal strings of one character. Such a string is therefore replaced with a new
+    object, so that its identity differs from the identity of an unmarked field.
+    """
+    pending: list[tuple[Any, Sequence[str]]] = [(root, path)]
     while pending:
-        value, keys = pending.pop()
-        if not keys and type(value) in (str, list):
-            yield value
-        if type(value) is list:
-            pending += [(item, keys) for item in value]
-        elif keys and type(value) is dict:
-            pending += [(field, keys[1:]) for field in _matching(value, keys[0])]
+        parent, keys = pending.pop()
+        if type(parent) is list:
+            children = [(index, keys) for index in range(len(parent))]
+        else:
+            children = [(name, keys[1:]) for name in parent if not keys or keys[0] in (name, "*")]
+        for place, rest in children:
+            if not rest and type(parent[place]) is str and len(parent[place]) == 1:
+                parent[place] = "".join((parent[place], ""))
+            if not rest and type(parent[place]) in (str, list):
+                yield parent[place]
+            if type(parent[place]) in (list, dict):
+                pending.append((parent[place], rest))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import repeat
 from operator import itemgetter
@@ -16,6 +16,7 @@ from moldau.connect.connector import stop_unstarted
 from moldau.connect.converters import ConversionFailed, Converter
 from moldau.connect.converters.json_converter import JsonConverter
 from moldau.connect.converters.plain import StringConverter
+from moldau.connect.declared_views import NO_VIEW, SinkView
 from moldau.connect.log_keys import has_origin_key, log_header
 from moldau.connect.log_records import PARSED_HEADER, has_log_fields
 from moldau.connect.records import Offsets, RowRecords, Schema, SinkRecord
@@ -28,7 +29,7 @@ from moldau.connect.runtime.sink.restored_types import RestoredTypes, needs_rest
 from moldau.connect.transforms.base import Record
 from moldau.connect.transforms.chain import Chain
 from moldau.serialization.changes.headers import TYPES_HEADER
-from moldau.serialization.json_strings import marked_values, with_renamed_marks
+from moldau.serialization.json_strings import marked_values, with_marks, with_renamed_marks
 from moldau.serialization.retractions import has_retraction
 from moldau.serialization.wire_format import schema_topics
 
@@ -74,6 +75,7 @@ class SinkConversion:
         repeated: RepeatedRows | None = None,
     ) -> None:
         """Set up the conversion, including the restoring of types if the sink reads the types header."""
+        self.views: Mapping[str, SinkView] = {}  # by topic
         self._config = config
         self._chain = chain
         self._takes_rows = takes_rows and not chain
@@ -161,6 +163,9 @@ class SinkConversion:
                     record.headers = (*record.headers, PARSED_HEADER)
                 if has_origin_key(record.key, record.value):
                     record.headers = (*record.headers, log_header(record.key))
+        for record in inputs:  # A transform may take a string out of a JSON column, so mark the whole column.
+            if columns := self.views.get(record.topic, NO_VIEW).json_columns:
+                record.headers = with_marks(record.headers, record.value, columns)
         marked = {  # Save a copy of each value, because a transform may change the value in place.
             index: (dict(record.value), values)
             for index, record in enumerate(inputs if self._types is not None else ())
@@ -198,7 +203,7 @@ class SinkConversion:
     def _rows(self, messages: Sequence[Message], headers: Sequence[Headers], after: Offsets) -> RowRecords | None:
         """Decode the messages as rows, or return None if that fast path does not apply. May raise ConversionFailed."""
         topics = {place.topic for place in after}
-        if not self._takes_rows or len(topics) != 1:
+        if not self._takes_rows or len(topics) != 1 or self.views.get(min(topics), NO_VIEW).json_depths:
             return None
         if has_retraction(headers) or (self._types is not None and needs_restoring(headers)):
             return None

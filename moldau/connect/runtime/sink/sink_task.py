@@ -27,6 +27,7 @@ from moldau.client.diagnostics.authorization_errors import GROUP, authorization_
 from moldau.client.diagnostics.read_errors import consumer_error
 from moldau.client.errors import NotFound, Unreachable
 from moldau.client.net.tls_renewal import TlsErrorLog, TlsWatch
+from moldau.client.views.store import read_declarations
 from moldau.connect.batching import BatchingSink, TargetUnavailable
 from moldau.connect.connector import SinkConnector
 from moldau.connect.fingerprinting import FingerprintingSink
@@ -49,8 +50,10 @@ from moldau.connect.runtime.sink.sink_conversion import SinkConversion
 from moldau.connect.runtime.sink.sink_delivery import SinkDelivery
 from moldau.connect.runtime.sink.subscription import PatternSubscription
 from moldau.connect.runtime.sink.topic_ids import SinkTopicIds, require_new_topic
+from moldau.connect.runtime.sink.view_watch import ViewWatch
 from moldau.connect.runtime.tasks import ClientsOutdated, ConnectorTaskFailed, TaskState, TopicHeld, WorkerTask
 from moldau.connect.runtime.worker_settings import WorkerSettings
+from moldau.core.base.errors import MoldauError
 from moldau.serialization.copy_origin import OriginMarker
 from moldau.serialization.errors import RegistryUnavailable
 from moldau.worker.failures import record_of
@@ -157,6 +160,8 @@ class SinkTask:
         self._ends: dict[TopicPartition, int] = {}
         logged_in = with_sink_login(connection, config)
         self._cluster = Admin(logged_in)
+        self._read_views = partial(read_declarations, logged_in)
+        self._views: ViewWatch | None = None
         read_committed = self._connection.settings.get("isolation.level") != "read_uncommitted"
         self._history = SinkHistoryCheck(logged_in, group_of(config.name), task.counts, read_committed=read_committed)
         self._topic_ids = SinkTopicIds(self._cluster)
@@ -217,6 +222,8 @@ class SinkTask:
             self._conversion = SinkConversion(
                 self._config, chain, takes_rows=sink.takes_rows, tolerates=sink.skips_bad_records, repeated=repeated
             )
+            if isinstance(sink, FingerprintingSink) and sink.views is not None:
+                self._views, self._conversion.views = ViewWatch(self._read_views, chain, sink.views), sink.views
             self._consumer = self._connection.consumer(
                 {
                     "group.id": group_of(self._config.name),
@@ -443,6 +450,7 @@ class SinkTask:
             self._open()
         if self._target.failures == failures:
             self._delivery.retry()
+            self._prepare_views()
         if isinstance(self._sink, BatchingSink) and self._target.failures == failures:
             self._delivery.await_in_flight()
             try:
@@ -460,6 +468,25 @@ class SinkTask:
                     self._task.differences = self._sink.differences()
         if self._target.failures == failures:
             self._target.end()
+
+    def _prepare_views(self) -> None:
+        """Let the sink create the tables of empty views. Only the task that reads partition 0 creates a table.
+
+        The table of another view waits for the first batch, whose records may have columns from before an edit.
+        """
+        topics = {place.topic for place in self._assigned if place.partition == 0}
+        for topic in self._views.look_ahead(topics) if self._views else ():
+            if isinstance(self._sink, FingerprintingSink) and self._is_empty(topic):
+                self._delivery.await_in_flight()
+                with self._delivery.calls:
+                    self._sink.prepare_view(topic)
+
+    def _is_empty(self, topic: str) -> bool:
+        """Return whether a topic has never had a record. Return False if the cluster does not respond."""
+        with suppress(MoldauError, KafkaException):
+            places = [(topic, partition) for partition in range(self._partition_count(topic))]
+            return not any(self._cluster.offsets(places, latest=True).values())
+        return False
 
     def _pause_while_waiting(self) -> None:
         """Pause the partitions whose records cannot be written now and would pile up in memory. Resume the rest."""
@@ -581,6 +608,8 @@ class SinkTask:
         # Compare with the end offsets from the assignment. Otherwise --once would never end if a producer is faster
         # than the sink.
         self._at_end.update(place for place, offset in after.items() if offset >= self._ends.get(place, math.inf))
+        if self._views:
+            self._views.before_batch({place.topic for place in after})
         began_s = time.monotonic()
         converted = self._conversion.convert(messages, after)
         if isinstance(self._sink, FingerprintingSink):
@@ -680,6 +709,8 @@ class SinkTask:
             if self._task.once and places:
                 ends = self._cluster.offsets(places, latest=True)
                 self._ends = {TopicPartition(*place): offset for place, offset in ends.items()}
+            if self._views:
+                self._views.assign()
             self._unopened = places
             self._open()
             self._assignments += 1

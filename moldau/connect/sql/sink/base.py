@@ -23,6 +23,7 @@ import sqlalchemy as sa
 from moldau.connect.batching import TargetUnavailable, TopicUnavailable
 from moldau.connect.change_runs import ChangeRecords
 from moldau.connect.connector import BadRecords
+from moldau.connect.declared_views import SinkView
 from moldau.connect.fingerprinting import FingerprintingSink, LastRecord
 from moldau.connect.log_records import OmissionWarnings
 from moldau.connect.records import Offsets, RowRecords, SinkRecord, TopicPartition
@@ -129,7 +130,8 @@ class BaseSqlSink(FingerprintingSink):
         "moldau.types.header",
         bool,
         None,
-        doc="Whether to use the field types from record headers. With `true`, custom transforms also get typed values.",
+        doc="Whether to use the field types from record headers and SQL views. With `true`, custom transforms also get "
+        "typed values.",
     )
     replica_mode = Setting(
         "moldau.replica.mode",
@@ -206,8 +208,11 @@ class BaseSqlSink(FingerprintingSink):
 
     def start(self) -> None:
         """Connect to the database, and set up the offsets table, the writer and the warnings."""
+        views: dict[str, SinkView] = {}
+        self.views = None if self.reads_types_header is False else views
         options = replace(
             self._sink_options(),
+            views=views,
             replica_mode=self.replica_mode,
             reads_json_strings_header=self.reads_types_header is not False,
             skips_bad_records=self.skips_bad_records,
@@ -264,6 +269,22 @@ class BaseSqlSink(FingerprintingSink):
         self._limit_lock_waits(is_retry=False)
         self._writer.gone.open(partitions, self.origins)
         return self._offsets.open(partitions, self.topic_ids, self._check_restart)
+
+    def prepare_view(self, topic: str) -> None:
+        """Create the missing table of an empty view, if the settings allow that. Log a warning if it fails."""
+
+        def create() -> None:
+            with self._db.transaction():
+                self._writer.rows.create_for(self._options.views[topic])
+
+        self._writer.tables.begin_batch()
+        try:
+            if self._options.creates:
+                self._with_ddl(create)
+        except (UnusableTable, ValueError, sa.exc.DBAPIError, self._db.driver_error) as error:
+            # Do not stop the other topics. The view's first record tries again, and fails in the usual way.
+            self._writer.tables.forget()
+            self._reminders.warn("%s cannot create the table for %s: %s", self.name, topic, _of_driver(error))
 
     def _limit_lock_waits(self, *, is_retry: bool) -> None:
         """Set how long statements wait for a lock. A retry waits briefly, because it holds up the other topics."""

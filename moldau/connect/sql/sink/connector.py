@@ -38,8 +38,8 @@ class SqlSink(JdbcSettings, BaseSqlSink):
         "pk.fields",
         list[str],
         [],
-        doc="The primary key's columns; by default, all fields of the key or value. If the record key is one value, "
-        "name its column. If it is a JSON array, as from a stream program, name one column per element.",
+        doc="The primary key's columns; by default, all fields of the key or value, or a SQL view's key columns. If "
+        "another record key is one value or a JSON array, name one column per element.",
     )
     whitelist = Setting("fields.whitelist", list[str], [], doc="The fields of the value to write; by default, all.")
     auto_create = Setting("auto.create", bool, False, doc="Whether to create a missing table.")

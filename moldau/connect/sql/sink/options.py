@@ -7,7 +7,8 @@ from dataclasses import dataclass, field
 from datetime import UTC, tzinfo
 from typing import NamedTuple
 
-from moldau.connect.records import Schema
+from moldau.connect.declared_views import NO_VIEW, SinkView
+from moldau.connect.records import Schema, SinkRecord
 
 
 class SettingNames(NamedTuple):
@@ -65,3 +66,8 @@ class SinkOptions:
     replaces_nulls: bool = False
     reads_json_strings_header: bool = True
     hides_values: bool = False  # whether errors must not show the values of records
+    views: Mapping[str, SinkView] = field(default_factory=dict)  # by topic; the worker updates it between batches
+
+    def view_of(self, record: SinkRecord) -> SinkView:
+        """Return the view that a record comes from, or NO_VIEW."""
+        return self.views.get(record.original_topic or record.topic, NO_VIEW)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -16,6 +16,7 @@ from moldau.connect.sql.database import Database, SqlTable
 from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.snapshots.table_writers import source_of
 from moldau.connect.sql.sink.statement_groups import RowChange
+from moldau.connect.sql.values import text_of
 from moldau.serialization.json_strings import marked_fields
 from moldau.serialization.retractions import is_retraction
 
@@ -65,14 +66,16 @@ def with_json_texts(
 ) -> RowChange:
     """Return the change with the plain strings for JSON columns encoded as JSON, that is, in quotes.
 
-    The record's header `moldau.json.strings` lists the fields to encode.
+    The record's header `moldau.json.strings` lists the fields to encode. In a view's list of JSON values, an array is
+    encoded too, because it would otherwise become a dimension of its column.
 
     Raise ValueError if that header is invalid.
     """
-    fields, key = change
+    (fields, key), depths = change, options.view_of(record).json_depths
+    lists = {name: fields[name] for name in depths if fields and type(fields.get(name)) is list}
     texts = {
-        name: _quoted(value)
-        for name, value in marked_fields(fields, record.headers).items()
+        name: _quoted(value, depths.get(name, -1))
+        for name, value in (marked_fields(fields, record.headers) | lists).items()
         if (column := table.column(name))
         and (database.is_json(table, column) if type(value) is str else _is_json_array(table.columns[column]))
         and (name not in key or options.pk_mode == "record_value")
@@ -86,10 +89,10 @@ def _is_json_array(column_type: object) -> bool:
     return isinstance(column_type, sa.ARRAY) and isinstance(column_type.item_type, sa.JSON)
 
 
-def _quoted(value: Any) -> Any:
-    """Encode a string, or each string in a list, as a JSON string."""
+def _quoted(value: Any, depth: int) -> Any:
+    """Encode a string, or each string in a list, as JSON. Also encode the lists inside `depth` levels of lists."""
     if type(value) is list:
-        return list(map(_quoted, value))
+        return [_quoted(item, depth - 1) for item in value] if depth else text_of(value)
     return msgspec.json.encode(value).decode() if type(value) is str else value
 
 
@@ -111,11 +114,13 @@ def key_of(options: SinkOptions, record: SinkRecord) -> Mapping[str, Any]:
     if not isinstance(part, dict):
         if mode == "record_value":
             raise ValueError(_NO_FIELDS)
+        if not names and (view := options.view_of(record)).has_plain_key:
+            names = list(view.key)
         if len(names) == 1:
             if type(part) is str and _NULL_GROUP.fullmatch(part):
                 _check_null_group(part, record.value, names[0])
             return {names[0]: part}
-        part = _named_parts(options, part, record.value)
+        part = _named_parts(names, options.names.pk_fields, part, record.value)
     key = {name: part.get(name) for name in names} if names else part
     if None in key.values():
         missing = next(name for name, value in key.items() if value is None)
@@ -130,12 +135,11 @@ def _check_null_group(key: str, value: Any, column: str) -> None:
         raise ValueError(f"its {column} is NULL or looks like \\N, so it cannot be the primary key. {_WITHOUT_NULL}")
 
 
-def _named_parts(options: SinkOptions, key: Any, value: Any) -> dict[str, Any]:
-    """Map the configured key columns to the parts of a JSON array key, as stream programs write it.
+def _named_parts(names: Sequence[str], setting: str, key: Any, value: Any) -> dict[str, Any]:
+    """Map the key columns `names` to the parts of a JSON array key, as stream programs write it.
 
     Raise ValueError if the number or the order of the parts does not match.
     """
-    names, setting = options.pk_fields, options.names.pk_fields
     if isinstance(key, str):
         with suppress(msgspec.DecodeError, RecursionError):
             key = _decode_json(key)

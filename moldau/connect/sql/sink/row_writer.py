@@ -21,6 +21,7 @@ from msgspec import structs
 
 from moldau.connect.change_runs import ChangeRun
 from moldau.connect.converters.types_header import BINARY_HEADER, CAPTURE_HEADER
+from moldau.connect.declared_views import SinkView
 from moldau.connect.log_records import is_log_record, may_hold_line
 from moldau.connect.records import RowRecords, Schema, SinkRecord, TypedTuples
 from moldau.connect.settings import BadSettings
@@ -51,9 +52,10 @@ from moldau.connect.sql.sink.row_changes import (
     with_json_texts,
 )
 from moldau.connect.sql.sink.statement_groups import Form, RowChange
-from moldau.connect.sql.sink.tables import READ_AGAIN, TargetTables, Types
+from moldau.connect.sql.sink.tables import READ_AGAIN, TargetTables, Types, UnusableTable
 from moldau.connect.sql.sink.text_keys import TextKeys
 from moldau.connect.sql.sink.untyped_values import UntypedValues
+from moldau.connect.sql.sink.view_columns import declared_types, view_column, view_readers
 from moldau.connect.sql.sink.wrong_copies import WrongCopies
 from moldau.connect.sql.values import ColumnKind, ValueChanged, column_type, in_zone
 from moldau.core.base.log_limiter import LogLimiter
@@ -160,6 +162,17 @@ class RowWriter:
         self._replica.enter_for_removal(table)
         yield
 
+    def create_for(self, view: SinkView) -> None:
+        """Create a view's missing table. Do nothing if the table's name, key or columns depend on the records."""
+        options, topic = self._options, view.routed_topic
+        keys_by_mode = {"record_key": options.pk_fields or list(view.key), "record_value": options.pk_fields}
+        keys = keys_by_mode.get(options.pk_mode, ())
+        if topic is None or self._tables.by_source or not (keys or options.pk_mode == "none"):
+            return
+        name, declared = self._tables.name_for(topic), declared_types(options, view, topic)
+        if declared and all(map(declared.get, [*declared, *keys])) and self._tables.get(name) is None:
+            self._tables.fitted(name, declared, keys, partial(self._with_declared, name, declared, lambda _: {}))
+
     def write_rows(self, records: RowRecords) -> None:
         """Write a batch that is already decoded into tuples, without creating a record for each row.
 
@@ -174,7 +187,8 @@ class RowWriter:
             return (dict(zip(fields, row, strict=True)) for row in rows)
 
         def types_of(missing: Sequence[str]) -> Types:
-            return self._types([], list(values()), False, missing)
+            declared = declared_types(self._options, self._options.view_of(records[0]), records.topic)
+            return self._with_declared(name, declared, partial(self._types, [], list(values()), False), missing)
 
         def values_of(field: str) -> list[Any]:
             return list(map(itemgetter(fields.index(field)), rows))
@@ -292,6 +306,8 @@ class RowWriter:
         if table is None or fields is None:
             return False
         fields = _read(self._readers(table, fields, field_schemas(self._options, record, key), False), fields)
+        declared = declared_types(self._options, self._options.view_of(record), record.topic)
+        fields = _read(view_readers(self._options, table, declared), fields)
         for field in (field for field, value in fields.items() if value is not None):
             kind = table.kinds.get(table.column(field) or field)
             if kind is None or (field not in key and kind in (ColumnKind.JSON, ColumnKind.OTHER)):
@@ -433,7 +449,9 @@ class RowWriter:
             changes, left_out = self.logs.adapted(name, changes, records)
             written, fields = _written(changes)
         fill = partial(self._fill, known, records[0].origin.topic) if captured else None
-        types_of = partial(self._types, known, written, captured)
+        view = options.view_of(records[0])
+        declared = declared_types(options, view, records[0].topic)
+        types_of = partial(self._with_declared, name, declared, partial(self._types, known, written, captured))
         required = fields if captured else self.logs.required(name, fields, keys, written, records, types_of)
         is_absent = self._replica.is_captured and options.creates and self._tables.get(name) is None
         if is_absent and records[0].offset > 0 and not any(map(_is_counted, records)):
@@ -442,12 +460,17 @@ class RowWriter:
                 *(name, records[0].offset, records[0].origin.topic, READ_AGAIN),
             )
         table = self._tables.fitted(name, required, keys, types_of, fill)
+        if view.has_plain_key and keys == tuple(view.key) and options.pk_mode == "record_key" and not options.pk_fields:
+            self._require_key(table, keys)
         if self._replica.is_captured:  # Avoid a second warning about the new table.
             self._tables.new_tables.discard(name)
         if not captured and (times := self.logs.zoneless_times(table, fields, values_of)):
             changes = [self.logs.with_zones(*pair, times) for pair in zip(changes, records, strict=True)]
-        if not captured and options.reads_json_strings_header and _have_header(records, JSON_STRINGS_HEADER):
+        has_json = not captured and (view.json_depths or _have_header(records, JSON_STRINGS_HEADER))
+        if has_json and options.reads_json_strings_header:
             changes = [with_json_texts(options, self._db, table, *pair) for pair in zip(records, changes, strict=True)]
+        if of_view := view_readers(options, table, declared):
+            changes = [_read_change(of_view, change) for change in changes]
         has_captured_rows = self._replica.is_captured or self._is_flattened
         self.has_met_captured_rows |= has_captured_rows
         if has_captured_rows and _have_header(records, TEXTS_HEADER):
@@ -491,6 +514,14 @@ class RowWriter:
             self._generated.compare(table, with_generated, *self._keys(table, keys, with_generated))
         if self.on_written is not None and (stored := [change for change in read if change.fields is not None]):
             self.on_written(table, *self._keys(table, keys, stored))
+
+    def _require_key(self, table: SqlTable, keys: Sequence[str]) -> None:
+        """Raise UnusableTable if the table's primary key differs from a view's key columns, as after an edit."""
+        if (own := self.primary_keys.of(table)) and own != set(map(table.column, keys)):
+            raise UnusableTable(
+                f"the primary key of {table.name} is ({', '.join(sorted(own))}), but its view's key is "
+                f"({', '.join(keys)}): use a new topic and table, or set {self._options.names.pk_fields}"
+            )
 
     def _with_exact_values(
         self, table: SqlTable, records: Sequence[SinkRecord], changes: Sequence[RowChange]
@@ -635,6 +666,22 @@ class RowWriter:
                 is_lost = self._db.family == "sqlite" and any(row.get(field) == "NaN" for row in rows)
                 types[field] = sa.Text() if is_lost else inferred
         return types
+
+    def _with_declared(
+        self,
+        name: TableName,
+        declared: Mapping[str, str],
+        infer: Callable[[Sequence[str]], Types],
+        fields: Sequence[str],
+    ) -> Types:
+        """Choose column types for new fields from a view's declared types. `infer` chooses the other types."""
+        types, is_new = dict(infer(fields)), self._tables.get(name) is None
+        # A new table gets all declared columns, because its first records may be from before an edit added a column.
+        fields = [*fields, *declared] if is_new else fields
+        # If the sink may not add columns, a field that is always null needs no column.
+        if self._options.evolves or is_new:
+            types |= {field: view_column(declared[field], self._db.family) for field in fields if declared.get(field)}
+        return {field: types[field] for field in fields if field in types}
 
     def _fill(
         self, schemas: Sequence[Mapping[str, Schema]], topic: str, table: SqlTable, fields: Sequence[str]

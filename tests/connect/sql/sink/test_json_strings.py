@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from moldau.connect.records import SourceRecord
+from moldau.serialization.json_strings import marked_fields
 from moldau.streams import App
 from moldau.streams.testing import TestDriver
 from tests.connect.converters.captured import decoded, write
@@ -88,3 +89,10 @@ def test_nested_json_of_a_view_arrives_unchanged(postgresql: Target, selected: s
     postgresql.sql(f"CREATE TABLE docs (id int, {column})")
     write(view_records(f"SELECT id, {selected} FROM t", docs, {}), SINK | flatten, postgresql.url, "docs")
     assert [json.loads(text) for (text,) in postgresql.sql(f"SELECT ({stored})::text FROM docs ORDER BY id")] == docs
+
+
+def test_an_equal_character_in_another_field_is_not_marked() -> None:
+    flatten = {"transforms": "f", "transforms.f.type": "Flatten$Value"}
+    sent = SourceRecord("t", b'{"s":{"a":"1","b":"1"}}', headers=[(HEADER[0], b'["/s/a"]')])
+    (record,) = decoded([sent], SINK | flatten)
+    assert marked_fields(record.value, record.headers) == {"s.a": "1"}

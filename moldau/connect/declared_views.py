@@ -1,0 +1,36 @@
+"""Defines what a SQL sink knows about a topic that a materialized view writes."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+UNKNOWN = ""  # the type of a field whose values a transform may change
+
+
+class SinkView(NamedTuple):
+    """The declared fields of a view's records, as they are after the sink's transforms. Types are DuckDB's, as text.
+
+    Attributes:
+        fields: The type of each field of the value. The mapping is empty if the transforms may change any field.
+        key: The type of each part of the record key, by column name. It is empty if the parts are unknown.
+        has_plain_key: Whether the record key is plain text or a JSON array, and therefore has no field names.
+        routed_topic: The topic's name after the transforms, or None if that name depends on the record.
+        json_columns: The columns that hold nested JSON, under their names before the transforms.
+        json_depths: The number of list dimensions of each field whose list items are JSON, such as 1 for `JSON[]`.
+    """
+
+    fields: Mapping[str, str] = {}
+    key: Mapping[str, str] = {}
+    has_plain_key: bool = False
+    routed_topic: str | None = None
+    json_columns: Sequence[str] = ()
+    json_depths: Mapping[str, int] = {}
+
+
+NO_VIEW = SinkView()
+
+
+def is_nested(type_text: str) -> bool:
+    """Return whether a DuckDB type is JSON, a struct, a map or a list."""
+    return type_text.startswith(("JSON", "STRUCT", "TUPLE", "MAP")) or type_text.endswith("]")

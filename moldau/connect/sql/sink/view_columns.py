@@ -1,0 +1,81 @@
+"""Chooses the columns for the declared fields of a materialized view.
+
+A declaration decides only the types of new columns. An existing table keeps its types, so a date still arrives as text
+in a text column. New columns are wide, so that they still fit after an edit gives the view larger numbers.
+"""
+
+from __future__ import annotations
+
+import re
+from datetime import UTC, datetime
+from typing import Any
+
+import sqlalchemy as sa
+from sqlalchemy.types import TypeEngine
+
+from moldau.connect.declared_views import UNKNOWN, SinkView, is_nested
+from moldau.connect.sql.database import SqlTable
+from moldau.connect.sql.sink.debezium_types import Reader
+from moldau.connect.sql.sink.options import SinkOptions
+from moldau.connect.sql.values import ColumnKind
+
+_DECIMAL = re.compile(r"DECIMAL\(\d+, ?(\d\d?)\)")
+_INTEGER = re.compile(r"U?(INTEGER|(TINY|SMALL|BIG|HUGE)INT)")  # A view's integers always fit into 64 bits.
+_LOCAL_TIMESTAMPS = ("TIMESTAMP", "TIMESTAMP_S", "TIMESTAMP_MS", "TIMESTAMP_NS")
+_COLUMNS: dict[str, TypeEngine[Any]] = {
+    "BOOLEAN": sa.Boolean(),
+    "BLOB": sa.LargeBinary(),
+    "DATE": sa.Date(),
+    "TIMESTAMP WITH TIME ZONE": sa.DateTime(timezone=True),
+    **dict.fromkeys(_LOCAL_TIMESTAMPS, sa.DateTime()),
+    **dict.fromkeys(("TIME", "TIME_NS"), sa.Time()),
+    **dict.fromkeys(("FLOAT", "DOUBLE"), sa.Double()),
+}
+
+
+def declared_types(options: SinkOptions, view: SinkView, topic: str) -> dict[str, str]:
+    """Return the DuckDB type of each field that the sink writes for a view, including the fields of the key.
+
+    `topic` is the name of the view's topic after the transforms.
+    """
+    is_written = options.is_written or (lambda _topic, _field: True)
+    types = {name: text for name, text in view.fields.items() if name in options.pk_fields or is_written(topic, name)}
+    if view.fields and options.pk_mode == "record_key":  # The parts of the record key replace the value's fields.
+        names, parts = options.pk_fields or view.key, view.key
+        if view.has_plain_key and set(names) != parts.keys():  # The names apply by position.
+            parts = dict(zip(names, parts.values(), strict=True)) if len(names) == len(parts) else {}
+        elif not view.has_plain_key and len(options.pk_fields) == 1:
+            parts = {}  # Depending on key.converter, the column may get the whole key as text.
+        types |= {name: parts.get(name, UNKNOWN) for name in names}
+    return {name: UNKNOWN if name in options.field_types else text for name, text in types.items()}
+
+
+def view_column(type_text: str, family: str) -> TypeEngine[Any]:
+    """Return the type of a new column for a DuckDB type. `family` is the kind of database, such as "postgresql"."""
+    if is_nested(type_text):
+        return sa.JSON()
+    if decimal := _DECIMAL.fullmatch(type_text):
+        return sa.Numeric(scale=int(decimal[1]))  # The dialect adds its maximum precision.
+    if type_text == "UUID" and family == "postgresql":
+        return sa.Uuid()
+    return sa.BigInteger() if _INTEGER.fullmatch(type_text) else _COLUMNS.get(type_text, sa.Text())
+
+
+def view_readers(options: SinkOptions, table: SqlTable, types: dict[str, str]) -> dict[str, Reader]:
+    """Return a conversion for each declared field whose column would misread the field's values."""
+    readers: dict[str, Reader] = {}
+    for field, type_text in types.items():
+        kind = table.kinds.get(table.column(field) or "")
+        # A record key has a boolean as text, and MySQL's boolean is an integer.
+        if type_text == "BOOLEAN" and kind is ColumnKind.INTEGER:
+            readers[field] = lambda value: value == "true" if value in ("true", "false") else value
+        elif type_text in _LOCAL_TIMESTAMPS and kind is ColumnKind.LOCAL_TIMESTAMP and options.zone is not UTC:
+            readers[field] = _without_zone
+    return readers
+
+
+def _without_zone(value: Any) -> Any:
+    """Remove the zone UTC from a TIMESTAMP. Record keys and typed formats add that zone."""
+    if isinstance(value, datetime):
+        return value.replace(tzinfo=None)
+    return value.removesuffix("Z") if isinstance(value, str) else value

@@ -1,0 +1,135 @@
+"""The SQL sink takes the columns, types and key of a materialized view from its declaration."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from datetime import UTC, date, datetime, time
+from decimal import Decimal
+from uuid import UUID, uuid4
+
+import pytest
+
+from moldau.client.config import Connection
+from moldau.streams import App
+from moldau.streams.runtime.worker import StreamWorker
+from moldau.testing import ThreadedBroker
+from moldau.worker.shutdown import ShutdownFlag
+from tests.connect.converters.captured import converters
+from tests.support.apps.connect_rig import ConnectRig
+from tests.support.registry.memory_registry import MemoryTopic
+from tests.support.registry.registry_api import Api
+from tests.support.stored_topics import Topics
+
+pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:.*grows without bound")]
+
+DAY, MOMENT = date(2026, 3, 1), datetime(2026, 3, 1, 10)
+VALUES = {
+    "NULL::INT": None,
+    "'2026-03-01'": "2026-03-01",
+    "price": Decimal("1.10"),
+    "sold::DATE": DAY,
+    "sold": MOMENT,
+    "sold::TIMESTAMPTZ": MOMENT.replace(tzinfo=UTC),
+    "sold::TIME": time(10),
+    "'\\xFF'::BLOB": b"\xff",
+    "'\"1\"'::JSON": "1",
+    "[1]": [1],
+    "INTERVAL 1 DAY": "1 day",
+    f"'{UUID(int=1)}'::UUID": UUID(int=1),
+}
+FORMATS = {"json": "plain JSON", "msgpack": "MessagePackConverter", "avro": "AvroConverter"}
+FORMATS |= {"protobuf": "ProtobufConverter", "json-schema": "JsonSchemaConverter"}
+SELECTED = ", ".join(f"{value} AS c{index}" for index, value in enumerate(VALUES))
+DAILY = "SELECT sold::DATE AS day, sum(price) AS total, max(note) AS note FROM sales"
+VIEWS = [
+    f"daily AS {DAILY} GROUP BY 1",
+    f"unsold AS {DAILY} WHERE price < 0 GROUP BY 1",
+    "edited AS SELECT price FROM sales",
+    "cheap AS SELECT price < 2 AS is_cheap, count(*) AS n FROM sales GROUP BY 1",
+    "times AS SELECT sold, price, count(*) AS n FROM sales GROUP BY 1, 2",
+    """docs AS SELECT '{"a": "123"}'::JSON AS doc, ['[1]'::JSON, '[2]'::JSON] AS items FROM sales""",
+    *(f""""{form}" WITH (format = '{form}') AS SELECT {SELECTED} FROM sales""" for form in FORMATS),
+]
+UPSERT = {"insert.mode": "upsert", "pk.mode": "record_key", "delete.enabled": "true"}
+
+
+@pytest.fixture(scope="module")
+def registry():
+    with closing(Api(MemoryTopic())) as api:
+        yield f"http://{api.listener.address}"
+
+
+@pytest.fixture(scope="module")
+def copy(tmp_path_factory, registry):
+    """Run the program. Yield a function that copies topics to a database, and returns the sink's failure."""
+    directory, app = tmp_path_factory.mktemp("views"), App("shop")
+    app.sql("CREATE TABLE sales (sold TIMESTAMP, price DECIMAL(9, 2), note TEXT)")
+    app.sql(";".join(f"CREATE MATERIALIZED VIEW {view}" for view in VIEWS))
+    with ThreadedBroker() as broker:
+        Topics(broker.bootstrap_servers).new([{"sold": str(MOMENT), "price": 1.1}], name="sales")
+        Topics(broker.bootstrap_servers).new([{"removed": 1}], name="edited")
+        settings = {"schema.registry.url": registry, "state.dir": str(directory)}
+        connection = Connection.build(broker.bootstrap_servers, "", "", settings)
+        StreamWorker(app.plan(), connection, ShutdownFlag(), once=True).run()
+        rig = ConnectRig(directory, Connection.build(broker.bootstrap_servers, "", "", {}))
+
+        def copy(target, topics, settings):
+            sink = {"name": uuid4().hex, "connector.class": "JdbcSink", "connection.url": target.url}
+            return rig.once(sink | {"topics": topics, "auto.create": "true"} | settings).failure
+
+        yield copy
+
+
+def test_tables_get_the_declared_types_and_keys_even_if_the_view_is_empty(copy, target):
+    assert copy(target, "daily,unsold,cheap,times,json", {}) is None
+    assert target.sql('SELECT c0 FROM "json"') == [(None,)]
+    for table in ("daily", "unsold", "cheap", "times"):
+        target.sql(f"DROP TABLE {table}")
+    assert copy(target, "daily,unsold,cheap,times", UPSERT | {"db.timezone": "Asia/Tokyo"}) is None
+    target.sql("INSERT INTO unsold SELECT * FROM daily")
+    day, moment, price = (str(DAY), str(MOMENT), 1.1) if target.sqlite else (DAY, MOMENT, Decimal("1.10"))
+    assert target.sql("SELECT * FROM unsold, cheap, times") == [(day, price, None, True, 1, moment, price, 1)]
+
+
+@pytest.mark.parametrize("form", FORMATS)
+def test_each_format_arrives_with_the_declared_types(copy, postgresql, registry, form):
+    assert copy(postgresql, form, converters(FORMATS[form], registry)) is None
+    assert postgresql.sql(f'SELECT * FROM "{form}"') == [tuple(VALUES.values())]
+
+
+def test_a_table_with_inferred_columns_keeps_its_keys(copy, sqlite):
+    sqlite.sql("CREATE TABLE times (sold text, price text, n bigint, PRIMARY KEY (sold, price))")
+    sqlite.sql("INSERT INTO times VALUES ('2026-03-01T10:00:00Z', '1.1', 0)")
+    sqlite.sql("CREATE TABLE daily (day text PRIMARY KEY, total double)")
+    assert copy(sqlite, "daily,times", UPSERT) is None
+    assert sqlite.sql("SELECT * FROM daily, times") == [(str(DAY), 1.1, "2026-03-01T10:00:00Z", "1.1", 1)]
+
+
+def test_a_new_column_of_a_view_gets_its_type(copy, postgresql):
+    postgresql.sql("CREATE TABLE daily (day date PRIMARY KEY)")
+    assert copy(postgresql, "daily", UPSERT | {"auto.evolve": "true"}) is None
+    assert postgresql.sql("SELECT * FROM daily") == [(DAY, Decimal("1.10"), None)]
+
+
+def test_a_new_table_takes_the_records_from_before_and_after_an_edit(copy, sqlite):
+    assert copy(sqlite, "edited", {"consumer.override.max.poll.records": "1"}) is None
+    assert sqlite.sql("SELECT removed, price FROM edited") == [(1, None), (None, 1.1)]
+
+
+def test_a_table_with_another_key_is_rejected(copy, mariadb):
+    mariadb.sql("CREATE TABLE times (sold datetime PRIMARY KEY, price double, n int)")
+    assert "its view's key is (sold, price)" in str(copy(mariadb, "times", UPSERT))
+
+
+def test_types_follow_a_rename_and_yield_to_a_cast(copy, postgresql):
+    settings = {"transforms": "r,c", "transforms.r.type": "ReplaceField$Value", "transforms.r.renames": "day:d"}
+    settings |= {"transforms.c.type": "Cast$Value", "transforms.c.spec": "total:int32", "pk.fields": "d"}
+    assert copy(postgresql, "daily", UPSERT | settings) is None
+    assert postgresql.sql("SELECT d, pg_typeof(total)::text, note FROM daily") == [(DAY, "bigint", None)]
+
+
+@pytest.mark.parametrize("settings", [{}, {"transforms": "f", "transforms.f.type": "Flatten$Value"}])
+def test_values_inside_json_stay_what_they_are(copy, postgresql, settings):
+    postgresql.sql('CREATE TABLE docs (doc jsonb, "doc.a" jsonb, items jsonb[])')
+    assert copy(postgresql, "docs", settings) is None
+    assert postgresql.sql("""SELECT coalesce("doc.a", doc -> 'a'), items[2] FROM docs""") == [("123", [2])]
