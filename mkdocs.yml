@@ -246,3 +246,4 @@ nav:
           - internals/decisions/019-rebuild-in-rounds.md
           - internals/decisions/020-mirrors-keep-epochs.md
           - internals/decisions/021-changes-stay-columns.md
+          - internals/decisions/022-own-postgresql-protocol.md

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
 from itertools import chain, repeat, zip_longest
 
@@ -19,6 +20,9 @@ from moldau.sql.postgres.values.parameters import parameter_value
 from moldau.sql.postgres.values.rows import data_rows, open_converter
 from moldau.sql.service.child import is_out_of_memory
 
+# pgJDBC sends a date in this form, without a type. DuckDB cannot cast it, so the type is inferred first.
+_DATE_WITH_OFFSET = re.compile(rb"\d+-\d+-\d+ [+-][\d:]+")
+
 
 class PostgresHandler:
     """Runs or describes the statements of one login."""
@@ -27,6 +31,7 @@ class PostgresHandler:
         self.database = open_database(views_as_tables=True)
         self._queries = PostgresQueries(self.database, user)
         self._converter = open_converter()
+        self._zone = ""
 
     def run(self, job: Job) -> Iterator[bytes]:
         """Run a job, and yield its encoded Rows."""
@@ -34,10 +39,10 @@ class PostgresHandler:
             if job.parameters is None:
                 yield _trailer(self._describe(job))
                 return
-            self._converter.execute("SET TimeZone = ?", [job.settings.get("timezone", "UTC")])
-            typed = zip(chain(job.parameter_oids, repeat(0)), job.parameters, strict=False)
-            values = [parameter_value(self._converter, oid, *parameter) for oid, parameter in typed]
-            with self._queries.query(job.text, values, job.settings) as result:
+            if (zone := job.settings.get("timezone", "UTC")) != self._zone:
+                self._converter.execute("SET TimeZone = ?", [zone])
+                self._zone = zone
+            with self._queries.query(job.text, self._parameter_values(job), job.settings) as result:
                 if result.is_truncated:
                     raise LimitExceeded(f"The result has more than {result.row_count:,} rows (--max-rows). Add LIMIT.")
                 yield from data_rows(self._converter, result, binary_flags(job.formats, len(result.columns)))
@@ -46,6 +51,13 @@ class PostgresHandler:
             if is_out_of_memory(error):
                 raise
             yield _trailer(Rows(error=(type(error).__name__, str(error))))
+
+    def _parameter_values(self, job: Job) -> list[object]:
+        """Decode a job's parameters. A parameter without a type normally stays a string, which DuckDB casts."""
+        typed = list(zip(chain(job.parameter_oids, repeat(0)), job.parameters or (), strict=False))
+        if any(not oid and _DATE_WITH_OFFSET.fullmatch(content or b"") for oid, (content, _) in typed):
+            typed = list(zip(self._describe(job).parameter_oids, job.parameters or (), strict=False))
+        return [parameter_value(self._converter, oid, *parameter) for oid, parameter in typed]
 
     def _describe(self, job: Job) -> Rows:
         """Return a statement's columns and parameter types. A type that the client has declared is kept."""

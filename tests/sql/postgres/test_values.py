@@ -131,6 +131,24 @@ def test_an_invalid_parameter_is_a_data_error(client, oid, value, is_binary):
     assert result.error_field(psycopg.pq.DiagnosticField.SQLSTATE).startswith(b"22")
 
 
+def test_plain_columns_have_the_same_text_without_duckdb(client):
+    numbers = [f"'{number}'::DECIMAL(20, {scale})" for number in (0, -0.5, 1e-6, 1e10) for scale in (0, 1, 6)]
+    columns = [*numbers, f"'{-(2**127)}'::HUGEINT", f"{2**64 - 1}::UBIGINT", "''", "NULL::INT", "'[1 ]'::JSON"]
+    plain, mixed = (client.execute(f"SELECT {', '.join(columns)}, {last}").pgresult for last in ("1", "true"))
+    for index in range(len(columns)):
+        assert plain.get_value(0, index) == mixed.get_value(0, index)
+
+
+def test_spellings_of_pgjdbc_psycopg2_and_asyncpg(client):
+    day = "2026-01-02 +09"
+    query = "SELECT %s FROM (VALUES (DATE '2026-01-02')) AS days(day) WHERE day = %s"
+    assert client.execute(query, [day, day]).fetchall() == [(day,)]
+    assert client.execute(r"SELECT '\x006162'::bytea").fetchone() == (b"\0ab",)
+    client.execute("SELECT set_config('jit', 'off', false), pg_advisory_unlock_all(); CLOSE ALL; UNLISTEN *; RESET ALL")
+    with pytest.raises(errors.DataError, match="use SET"):
+        client.execute("SELECT set_config('TimeZone', 'CET', false)")
+
+
 def test_a_prepared_query_follows_the_records_and_their_types(client, topics):
     topic = topics.new([{"n": 1, "city": "Brno"}, {"n": 2, "city": "Linz"}])
     query = f"SELECT max(n) FROM {topic} WHERE city = ANY(%s) AND n > %s"

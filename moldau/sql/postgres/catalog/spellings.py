@@ -17,6 +17,7 @@ from moldau.sql.tables import quoted
 Edit = tuple[int, int, bytes]  # the start and end of a range of bytes, and its replacement
 
 _PHRASES = {
+    rb"'\\x([0-9a-f]*)'::bytea\b": rb"unhex('\1')",  # DuckDB would read only the first two digits as a byte
     rb'("?)moldau\1\.(?="?(public|pg_catalog|information_schema)"?\.)': b"",
     rb'("?)pg_catalog\1\.': b"",
     rb'("?)public\1\.(?=(\w+|"[^"]+")\.\*)': b"",

@@ -36,7 +36,7 @@ class Statement:
             for name, kind, (old_name, old) in zip(rows.columns, rows.types, self.described, strict=True)
         )
         if self.described and not is_unchanged:
-            raise ResultTypeChanged("cached plan must not change result type")
+            raise ResultTypeChanged("cached plan must not change result type; prepare the statement again")
 
 
 @dataclass

@@ -12,7 +12,7 @@ from moldau.sql.postgres.protocol.errors import PostgresError, SqlState
 
 # An unclosed string extends to the end of the text. So no part of the text is scanned twice.
 _TOKEN = re.compile(
-    r"""--[^\r\n]* | /\* | [eE]'(?:[^'\\]|\\.|'')*+'? | '(?:[^']|'')*+'? | "(?:[^"]|"")*+"?
+    r"""--[^\r\n]* | /\* | [eE]'(?:[^'\\]+|\\.|'')*'? | '(?:[^']+|'')*'? | "(?:[^"]+|"")*"?
     | (\$(?!\d)\w*\$) .*? (?:\1|\Z) | -?\w[\w$.]* | \S""",
     re.DOTALL | re.VERBOSE,
 )

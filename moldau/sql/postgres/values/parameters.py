@@ -14,8 +14,8 @@ from moldau.sql.errors import QueryError
 from moldau.sql.postgres.protocol.messages import Fields
 from moldau.sql.postgres.types import TYPES_BY_OID, PostgresType, postgres_type
 
-_ELEMENT = r'\s*+(?:"((?:[^"\\]|\\.)*+)"|([^,{}"]++))\s*+'
-_ARRAY = re.compile(rf"\{{({_ELEMENT}(,{_ELEMENT})*+)?\}}", re.DOTALL)
+_ELEMENT = r'\s*+(?:"((?:[^"\\]|\\.)*)"|([^,{}"]++))\s*+'
+_ARRAY = re.compile(rf"\{{({_ELEMENT}(,{_ELEMENT})*)?\}}", re.DOTALL)
 _NUMERIC_SIGNS = {0: "", 0x4000: "-"}
 _SPECIAL_NUMERICS = {0xC000: "NaN", 0xD000: "Infinity", 0xF000: "-Infinity"}
 
@@ -48,8 +48,8 @@ def _from_text(engine: duckdb.DuckDBPyConnection, kind: PostgresType, text: str)
         case "bytea":
             return bytes.fromhex(text[2:]) if text.startswith("\\x") else text
         case "date" | "timestamp":
-            # pgJDBC appends an offset even to a date.
-            text = re.sub(r"^(\S+) [+-][\d:]+$", r"\1", re.sub(r"^(\S+)(.*) BC", r"\1 (BC)\2", text))
+            text = re.sub(r"^(\S+) ([+-][\d:]+)$", r"\1 00:00:00\2", text)  # pgJDBC adds an offset to a date
+            text = re.sub(r"^(\S++)(.*) BC", r"\1 (BC)\2", text)
             return engine.execute(f"SELECT ?::{kind.duckdb_type}::VARCHAR", [text]).fetchall()[0][0]
     return text
 
@@ -82,7 +82,7 @@ def _from_binary(kind: PostgresType, content: bytes) -> Any:
         case "float":  # as text, because DuckDB would turn Python's NaN into NULL
             return str(struct.unpack("!f" if kind.size == 4 else "!d", content)[0])
         case "bytea" | "uuid":
-            return content
+            return content.hex() if kind.name == "uuid" else content
         case "numeric":
             count, weight, sign, scale = struct.unpack_from("!HhHH", content)
             digits = "".join(f"{digit:04}" for digit in struct.unpack(f"!{count}H", content[8:]))

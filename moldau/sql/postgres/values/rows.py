@@ -1,6 +1,6 @@
 """Encodes the rows of a result as DataRow messages.
 
-DuckDB converts each column to PostgreSQL's format, and Arrow joins the columns. Python never handles a single row.
+DuckDB and Arrow convert whole columns to PostgreSQL's formats and join them. Python never handles a single row.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _MACROS = r"""
 CREATE MACRO bytes2(x) AS x::SMALLINT::BIT::BLOB;
 CREATE MACRO bytes4(x) AS x::INTEGER::BIT::BLOB;
 CREATE MACRO bytes8(x) AS x::BIGINT::BIT::BLOB;
-CREATE MACRO joined(blobs) AS list_reduce(blobs, lambda head, tail: head || tail, ''::BLOB);
+CREATE MACRO joined(blobs) AS unhex(array_to_string([hex(part) FOR part IN blobs], ''));
 CREATE MACRO with_length(x) AS coalesce(bytes4(octet_length(x)) || x, bytes4(-1));
 CREATE MACRO array_element(x) AS CASE WHEN regexp_matches(x, '(?i)^(null)?$|[{},"\\\s\v]')
     THEN '"' || regexp_replace(x, '["\\]', '\\\0', 'g') || '"' ELSE coalesce(x, 'NULL') END;
@@ -65,13 +65,23 @@ def data_rows(engine: duckdb.DuckDBPyConnection, result: Result, binary: Sequenc
     """
     names = [f"c{index}" for index in range(len(binary))]
     expressions = ", ".join(map(_column_expression, names, result.types, binary))
+    # A DuckDB query takes milliseconds even for one row, so it is skipped if Arrow can write all columns.
+    is_plain = not any(binary) and all(map(_has_plain_text, result.schema.types))
     for batch in result.batches():
-        rows = pa.table(batch.columns, names=names)
-        for encoded in engine.from_arrow(rows).project(expressions).to_arrow_table().to_batches():
+        if is_plain:
+            rows = pa.table([column.cast(pa.string()).cast(pa.binary()) for column in batch.columns], names=names)
+        else:
+            rows = engine.from_arrow(pa.table(batch.columns, names=names)).project(expressions).to_arrow_table()
+        for encoded in rows.to_batches():
             fields = [part for column in encoded.columns for part in (_lengths(column), column)]
             content = pc.binary_join_element_wise(len(names).to_bytes(2), *fields, b"", null_handling="replace")
             messages = pc.binary_join_element_wise(b"D", _lengths(content, extra=4), content, b"")
             yield pc.binary_join(pa.ListArray.from_arrays([0, len(messages)], messages), b"")[0].as_py()
+
+
+def _has_plain_text(kind: pa.DataType) -> bool:
+    """Return whether Arrow writes this type as PostgreSQL does. Arrow uses an exponent for numbers below 0.000001."""
+    return bool(pa.types.is_integer(kind) or kind == pa.string() or (pa.types.is_decimal(kind) and kind.scale <= 6))
 
 
 def _lengths(values: pa.Array, extra: int = 0) -> pa.Array:
