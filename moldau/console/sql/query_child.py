@@ -12,7 +12,7 @@ from moldau.console.sql.messages import QueryFailure, QueryJob, event_line
 from moldau.console.sql.results import displayed
 from moldau.sql import ClusterError, Database
 from moldau.sql.products.programs import ProgramTable, open_program_table
-from moldau.sql.service.child import is_out_of_memory
+from moldau.sql.service.child import is_fatal
 
 MESSAGE_MAX = 4000  # error messages are cut to this many characters
 _TABLES_HINT = "start the console with --program URL, and check that you may open the table on the Programs page"
@@ -38,6 +38,6 @@ class ConsoleHandler:
                 yield event_line(displayed(result))
         except Exception as error:
             cause = error.__cause__ if isinstance(error, ClusterError) else None
-            if is_out_of_memory(error) or (known := describe_error(cause or error)) is None:
+            if is_fatal(error) or (known := describe_error(cause or error)) is None:
                 raise
             yield event_line(QueryFailure(block(known[1][:MESSAGE_MAX])))

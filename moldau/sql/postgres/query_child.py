@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator
-from itertools import chain, repeat, zip_longest
+from itertools import chain, repeat
 
 import duckdb
 import msgspec
@@ -18,7 +18,7 @@ from moldau.sql.postgres.protocol.messages import binary_flags
 from moldau.sql.postgres.types import TYPES_BY_OID, postgres_type
 from moldau.sql.postgres.values.parameters import parameter_value
 from moldau.sql.postgres.values.rows import data_rows, open_converter
-from moldau.sql.service.child import is_out_of_memory
+from moldau.sql.service.child import is_fatal
 
 # pgJDBC sends a date in this form, without a type. DuckDB cannot cast it, so the type is inferred first.
 _DATE_WITH_OFFSET = re.compile(rb"\d+-\d+-\d+ [+-][\d:]+")
@@ -48,7 +48,7 @@ class PostgresHandler:
                 yield from data_rows(self._converter, result, binary_flags(job.formats, len(result.columns)))
                 yield _trailer(Rows(result.columns, result.types, result.row_count, warnings=result.warnings))
         except (MoldauError, duckdb.Error) as error:
-            if is_out_of_memory(error):
+            if is_fatal(error):
                 raise
             yield _trailer(Rows(error=(type(error).__name__, str(error))))
 
@@ -63,8 +63,8 @@ class PostgresHandler:
         """Return a statement's columns and parameter types. A type that the client has declared is kept."""
         declared = [TYPES_BY_OID[oid].duckdb_type if oid in TYPES_BY_OID else None for oid in job.parameter_oids]
         columns, types, parameter_types = self._queries.describe(job.text, declared, job.settings)
-        oids = [oid or postgres_type(kind).oid for oid, kind in zip_longest(job.parameter_oids, parameter_types)]
-        return Rows(columns, types, parameter_oids=oids)
+        typed = zip(chain(job.parameter_oids, repeat(0)), parameter_types, strict=False)
+        return Rows(columns, types, parameter_oids=[oid or postgres_type(kind).oid for oid, kind in typed])
 
 
 def _trailer(rows: Rows) -> bytes:

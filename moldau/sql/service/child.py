@@ -33,7 +33,7 @@ class Handler(Protocol):
     database: Database
 
     def run(self, job: Any) -> Iterable[bytes | memoryview]:
-        """Run a job, and return its output. The output also reports failures, except for a lack of memory."""
+        """Run a job, and return its output. The output also reports failures, except for fatal ones."""
 
 
 def open_database(login: ProcessLogin, limits: SqlLimits, masking: MaskingRules, **options: Any) -> Database:
@@ -55,6 +55,11 @@ def open_database(login: ProcessLogin, limits: SqlLimits, masking: MaskingRules,
         masks=lru_cache(1000)(lambda topic: record_mask(rules.of(topic))),
         **options,
     )
+
+
+def is_fatal(error: Exception) -> bool:
+    """Return whether the process must end after an error. After an internal error, DuckDB rejects all queries."""
+    return is_out_of_memory(error) or str(error).startswith(("INTERNAL Error", "FATAL Error"))
 
 
 def is_out_of_memory(error: Exception) -> bool:

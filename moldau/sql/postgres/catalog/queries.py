@@ -40,8 +40,6 @@ CREATE MACRO version() AS
 CREATE MACRO current_database() AS 'moldau';
 CREATE MACRO current_catalog() AS 'moldau';
 CREATE MACRO current_schema() AS 'public';
-CREATE MACRO set_config(name, value, is_local) AS
-    if(current_setting(name) = value, value, error('set_config cannot change a setting; use SET'));
 CREATE MACRO pg_advisory_unlock_all() AS '';
 CREATE MACRO current_schemas(with_implicit) AS if(with_implicit, ['pg_catalog', 'public'], ['public']);
 CREATE OR REPLACE MACRO current_user() AS {user};

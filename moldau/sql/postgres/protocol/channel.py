@@ -64,8 +64,8 @@ class Channel:
                 self.flush()
 
     def flush(self) -> None:
-        self._timed_stream().sendall(self._unsent)
-        self._unsent.clear()
+        unsent, self._unsent = self._unsent, bytearray()
+        self._timed_stream().sendall(unsent)
 
     def is_disconnected(self) -> bool:
         return bool(self._hangups.poll(0))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import secrets
+from collections.abc import Callable
 from threading import Event
 
 from moldau.client.errors import LoginFailed
@@ -62,7 +63,7 @@ class Connection:
 
     def _handle(self, kind: bytes, fields: Fields) -> bool:
         """Respond to one message, and return whether it has succeeded."""
-        handlers = {
+        handlers: dict[bytes, Callable[[], None]] = {
             _QUERY: lambda: self._query(fields.text()),
             b"P": lambda: self._parse(fields.text(), fields.text(), fields.integers(4)),
             b"B": lambda: self._bind(fields),

@@ -89,7 +89,8 @@ class Named(dict[str, Entry]):
 
     def remove(self, name: str) -> None:
         """Remove an entry, or raise PostgresError if it does not exist."""
-        self.pop(name, self[name])
+        if self.pop(name, None) is None:
+            self.__missing__(name)
 
     def check_room(self, name: str) -> None:
         """Raise PostgresError if the other entries leave no room for the entry with this name."""
