@@ -52,7 +52,7 @@ def fetch(versions: Iterable[int]) -> None:
             subprocess.run(["micromamba", "create", *options, f"postgresql={version}"], check=True)
 
 
-def _programs(version: int | None) -> Path:
+def programs_of(version: int | None) -> Path:
     """Without a version, the newest server that the system has. Debian keeps them off the PATH."""
     if version is not None:
         if not (_home(version) / "bin" / "initdb").exists():
@@ -71,7 +71,7 @@ class PostgreSQL:
     def __init__(
         self, *, settings: str = "", version: int | None = None, standby_of: PostgreSQL | None = None, port: int = 0
     ) -> None:
-        self.programs = programs = standby_of.programs if standby_of else _programs(version)
+        self.programs = programs = standby_of.programs if standby_of else programs_of(version)
         self._directory = Path(tempfile.mkdtemp(prefix="moldau-postgresql-"))
         self._user: dict[str, Any] = {}
         if os.getuid() == 0:

@@ -27,6 +27,7 @@ _CONSTANT_FUNCTIONS = {
     "pg_get_function_result pg_get_function_arguments pg_get_triggerdef pg_get_ruledef pg_tablespace_location",
     "NULL::BIGINT": "pg_table_size pg_relation_size pg_total_relation_size pg_indexes_size pg_database_size "
     "pg_partition_ancestors pg_stat_get_numscans",
+    "0": "pg_backend_pid",
     "false": "pg_relation_is_publishable pg_is_in_recovery",
     "'UTF8'": "pg_encoding_to_char pg_client_encoding",
     "current_user": "pg_get_userbyid",

@@ -17,18 +17,16 @@ from moldau.sql.postgres.catalog.parameter_types import type_probes
 from moldau.sql.postgres.catalog.rewriting import rewrite, uses_catalog
 from moldau.sql.postgres.catalog.sampling import table_selections
 from moldau.sql.postgres.catalog.spellings import (
-    array_elements,
     array_operands,
     parameter_numbers,
     respell,
     with_null_parameters,
 )
 from moldau.sql.postgres.catalog.syntax import parse, string_literal, unparse
+from moldau.sql.postgres.values.parameters import array_elements
 from moldau.sql.result import Result
 
 _TRANSLATIONS_MAX = 256
-# Clients read these settings from the catalog, although no session can change them.
-_FIXED_SETTINGS = {"max_index_keys": "32", "default_table_access_method": "heap"}
 _SESSION_MACROS = """
 SET allowed_configs = ['TimeZone'];
 SET VARIABLE settings = MAP()::MAP(TEXT, TEXT);
@@ -80,7 +78,7 @@ class PostgresQueries:
         database.duckdb.execute(_SESSION_MACROS.format(user=string_literal(user), version=__version__))
 
     def query(self, text: str, parameters: Sequence[Any], settings: Mapping[str, str]) -> Result:
-        """Run one query with the values of `$1`, `$2` and so on. Raise QueryError if it fails."""
+        """Run one query with the values of `$1`, `$2` and so on. The names of `settings` are in lower case."""
         query = self._prepare(text, settings)
         values = {str(number): value for number, value in enumerate(parameters, 1)}
         for name in query.array_parameters:
@@ -113,13 +111,12 @@ class PostgresQueries:
 
     def _prepare(self, text: str, settings: Mapping[str, str]) -> _Translation:
         """Apply a session's settings, translate its query, and refresh the catalog if the query reads it."""
-        settings = {**_FIXED_SETTINGS, **settings}
         try:
             if settings != self._settings:
                 engine = self._database.duckdb
                 engine.execute("SET TimeZone = ?", [settings.get("timezone", "UTC")])
                 engine.execute("SET VARIABLE settings = MAP(?, ?)", [list(settings), list(settings.values())])
-                self._settings = settings
+                self._settings = dict(settings)
             query = self._translation(text)
             if query.uses_catalog:
                 self._catalog.refresh(settings)

@@ -5,13 +5,13 @@ These are small edits of the text. The rest stays as the user wrote it, so that 
 
 from __future__ import annotations
 
-import csv
 import re
 from collections.abc import Iterable, Iterator, Mapping
 
 import duckdb
 
 from moldau.sql.postgres.catalog.syntax import Node, parse, string_literal, walk
+from moldau.sql.postgres.values.parameters import array_elements
 from moldau.sql.tables import quoted
 
 Edit = tuple[int, int, bytes]  # the start and end of a range of bytes, and its replacement
@@ -61,10 +61,6 @@ def array_operands(tree: Node) -> Iterator[Node]:
                 yield operand
             case {"function_name": "unnest", "arguments": [{"expression": operand}]}:
                 yield operand
-
-
-def array_elements(text: str) -> list[str | None]:
-    return list(next(csv.reader([text[1:-1]], escapechar="\\")))
 
 
 def _matches(pattern: bytes, data: bytes) -> list[re.Match[bytes]]:

@@ -23,6 +23,7 @@ _FIXED = {
     "bytea_output": ("hex", "hex"),
     "client_encoding": ("UTF8", "'?(utf-?8|unicode|sql_ascii)'?"),
     "datestyle": ("ISO, MDY", "iso(, ?(mdy|ymd))?"),
+    "default_table_access_method": ("heap", "heap"),
     "extra_float_digits": ("1", "[123]"),
     "integer_datetimes": ("on", "on"),
     "intervalstyle": ("postgres", "postgres"),

@@ -41,7 +41,7 @@ def parameter_value(engine: duckdb.DuckDBPyConnection, oid: int, content: bytes 
 def _from_text(engine: duckdb.DuckDBPyConnection, kind: PostgresType, text: str) -> Any:
     """Convert PostgreSQL's text format to a value that DuckDB can cast to the parameter's type."""
     if kind.element:
-        return [None if item is None else _from_text(engine, kind.element, item) for item in _array_elements(text)]
+        return [None if item is None else _from_text(engine, kind.element, item) for item in array_elements(text)]
     match kind.family:
         case "numeric":
             return Decimal(text)
@@ -54,9 +54,10 @@ def _from_text(engine: duckdb.DuckDBPyConnection, kind: PostgresType, text: str)
     return text
 
 
-def _array_elements(text: str) -> list[str | None]:
+def array_elements(text: str) -> list[str | None]:
+    """Split an array in PostgreSQL's text format into its elements. Raise QueryError if it is invalid."""
     if not _ARRAY.fullmatch(text):
-        raise ValueError("expected an array with one dimension")
+        raise QueryError("Conversion Error: expected an array with one dimension, such as '{1,2}'")
     return [
         None if bare.strip().upper() == "NULL" else re.sub(r"(?s)\\(.)", r"\1", quoted or bare.strip())
         for quoted, bare in re.findall(_ELEMENT, text, re.DOTALL)
