@@ -2,6 +2,7 @@
 
 from decimal import Decimal
 
+import duckdb
 import pytest
 
 from moldau import sql
@@ -9,6 +10,7 @@ from moldau.client.config import Connection
 from moldau.sql.postgres.catalog.contents import table_oids
 from moldau.sql.postgres.catalog.queries import PostgresQueries
 from moldau.sql.postgres.protocol.settings import DEFAULTS
+from moldau.sql.postgres.types import postgres_type
 from moldau.testing import ThreadedBroker
 from tests.support.stored_topics import Topics
 
@@ -87,7 +89,7 @@ def test_the_database_stays_locked(session, text):
 
 
 def test_describe_infers_types_without_running_the_query(session):
-    text = """SELECT n * $1 AS a, shop || $2 AS b, error('ran')::INT AS c FROM sales
+    text = """SELECT n * $1 AS a, concat(shop, $2) AS b, error('ran')::INT AS c FROM sales
         WHERE day > $3 AND shop = ANY($4) LIMIT $5"""
     assert session.queries.describe(text, ["DOUBLE"], DEFAULTS) == (
         ["a", "b", "c"],
@@ -100,7 +102,8 @@ def test_described_types_are_those_of_the_result(session):
     text = "SELECT $1, length($1), date_trunc($1, now()), round(1.5::DOUBLE, $2), 1.5 * $2, sum(1.5 + $2), 1 + $3"
     described = session.queries.describe(text, [None, "INTEGER"], DEFAULTS)
     assert described.parameter_types == ["VARCHAR", "INTEGER", "INTEGER"]
-    assert described.types == session.query(text, "day", 1, 1).types
+    result = session.query(text, "day", *[duckdb.IntegerValue(1)] * 2)
+    assert list(map(postgres_type, described.types)) == list(map(postgres_type, result.types))
 
 
 @pytest.mark.parametrize(

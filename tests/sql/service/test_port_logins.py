@@ -94,6 +94,7 @@ def test_the_consoles_masks_apply(query):
 
 def test_a_user_reads_a_view_only_while_an_acl_allows_it(query, site):
     assert query("red/nobody", "SHOW TABLES") == []
+    assert query("red/nobody", "SELECT relname FROM pg_class UNION SELECT attname FROM pg_attribute") == []
 
     def can_read():
         try:
@@ -107,6 +108,7 @@ def test_a_user_reads_a_view_only_while_an_acl_allows_it(query, site):
     wait_until(can_read, "the ACL applies")
     acls.delete_acls(admin, [AclFilter(operation=AclOperation.READ)])
     wait_until(lambda: not can_read(), "the cached rows are no longer served")
+    assert query("red/nobody", "SELECT relname, attname FROM pg_class LEFT JOIN pg_attribute ON true") == [("orders", None)]
 
 
 @pytest.mark.parametrize(
