@@ -16,7 +16,7 @@ from moldau.sql.postgres.catalog.contents import SCHEMA
 from moldau.sql.postgres.catalog.syntax import Node, parse, unparse, walk
 
 _COLUMN_TABLES = ("pg_attribute", "columns")
-# These tables are empty, or describe only views, whose columns are declared. An inner join with them needs no samples.
+# These tables have rows only for views, whose columns are declared. An inner join with them needs no samples.
 _WITHOUT_TOPICS = ("pg_constraint", "pg_index", "pg_publication_rel")
 _IDENTITY_COLUMNS = {"oid", "attrelid", "relname", "table_name", "table_schema"}
 
@@ -29,7 +29,7 @@ def table_selections(engine: duckdb.DuckDBPyConnection, tree: Node) -> Iterator[
         if not readers:
             continue
         selection = parse(engine, f"SELECT list(relname) FROM {SCHEMA}.table_identities WHERE true AND true")
-        # If a catalog table is joined with itself, a condition on one side says nothing about the other side.
+        # If two lists of columns are joined, a condition on one side says nothing about the other side.
         if len(readers) == 1:
             for condition in _conjuncts(copy.deepcopy(select["where_clause"] or {})):
                 columns = [node for node in walk(condition, into_subqueries=False) if "column_names" in node]
