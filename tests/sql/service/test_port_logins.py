@@ -108,7 +108,18 @@ def test_a_user_reads_a_view_only_while_an_acl_allows_it(query, site):
     wait_until(can_read, "the ACL applies")
     acls.delete_acls(admin, [AclFilter(operation=AclOperation.READ)])
     wait_until(lambda: not can_read(), "the cached rows are no longer served")
-    assert query("red/nobody", "SELECT relname, attname FROM pg_class LEFT JOIN pg_attribute ON true") == [("orders", None)]
+
+
+def test_a_topic_that_the_user_may_not_read_is_listed_without_columns(query, site):
+    site.add_user("red/lister")
+    admin = site.connection("red/admin")
+    Admin(admin).create_replicated_topic("wages", 1, -1, {})
+    producer = admin.producer({})
+    producer.produce("wages", '{"wage": 1}')
+    assert producer.flush(30) == 0
+    acls.create_acls(admin, acl_text.parse("allow User:lister describe on topic wages"))
+    columns = "SELECT relname, attname FROM pg_class LEFT JOIN pg_attribute ON attrelid = oid"
+    wait_until(lambda: query("red/lister", columns) == [("wages", None)], "the ACL applies")
 
 
 @pytest.mark.parametrize(

@@ -25,8 +25,14 @@ _PHRASES = {
     rb"OPERATOR\s*\(([!~*<>=]+)\)": rb" \1 ",
     rb'COLLATE\s+("?)default\b\1': b"",
 }
-# DuckDB would round a numeric to three decimal places, and a float to 32 bits. It lacks the other two types.
-_TYPES = {b"numeric": b"DECIMAL(38,10)", b"float": b"DOUBLE", b"jsonb": b"JSON", b"name": b"TEXT"}
+# DuckDB would round a numeric to three decimal places, and a float to 32 bits. It lacks jsonb and name.
+_TYPES = {
+    b"numeric": b"DECIMAL(38,10)",
+    b"decimal": b"DECIMAL(38,10)",
+    b"float": b"DOUBLE",
+    b"jsonb": b"JSON",
+    b"name": b"TEXT",
+}
 _PARAMETER = rb"\$(\d{1,5})\b"
 _CALL = re.compile(rb"(\w+)\s*\(")
 
