@@ -140,7 +140,7 @@ def test_the_wheel_holds_the_package_and_nothing_else(wheel: Path) -> None:
     info = f"moldau-{moldau.__version__}.dist-info/"
     templates = (ROOT / "moldau" / "cli" / "platform" / "templates").rglob("*.*")
     projects = {str(path.relative_to(ROOT)) for path in templates if path.suffix != ".pyc"}
-    assert modules | projects | {"moldau/py.typed"} <= set(names)
+    assert modules | projects | {"moldau/py.typed", "moldau/sql/postgres/catalog/definitions.sql"} <= set(names)
     assert {name for name in names if not name.startswith(("moldau/", info))} == set()
     assert f"{info}licenses/LICENSE" in names
 
@@ -193,7 +193,9 @@ def test_the_artifacts_contain_no_stray_files_or_private_data(wheel: Path, sdist
         texts = {name: file.read() for name, file in inside.items() if file is not None}
     texts |= contents(wheel)
     for name, data in texts.items():
-        is_package = name.endswith((".py", ".pyi", ".md", "py.typed", ".toml", "LICENSE", "PKG-INFO", ".gitignore"))
+        is_package = name.endswith(
+            (".py", ".pyi", ".sql", ".md", "py.typed", ".toml", "LICENSE", "PKG-INFO", ".gitignore")
+        )
         is_page = "moldau/console/" in name and name.endswith((".html", ".css", ".js", ".svg"))
         is_sample = "moldau/cli/platform/templates/" in name and name.endswith((".log", ".csv", ".jsonl"))
         is_template = "moldau/cli/services/connector_templates/" in name and name.endswith(".in")

@@ -7,6 +7,7 @@ import pytest
 
 from moldau import sql
 from moldau.client.config import Connection
+from moldau.client.views.declaration import ViewDeclaration, ViewKind
 from moldau.sql.postgres.catalog.contents import table_oids
 from moldau.sql.postgres.catalog.queries import PostgresQueries
 from moldau.sql.postgres.protocol.settings import DEFAULTS
@@ -127,6 +128,12 @@ def test_an_unreadable_topic_only_lacks_its_columns(session):
     result = session.query("SELECT table_name FROM information_schema.columns WHERE column_name = 'n' ORDER BY 1")
     assert result.rows() == [("sales",), ("web.json",)]
     assert result.warnings == ["broken is shown without columns, because it cannot be read: access denied"]
+
+
+def test_a_declared_key_without_a_column_is_ignored(session, monkeypatch):
+    view = ViewDeclaration("shop", "sales", "sales", "", ViewKind.UPDATING, {"n": "INTEGER"}, key=("missing",))
+    monkeypatch.setattr(session.database, "views", lambda: {"sales": view})
+    assert session.query("FROM pg_index").rows() == []
 
 
 def test_a_new_topic_appears_at_once_and_changes_no_oid(session):

@@ -66,8 +66,9 @@ class CatalogContents:
         tables: list[tuple[Any, ...]] = []
         for name, oid in self._oids.items():
             if view := self._views.get(name):
-                numbers = [list(view.columns).index(column) + 1 for column in view.key]
-                tables.append((oid, name, f"view of the program {view.program}", view.key, numbers))
+                key = view.key if set(view.key) <= set(view.columns) else ()  # any writer can forge a declaration
+                numbers = [list(view.columns).index(column) + 1 for column in key]
+                tables.append((oid, name, f"view of the program {view.program}", key, numbers))
             else:
                 tables.append((oid, name, None, [], []))
         self._store("known_tables", tables)
