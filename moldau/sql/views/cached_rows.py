@@ -45,8 +45,8 @@ class CachedRows:
     last_records: Mapping[int, RecordIdentity] = field(default_factory=dict)
     index: tuple[Numbers, Numbers] = (EMPTY_INDEX, EMPTY_INDEX)
     tables: tuple[pa.Table, ...] = ()
-    ids: Numbers = field(default_factory=partial(np.zeros, 0, np.int64))
-    are_current: Mask = field(default_factory=partial(np.zeros, 0, np.bool_))
+    ids: Numbers = field(default_factory=lambda: np.zeros(0, np.int64))
+    are_current: Mask = field(default_factory=lambda: np.zeros(0, np.bool_))
 
     @cached_property
     def size_bytes(self) -> int:

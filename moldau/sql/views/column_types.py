@@ -50,5 +50,5 @@ def _parser() -> duckdb.DuckDBPyConnection:
 
 def example_row(types: Mapping[str, DuckDBPyType]) -> dict[str, Any]:
     """Return an object that has all the fields of these types, including nested fields."""
-    fields = {name: example_row(members(kind)) or 0 for name, kind in types.items()}
+    fields: dict[str, Any] = {name: example_row(members(kind)) or 0 for name, kind in types.items()}
     return {name: [*value.values()] if value and types[name].id in LISTS else value for name, value in fields.items()}

@@ -71,7 +71,7 @@ def current_ids(index: Numbers, *, has_row_keys: bool) -> Numbers:
         if any(not has_row_keys or _is_after(retraction, rows[:, place]) for retraction in matching):
             are_current[place] = False
             matching.pop()  # a retraction removes only one row
-    return rows[ID, are_current]
+    return np.asarray(rows[ID, are_current])
 
 
 def _is_after(record: Numbers, other: Numbers) -> bool:
@@ -84,7 +84,7 @@ def _last_of_each(index: Numbers, keys: list[Numbers], order: list[int]) -> Numb
     """Among the records that are equal in all `keys`, keep only the record that is last by the fields in `order`."""
     places = np.lexsort([*keys, *(index[field] for field in order)][::-1])
     are_last = np.append(np.any([np.diff(key[places]) != 0 for key in keys], axis=0), True)
-    return index.take(places[are_last[: len(places)]], axis=1)
+    return np.asarray(index.take(places[are_last[: len(places)]], axis=1))
 
 
 def places_of(numbers: Numbers, wanted: Numbers) -> Numbers:
