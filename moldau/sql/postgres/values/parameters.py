@@ -27,9 +27,6 @@ def parameter_value(engine: duckdb.DuckDBPyConnection, oid: int, content: bytes 
     if is_binary and oid not in TYPES_BY_OID:
         raise QueryError(f"Invalid Input Error: a binary parameter has the unknown type {oid}; send it as text")
     kind = TYPES_BY_OID.get(oid) or postgres_type("VARCHAR")
-    # pgJDBC sends a date with an offset, and usually without a type. DuckDB accepts an offset only after a time.
-    if not is_binary and (not oid or kind.family in ("date", "timestamp")):
-        content = re.sub(rb"^(\d{4}-\d\d-\d\d) (?=[+-]\d\d(:\d\d)*$)", rb"\1 00:00:00", content)
     try:
         value = _from_binary(kind, content) if is_binary else _from_text(engine, kind, content.decode())
     except (ValueError, ArithmeticError, KeyError, struct.error) as error:
@@ -51,6 +48,7 @@ def _from_text(engine: duckdb.DuckDBPyConnection, kind: PostgresType, text: str)
         case "bytea":
             return bytes.fromhex(text[2:]) if text.startswith("\\x") else text
         case "date" | "timestamp":
+            text = re.sub(r"^(\S+) ([+-][\d:]+)$", r"\1 00:00:00\2", text)  # pgJDBC adds an offset to a date
             text = re.sub(r"^(\S++)(.*) BC", r"\1 (BC)\2", text)
             return engine.execute(f"SELECT ?::{kind.duckdb_type}::VARCHAR", [text]).fetchall()[0][0]
     return text
