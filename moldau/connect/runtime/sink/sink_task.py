@@ -472,7 +472,7 @@ class SinkTask:
     def _prepare_views(self) -> None:
         """Let the sink create the tables of empty views. Only the task that reads partition 0 creates a table.
 
-        The table of another view waits for the first batch, whose records may have columns from before an edit.
+        If a view has records, its first batch creates the table. Those records may have columns that an edit removed.
         """
         topics = {place.topic for place in self._assigned if place.partition == 0}
         for topic in self._views.look_ahead(topics) if self._views else ():

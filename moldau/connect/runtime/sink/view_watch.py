@@ -85,7 +85,8 @@ def sink_view(view: ViewDeclaration, chain: Chain) -> SinkView:
     known = SinkView(fields, key, view.key_format is None, routes.route(view.topic) if is_routed else None)
     if view.format != "json":  # The other formats store JSON as text.
         return known
-    # Leave out a struct or a map that also has text, because the sink parses text for a JSON column.
+    # Every string in these columns is a JSON string. A struct or map with a VARCHAR member is left out, because that
+    # member may hold JSON text that the sink must parse.
     columns = [name for name, text in view.columns.items() if "JSON" in text and "VARCHAR" not in text]
     depths = {name: text.count("[") for name, text in fields.items() if text.startswith("JSON[")}
     return known._replace(json_columns=columns, json_depths=depths)

@@ -307,7 +307,7 @@ class RowWriter:
             return False
         fields = _read(self._readers(table, fields, field_schemas(self._options, record, key), False), fields)
         declared = declared_types(self._options, self._options.view_of(record), record.topic)
-        fields = _read(view_readers(self._options, table, declared), fields)
+        fields = _read(view_readers(table, declared), fields)
         for field in (field for field, value in fields.items() if value is not None):
             kind = table.kinds.get(table.column(field) or field)
             if kind is None or (field not in key and kind in (ColumnKind.JSON, ColumnKind.OTHER)):
@@ -469,7 +469,7 @@ class RowWriter:
         has_json = not captured and (view.json_depths or _have_header(records, JSON_STRINGS_HEADER))
         if has_json and options.reads_json_strings_header:
             changes = [with_json_texts(options, self._db, table, *pair) for pair in zip(records, changes, strict=True)]
-        if of_view := view_readers(options, table, declared):
+        if of_view := view_readers(table, declared):
             changes = [_read_change(of_view, change) for change in changes]
         has_captured_rows = self._replica.is_captured or self._is_flattened
         self.has_met_captured_rows |= has_captured_rows

@@ -7,7 +7,7 @@ in a text column. New columns are wide, so that they still fit after an edit giv
 from __future__ import annotations
 
 import re
-from datetime import UTC, datetime
+from datetime import UTC
 from typing import Any
 
 import sqlalchemy as sa
@@ -47,7 +47,10 @@ def declared_types(options: SinkOptions, view: SinkView, topic: str) -> dict[str
         elif not view.has_plain_key and len(options.pk_fields) == 1:
             parts = {}  # Depending on key.converter, the column may get the whole key as text.
         types |= {name: parts.get(name, UNKNOWN) for name in names}
-    return {name: UNKNOWN if name in options.field_types else text for name, text in types.items()}
+    # Record keys and Avro mark a TIMESTAMP as UTC. For a column without a zone, the sink converts such a value to
+    # `db.timezone`. An inferred column keeps the value unchanged.
+    inferred = () if options.zone is UTC else _LOCAL_TIMESTAMPS
+    return {name: UNKNOWN if name in options.field_types or text in inferred else text for name, text in types.items()}
 
 
 def view_column(type_text: str, family: str) -> TypeEngine[Any]:
@@ -61,21 +64,13 @@ def view_column(type_text: str, family: str) -> TypeEngine[Any]:
     return sa.BigInteger() if _INTEGER.fullmatch(type_text) else _COLUMNS.get(type_text, sa.Text())
 
 
-def view_readers(options: SinkOptions, table: SqlTable, types: dict[str, str]) -> dict[str, Reader]:
-    """Return a conversion for each declared field whose column would misread the field's values."""
-    readers: dict[str, Reader] = {}
-    for field, type_text in types.items():
-        kind = table.kinds.get(table.column(field) or "")
-        # A record key has a boolean as text, and MySQL's boolean is an integer.
-        if type_text == "BOOLEAN" and kind is ColumnKind.INTEGER:
-            readers[field] = lambda value: value == "true" if value in ("true", "false") else value
-        elif type_text in _LOCAL_TIMESTAMPS and kind is ColumnKind.LOCAL_TIMESTAMP and options.zone is not UTC:
-            readers[field] = _without_zone
-    return readers
+def view_readers(table: SqlTable, types: dict[str, str]) -> dict[str, Reader]:
+    """Return a conversion for each BOOLEAN field that has an integer column, as in MySQL.
 
-
-def _without_zone(value: Any) -> Any:
-    """Remove the zone UTC from a TIMESTAMP. Record keys and typed formats add that zone."""
-    if isinstance(value, datetime):
-        return value.replace(tzinfo=None)
-    return value.removesuffix("Z") if isinstance(value, str) else value
+    A record key has a boolean as text, which an integer column would reject.
+    """
+    return {
+        field: lambda value: value == "true" if value in ("true", "false") else value
+        for field, type_text in types.items()
+        if type_text == "BOOLEAN" and table.kinds.get(table.column(field) or "") is ColumnKind.INTEGER
+    }

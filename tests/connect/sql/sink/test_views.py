@@ -85,7 +85,7 @@ def test_tables_get_the_declared_types_and_keys_even_if_the_view_is_empty(copy, 
     assert target.sql('SELECT c0 FROM "json"') == [(None,)]
     for table in ("daily", "unsold", "cheap", "times"):
         target.sql(f"DROP TABLE {table}")
-    assert copy(target, "daily,unsold,cheap,times", UPSERT | {"db.timezone": "Asia/Tokyo"}) is None
+    assert copy(target, "daily,unsold,cheap,times", UPSERT) is None
     target.sql("INSERT INTO unsold SELECT * FROM daily")
     day, moment, price = (str(DAY), str(MOMENT), 1.1) if target.sqlite else (DAY, MOMENT, Decimal("1.10"))
     assert target.sql("SELECT * FROM unsold, cheap, times") == [(day, price, None, True, 1, moment, price, 1)]
@@ -103,6 +103,15 @@ def test_a_table_with_inferred_columns_keeps_its_keys(copy, sqlite):
     sqlite.sql("CREATE TABLE daily (day text PRIMARY KEY, total double)")
     assert copy(sqlite, "daily,times", UPSERT) is None
     assert sqlite.sql("SELECT * FROM daily, times") == [(str(DAY), 1.1, "2026-03-01T10:00:00Z", "1.1", 1)]
+
+
+def test_a_timestamp_key_in_another_zone_is_written_as_in_release_0_4(copy, postgresql):
+    settings = UPSERT | {"pk.fields": "sold,price", "db.timezone": "Asia/Tokyo"}
+    postgresql.sql("CREATE TABLE old (sold timestamp, price numeric, n bigint, PRIMARY KEY (sold, price))")
+    postgresql.sql("INSERT INTO old VALUES ('2026-03-01 19:00', 1.1, 0)")
+    assert copy(postgresql, "times", settings | {"table.name.format": "old"}) is None
+    assert copy(postgresql, "times", settings) is None
+    assert postgresql.sql("SELECT old.n, times.sold FROM old, times") == [(1, "2026-03-01T10:00:00Z")]
 
 
 def test_a_new_column_of_a_view_gets_its_type(copy, postgresql):
