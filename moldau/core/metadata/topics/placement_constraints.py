@@ -16,7 +16,7 @@ MOLDAU_PREFIXES = ("moldau.", DEAD_LETTER_PREFIX)  # the prefixes of configs tha
 
 
 def moldau_configs(settings: Iterable[str]) -> list[str]:
-    """Return the config names that need a Moldau broker. No broker acts on the declaration of a view."""
+    """Return the config names that need a Moldau broker. `moldau.view` needs none: only clients use it."""
     return sorted(name for name in settings if name.startswith(MOLDAU_PREFIXES) and name != VIEW_CONFIG)
 
 

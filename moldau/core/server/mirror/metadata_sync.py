@@ -18,6 +18,7 @@ from moldau.core.metadata.mirrors.mirrored_topics import mirror_of, name_prefix
 from moldau.core.metadata.mirrors.topic_sync import SourceTopic, TopicSync
 from moldau.core.metadata.topics.topic_names import INTERNAL_TOPICS
 from moldau.core.protocol.messages.describe_configs import (
+    VIEW_CONFIG,
     DescribeConfigsRequest,
     DescribeConfigsResource,
     DescribeConfigsResult,
@@ -112,8 +113,14 @@ class MetadataSync:
         for names in batched(sorted(topics.keys() - colliding), TOPICS_PER_REQUEST):
             resources = [DescribeConfigsResource(ResourceType.TOPIC, name, None) for name in names]
             response = yield from self._source.ask_any(DescribeConfigsRequest(resources))
-            outcomes = [self._sync_topic(topics[result.resource_name], result) for result in response.results]
-            problems += filter(None, outcomes)
+            # A broker returns the declaration of a view only if the request names that config.
+            resources = [DescribeConfigsResource(ResourceType.TOPIC, name, [VIEW_CONFIG]) for name in names]
+            views = yield from self._source.ask_any(DescribeConfigsRequest(resources))
+            declarations = {result.resource_name: result.configs for result in views.results}
+            for result in response.results:
+                result.configs = [*result.configs, *declarations.get(result.resource_name, ())]
+                if problem := self._sync_topic(topics[result.resource_name], result):
+                    problems.append(problem)
         return problems
 
     def _store_schemas_ids(self, tenants: SourceTenants) -> list[MirrorProblem]:

@@ -437,6 +437,12 @@ def test_a_copy_is_read_only_until_its_promotion(pair: Pair, configs: dict[str, 
     assert produce().base_offset == 1
 
 
+def test_the_declaration_of_a_view_is_copied(pair: Pair) -> None:
+    pair.start({"moldau.view": "{}"})
+    pair.mirror()
+    assert pair.copy.leader(TOPIC).log.config.view == "{}"
+
+
 def test_only_a_promotion_aborts_a_copied_transaction(pair: Pair) -> None:
     pair.start()
     pair.write(0, producer=ProducerSequence(7, 0, 0), transactional=True)
