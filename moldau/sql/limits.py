@@ -24,7 +24,7 @@ class Limits:
             commit is in progress. Second, it waits for open transactions that block the reading of committed records.
             After a timeout, the query runs with a warning.
         commit_skew_s: The longest expected delay between the commit markers of one transaction in different partitions.
-            If a query finds an idle open transaction, it waits this long for a marker.
+            A query waits this long for a marker if the user may not describe an open transaction.
         is_locked: Allow only a single query, without files, temporary files, networks, extensions or settings.
         view_cache_bytes: The memory in which a database keeps the current rows of recently used views, in addition to
             `memory_bytes`. Later queries read only the new records of those views. One view may use half of that

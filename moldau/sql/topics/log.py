@@ -85,7 +85,7 @@ class TopicLog:
     def is_compacted(self) -> bool | None:
         """Return whether the topic is compacted, or None if the user may not describe its configs.
 
-        The request also names `moldau.view`, because a Moldau broker then answers every reader of the topic.
+        The request also names `moldau.view`, because a Moldau broker then requires only DESCRIBE on the topic.
         """
         with BrokerPool(self.connection) as brokers:
             [topic] = describe_configs(brokers.any, TOPIC_RESOURCE, [self.name], [VIEW_CONFIG, "cleanup.policy"])

@@ -25,6 +25,7 @@ from moldau.sql.topics.transaction_tail import TransactionTail
 
 _POLL_S = 0.005
 _WAIT_MS = 5
+_ONGOING = "Ongoing"
 _UNKNOWN = "Unknown"  # the state of a transaction that no coordinator has reported
 _FETCH_BYTES = 4 << 20
 
@@ -127,30 +128,37 @@ class _Partitions:
     def _follow(self, tails: _Tails, deadline_s: float) -> Iterator[None]:
         """Fetch each partition's newest batches until its end offset is decided.
 
-        Stop early for a partition that stays idle, unless a coordinator reports that a marker is still to come. A
-        broker failure can delay a marker for seconds. Also stop at the deadline. Yield after each round of fetches.
+        A transaction without a marker is left out if its coordinator reports it as ongoing. If its state is unknown,
+        it is left out after `commit_skew_s`. In any other state, its marker is awaited until the deadline. Yield after
+        each round of fetches.
         """
         silent_at_s = time.monotonic() + self._limits.commit_skew_s
         left = {key: tail for key, tail in tails.items() if not tail.is_decided}
+        states: dict[int, str] = {}
         while left:
             self._report.check()
             sent_s = time.monotonic()
-            # Ask before the fetch. If "Ongoing" means a later transaction, the fetch then returns the earlier marker.
-            states = self._states(left) if sent_s >= silent_at_s else {}
-            responses = dict(self._fetch(left))
+            # "Ongoing" may describe the producer's next transaction. This fetch then returns the previous marker.
+            responses = dict(self._fetch(left, 0 if set(states.values()) == {_ONGOING} else _WAIT_MS))
             for key, response in responses.items():
                 for batch in read_batches(response.records or b"", cut_tail=True):
                     tails[key].add(batch)
-            TransactionTail.skip_shared_transactions(tails.values())
+            open_states = {_ONGOING, _UNKNOWN} if sent_s >= silent_at_s else {_ONGOING}
             for key, tail in list(left.items()):
                 data = responses.get(key)
-                is_idle = data and tail.position >= data.high_watermark and sent_s >= silent_at_s
+                is_idle = data and tail.position >= data.high_watermark
                 own_states = set(map(states.get, tail.open_producers))
-                if tail.is_decided or (is_idle and own_states <= {"Ongoing", _UNKNOWN}):
+                if tail.is_decided or (is_idle and own_states <= open_states):
                     left.pop(key).is_unconfirmed = _UNKNOWN in own_states
                 elif data is None or sent_s > max(deadline_s, silent_at_s):
                     left.pop(key).may_be_torn = True
             yield
+            if set(states.values()) != {_UNKNOWN} or sent_s >= silent_at_s:
+                states = self._states(left)
+            # A commit is acknowledged before its markers are written, and a query that starts then must include it.
+            if set(states.values()) <= {_ONGOING, _UNKNOWN}:
+                TransactionTail.skip_shared_transactions(tails.values())
+            left = {key: tail for key, tail in left.items() if not tail.is_decided}
 
     def _states(self, tails: _Tails) -> dict[int, str]:
         """Ask the coordinators for the states of the transactions that look open, and return them by producer id."""
@@ -183,7 +191,7 @@ class _Partitions:
         self._leaders = {key: self._leaders[key] for key in listed}
         return {key: offset for key, (offset, _) in listed.items()}
 
-    def _fetch(self, tails: _Tails) -> Iterator[tuple[PartitionKey, PartitionData]]:
+    def _fetch(self, tails: _Tails, wait_ms: int) -> Iterator[tuple[PartitionKey, PartitionData]]:
         """Fetch each partition's next batches, and yield the successful responses.
 
         BulkReader is not used, because it drops transaction markers.
@@ -195,7 +203,7 @@ class _Partitions:
             topic.partitions.append(FetchPartition(partition, -1, tail.position, partition_max_bytes=_FETCH_BYTES))
         for leader, topics in by_leader.items():
             names = {topic.topic_id: name for name, topic in topics.items()}
-            request = FetchRequest(max_wait_ms=_WAIT_MS, min_bytes=1, max_bytes=4 * _FETCH_BYTES)
+            request = FetchRequest(max_wait_ms=wait_ms, min_bytes=1, max_bytes=4 * _FETCH_BYTES)
             request.topics = list(topics.values())
             with suppress(Unreachable):
                 for response in self._brokers.node(leader).ask(request, FetchResponse).responses:

@@ -6,8 +6,8 @@ the high watermarks.
 
 A transaction that looks open in this partition may already have its commit marker in another partition. If the
 transaction writes another record, it is really open, because a commit starts only after all records are acknowledged.
-If it is open in all partitions, the query reads no part of it. Otherwise the caller must wait to see whether a marker
-arrives. This module does no I/O.
+If it is open in all partitions, the query reads no part of it. Otherwise the caller must ask the coordinator, or wait
+for a marker. This module does no I/O.
 """
 
 from __future__ import annotations

@@ -97,13 +97,24 @@ def test_a_commit_in_progress_moves_the_end_after_it(topics, database, monkeypat
     assert (result.rows(), result.warnings) == ([(1, 1)], [])
 
 
-def test_a_transaction_that_is_open_in_all_partitions_causes_no_wait_and_no_warning(topics) -> None:
-    first, second = topics.new([{}]), topics.new([{}])
+@pytest.mark.parametrize("is_in_all_partitions", [True, False])
+def test_an_open_transaction_causes_no_wait_and_no_warning(topics, monkeypatch, is_in_all_partitions: bool) -> None:
+    first, second = topics.new([{}]), topics.new([{}], 1 if is_in_all_partitions else 2)
+    if is_in_all_partitions:  # the user then needs no right to describe the transaction
+        monkeypatch.setattr(snapshots, "producer_states", lambda *_: {})
     producer = open_transaction(topics, first, second)
     with sql.connect(topics.bootstrap, limits=sql.Limits(commit_skew_s=3600, timeout_s=30)) as database:
         result = database.query(COUNTS.format(first, second))
     producer.abort_transaction()
     assert (result.rows(), result.warnings) == ([(1, 1)], [])
+
+
+def test_a_query_includes_an_acknowledged_commit_that_has_no_markers_yet(topics, database, monkeypatch) -> None:
+    producer = open_transaction(topics, topic := topics.new())
+    monkeypatch.setattr(database, "limits", sql.Limits(transaction_wait_s=60))
+    monkeypatch.setattr(snapshots, "producer_states", lambda _, ids: dict.fromkeys(ids, "PrepareCommit"))
+    after_first_call(monkeypatch, _Partitions, "_states", producer.commit_transaction)
+    assert database.query(f"FROM {topic}").row_count == 1
 
 
 def tail_of(log: str) -> TransactionTail:
