@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 _COUNT = click.IntRange(1)
 _PORT_LIMITS = {
     "connections_max": ("--max-connections", "The most connections in all."),
-    "user_connections_max": ("--max-user-connections", "The most connections of one user."),
+    "user_connections_max": ("--max-user-connections", "The most connections of one user or tenant."),
     "login_timeout_s": ("--login-timeout", "The seconds in which a client must log in."),
     "message_bytes_max": ("--max-message-bytes", "The size limit for a query or its parameters."),
     "statements_max": ("--max-statements", "The most prepared statements, or cursors, of a connection."),

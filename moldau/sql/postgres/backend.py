@@ -97,6 +97,10 @@ class Backend:
                 raise LoginFailed(error.message) from None
         return QueryLogin(connection, user, self._target.registry)
 
+    def tenant_of(self, login: QueryLogin) -> str:
+        """Ask the broker for a user's tenant. Return "" if the user has none."""
+        return self._service.checked(login).tenant if self.needs_password() else ""
+
     def run(
         self, login: QueryLogin, job: Job, is_cancelled: Callable[[], bool], timeout_s: float | None = None
     ) -> Rows:

@@ -99,12 +99,13 @@ class PostgresServer:
                 self._logged_in.pop(channel, None)
 
     def _admit(self, channel: Channel, connection: Connection) -> None:
-        """Count a client as logged in. Raise PostgresError if the server or the user has too many connections."""
+        """Count a logged-in connection. Raise PostgresError if the server, tenant or user has too many."""
+        client = connection.client
         with self._lock:
-            users = [other.client.user for other in self._logged_in.values()]
+            owners = [other.client.owner for other in self._logged_in.values()]
             for owner, count, limit in (
-                ("server", len(users), self._limits.connections_max),
-                ("user", users.count(connection.client.user), self._limits.user_connections_max),
+                ("server", len(owners), self._limits.connections_max),
+                ("tenant" if client.tenant else "user", owners.count(client.owner), self._limits.user_connections_max),
             ):
                 if count >= limit:
                     reason = f"this {owner} has reached the limit of {limit} connections; close one, or raise the limit"

@@ -9,8 +9,9 @@ from dataclasses import dataclass
 class SqlLimits:
     """The limits on the SQL queries of a server's users.
 
-    `memory_bytes` covers a query's whole process. `queries_max` queries can run at a time, and 0 disables SQL.
-    `sandbox` is "auto", "required" or "off". `flag_prefix` starts the names of the flags that messages mention.
+    `memory_bytes` covers a query's whole process, except for its libraries. `queries_max` queries can run at a time,
+    and 0 disables SQL. `sandbox` is "auto", "required" or "off". `flag_prefix` starts the names of the flags that
+    messages mention.
     """
 
     timeout_s: float = 60.0

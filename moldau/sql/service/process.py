@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import math
 import os
+import re
 import socket
 import subprocess
 import time
@@ -116,7 +117,10 @@ class QueryProcess:
         return None, bytearray()
 
     def _resident_bytes(self) -> int:
+        """Return the process's memory. Mapped files do not count, because all processes share the large libraries."""
         try:
-            return int(Path(f"/proc/{self.child.pid}/statm").read_bytes().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+            status = Path(f"/proc/{self.child.pid}/status").read_bytes()
+            sizes = {name: int(size) << 10 for name, size in re.findall(rb"(?m)^(\w+):\s+(\d+) kB", status)}
+            return sizes.get(b"VmRSS", 0) - sizes.get(b"RssFile", 0)
         except OSError:
             return (macos.process_memory(self.child.pid) or (0, 0))[1]

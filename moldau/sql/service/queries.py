@@ -19,7 +19,7 @@ from moldau.serialization.masking import MaskingRules
 from moldau.sql.errors import LimitExceeded, QueryCancelled, QueryError
 from moldau.sql.service.frames import Kind, frame
 from moldau.sql.service.limits import SqlLimits
-from moldau.sql.service.logins import QueryLogin
+from moldau.sql.service.logins import ProcessLogin, QueryLogin
 from moldau.sql.service.pool import ProcessPool
 from moldau.sql.service.sandbox import landlock_version, sandbox_gap
 
@@ -73,7 +73,7 @@ class QueryService:
             if reason := stop_reason():
                 raise QueryCancelled(reason)
 
-        checked = login.checked(needs_tenants=self._masking.touches(()))
+        checked = self.checked(login)
         request = frame(Kind.JOB, pickle.dumps(job))
         try:
             with self._pool.take(checked, check_wait) as process:
@@ -84,6 +84,10 @@ class QueryService:
         except (OSError, RuntimeError, subprocess.TimeoutExpired, msgspec.DecodeError):
             log.exception("the process of a SQL query failed")
             raise QueryError("The query's process failed: see the server's log.") from None
+
+    def checked(self, login: QueryLogin) -> ProcessLogin:
+        """Return the login as the broker has recently confirmed it. Raise MoldauError if the broker does not."""
+        return login.checked(needs_tenants=self._masking.touches(()))
 
     def log_out(self, login: QueryLogin) -> None:
         """End the processes that hold this login's password."""

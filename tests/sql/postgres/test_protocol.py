@@ -42,6 +42,9 @@ class FakeBackend:
             raise LoginFailed("wrong password")
         return password
 
+    def tenant_of(self, _login):
+        return self.logins[-1][0].rpartition("/")[0]
+
     def run(self, login, job, is_cancelled, timeout_s):
         self.jobs.append(job)
         self.timeout_s, self.is_cancelled = timeout_s, is_cancelled
@@ -289,6 +292,16 @@ def test_connections_are_limited_for_each_user_and_in_total(backend):
             connect(url)
         with connect(url, user="bob"), pytest.raises(psycopg.OperationalError, match="server has reached the limit"):
             connect(url, user="eve")
+
+
+def test_the_users_of_a_tenant_share_one_limit_of_connections(backend):
+    with (
+        serving(backend, user_connections_max=1) as url,
+        connect(url, user="red/ada"),
+        connect(url, user="blue/ada"),
+        pytest.raises(psycopg.OperationalError, match="tenant has reached the limit of 1"),
+    ):
+        connect(url, user="red/bob")
 
 
 def test_logins_are_limited_in_number_and_time(backend):

@@ -11,7 +11,7 @@ class PortLimits:
 
     Attributes:
         connections_max: How many clients can be logged in. The same number of clients can be logging in.
-        user_connections_max: How many connections one user can have.
+        user_connections_max: How many connections one user can have. A tenant's users count as one.
         login_timeout_s: How long a client may take for the TLS handshake and its login.
         message_bytes_max: The size of a client's largest message, such as a query.
         statements_max: How many prepared statements a connection can have. It can have as many cursors.

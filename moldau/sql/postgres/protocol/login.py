@@ -25,6 +25,12 @@ class Client(NamedTuple):
     user: str
     login: QueryLogin
     settings: dict[str, str]
+    tenant: str
+
+    @property
+    def owner(self) -> str:
+        """The tenant or user whose limit of connections applies to this client."""
+        return f"{self.tenant}/" if self.tenant else self.user
 
 
 def negotiate_encryption(channel: Channel, tls: Callable[[], ssl.SSLContext] | None) -> tuple[int, Fields]:
@@ -56,7 +62,8 @@ def log_in(channel: Channel, version: int, startup: Fields, backend: Backend) ->
         raise PostgresError(SqlState.UNKNOWN_DATABASE, f'database "{database}" does not exist; connect to "moldau"')
     chosen = _parse_options(parameters.pop("options", ""))
     chosen |= {name.lower(): value for name, value in parameters.items() if name not in extensions}
-    return Client(user, login, DEFAULTS | {name: checked_value(name, value) for name, value in chosen.items()})
+    settings = DEFAULTS | {name: checked_value(name, value) for name, value in chosen.items()}
+    return Client(user, login, settings, backend.tenant_of(login))
 
 
 def _ask_password(channel: Channel) -> str:
