@@ -50,7 +50,8 @@ class ProgramWatch:
         try:
             group = one_group(brokers, program)
         except NotFound:
-            # Either the group has expired, or the program belongs to another tenant, who also has its manifest.
+            # Either the group has expired, or the program belongs to another tenant. The program's manifest topic
+            # is visible only in the first case.
             has_manifest = any(topic.name == program + MANIFEST_SUFFIX for topic in cluster_state(brokers).topics)
             return _STOPPED if has_manifest else ""
         return self._delay(brokers, cluster_state(brokers), group) if group.members else _STOPPED

@@ -16,7 +16,7 @@ RETRY_S = 600  # after a view could not be cached, it is read without the cache 
 
 
 class _Entry(NamedTuple):
-    source: object  # what the rows were derived from
+    source: object  # the declaration, mask and topic; the entry is invalid if one of them changes
     rows: CachedRows | None  # None if the view could not be cached
     stored_s: float
 

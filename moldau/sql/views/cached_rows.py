@@ -22,7 +22,7 @@ from moldau.sql.views.record_index import EMPTY_INDEX, GROUP, ID, PARTITION, com
 from moldau.sql.views.rows import ViewRows
 from moldau.streams.columnar.records import Numbers, RecordColumns
 
-_HELD_RECORDS = 10_000  # a refresh keeps this many fetched records for decoding; it fetches a larger number again
+_HELD_RECORDS = 10_000  # If a refresh finds more new records, it fetches them a second time to decode them.
 _REPEATS_MIN = 20  # a text column is dictionary-encoded if its average value occurs this often
 _APPENDED_SHARE = 0.25  # the cached rows are compacted when their index has grown by this fraction
 
@@ -157,11 +157,14 @@ class Refresh:
                 parts, held = [*parts, index_of(held, has_row_keys=self._has_row_keys)], []
             if sum(part.nbytes for part in parts[1:]) > min(parts[0].nbytes, _APPENDED_SHARE * self._bytes_max):
                 parts = [compacted(np.hstack(parts), has_row_keys=self._has_row_keys)]
-                self._require_room(2 * parts[0].nbytes)  # give up early, unless as much room is left for the rows
+                self._require_room(2 * parts[0].nbytes)  # assume that the rows need as much as the index
         return np.hstack([*parts, index_of(held, has_row_keys=self._has_row_keys)]), held
 
     def _with_rows(self, rows: CachedRows, wanted: Numbers, held: list[TopicBatch]) -> CachedRows:
-        """Decode the records with the sorted ids `wanted`, and add them to `rows`. Fetch them unless all are held."""
+        """Decode the records with the sorted ids `wanted`, and add them to `rows`.
+
+        `held` has batches that were just fetched. If they lack a wanted record, the records are fetched again.
+        """
         if not len(wanted):
             return rows
         chunks: Iterable[tuple[int, RecordColumns]] = [(batch.partition, batch.records) for batch in held]

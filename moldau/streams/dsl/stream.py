@@ -730,7 +730,8 @@ class Stream:
             prefix: Text that is prepended to the names of the right side's fields.
             name: The name of the join's stored state and internal topics. The default is derived from the inputs.
             grace: How far the right records may be out of order. It bounds the state, and needs `by` and `right_by` to
-                be the records' event times, in any unit. Without it, all records are stored.
+                be the records' event times, in any unit. Without it, all records are stored, and both sides must use
+                the same unit.
             history: With `grace`, how long a replaced right record is kept for left records that are out of order.
             revise_bytes: With `grace`, how many bytes of left values each partition keeps so that it can correct their
                 results.
