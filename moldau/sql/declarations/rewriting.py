@@ -63,6 +63,8 @@ class Rewriter:
         changes += [self._join_current_rows(clause) for clause in list(tree.find_all(exp.Version))]
         joins = [join for join in tree.find_all(exp.Join) if join.method == "ASOF"]
         changes += [self._join_versions(join, number) for number, join in enumerate(joins)]
+        for table in list(tree.find_all(exp.Table)):
+            self._replace_clock_column(table)
         changes += [self._replace(table) for table in reversed(list(tree.find_all(exp.Table)))]  # inner ones first
         return statement.text[:skipped] + sql_of(tree) if any(changes) else statement.text
 
@@ -71,6 +73,18 @@ class Rewriter:
         check_system_time(clause, {name for table in self._tables.values() for name in table.declared.clock_columns})
         clause.pop()
         return True
+
+    def _replace_clock_column(self, table: exp.Table) -> None:
+        """Replace the time of a window call with `proctime()` if it names a column that is declared `AS proctime()`."""
+        call = window_call(table)
+        if call is None or not any(stored.declared.clock_columns for stored in self._tables.values()):
+            return
+        if isinstance(call.time, exp.Column) and (path := self._path_to_table(call.source, table)):
+            stored, steps = path
+            selected = (step.named_selects if isinstance(step, exp.Select) else step for step in steps)
+            ordinary = {name.lower() for names in selected for name in names}
+            if call.time.name.lower() in stored.declared.clock_columns - ordinary:
+                call.time.replace(exp.Anonymous(this="proctime"))
 
     def _order_by_event_time(self, call: exp.Anonymous) -> bool:
         """Order an aggregate such as `first` by event time, as a continuous query does.
@@ -100,7 +114,7 @@ class Rewriter:
         Return whether the join was changed.
         """
         right = join.this
-        if (path := self._path_to_keyed_table(right)) is None:
+        if (path := self._path_to_table(right, right)) is None or not path[0].declared.primary_key:
             return False
         stored, steps = path
         projection = Projection.of(stored.declared)
@@ -173,26 +187,28 @@ class Rewriter:
         is_name = isinstance(source, exp.Table) and isinstance(source.this, exp.Identifier) and not source.db
         return self._tables.get(source.name.lower()) if is_name and _cte(source.name, at) is None else None
 
-    def _path_to_keyed_table(self, node: exp.Expr) -> tuple[StoredTable, list[exp.Select | Sequence[str]]] | None:
-        """Follow `node` down to a table with a primary key, through views and subqueries that only filter and project.
+    def _path_to_table(
+        self, node: exp.Expr, at: exp.Expr
+    ) -> tuple[StoredTable, list[exp.Select | Sequence[str]]] | None:
+        """Follow `node` down to a declared table, through views and subqueries that only filter and project.
 
         Return that table with the SELECTs and column renamings on the way, innermost first. Return None for any other
-        source.
+        source. The position of `at` decides which CTEs are visible.
         """
         if node.args.get("joins") or node.args.get("pivots") or node.args.get("sample"):
             return None
         inner: exp.Expr | None = None
         steps: list[exp.Select | Sequence[str]] = [node.alias_column_names]
-        if stored := self._stored(node, node):
-            return (stored, steps) if stored.declared.primary_key else None
+        if stored := self._stored(node, at):
+            return stored, steps
         if isinstance(node, exp.Table):
-            if (inner := _cte(node.name, node)) is None and (view := self._views.get(node.name.lower())):
+            if (inner := _cte(node.name, at)) is None and (view := self._views.get(node.name.lower())):
                 inner, steps = parse_query(view.query), [view.columns, *steps]
         elif isinstance(node, exp.Subquery | exp.CTE):
             inner = node.this
         elif isinstance(node, exp.Select) and _keeps_rows(node):
             inner, steps = node.args["from_"].this, [node]
-        path = None if inner is None else self._path_to_keyed_table(inner)
+        path = None if inner is None else self._path_to_table(inner, inner)
         return path and (path[0], [*path[1], *steps])
 
 

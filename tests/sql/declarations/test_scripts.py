@@ -206,5 +206,8 @@ def test_a_query_reads_computed_columns_and_looks_up_current_rows(database):
         WITH (topic = 'prices', timestamp = 'valid');
         SELECT day, cents FROM nested n JOIN rates FOR SYSTEM_TIME AS OF n.seen AS r USING (id)"""
     assert rows(database, script) == [(3, 3)]
+    recent = "SELECT DISTINCT window_end > now() FROM tumble({}, seen, INTERVAL 1 HOUR)"
+    sources = "nested", "(FROM nested)", "(SELECT to_timestamp(0) AS seen FROM nested)"
+    assert [rows(database, recent.format(source)) for source in sources] == [[(True,)], [(True,)], [(False,)]]
     assert rows(database, "SELECT list(meta.day) FROM nested") == [(["x", "3"],)]
     assert rows(database, "SELECT cents FROM nested n ASOF JOIN rates r ON n.id = r.id AND meta.ms >= valid") == [(2,)]

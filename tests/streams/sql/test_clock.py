@@ -7,7 +7,7 @@ import pytest
 
 from moldau.streams import App, TestDriver
 from moldau.streams.engine import operator_task, work_budget
-from moldau.streams.sql.syntax.errors import UnboundedStateWarning
+from moldau.streams.sql.syntax.errors import SqlError, UnboundedStateWarning
 from tests.support.sql_views import current_rows
 
 pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("error:.*grows without bound")]
@@ -128,6 +128,7 @@ def test_all_stores_stop_growing_although_the_keys_are_always_new():
         "JOIN sales b ON a.id = b.id AND b.sold BETWEEN a.sold AND a.sold + INTERVAL 1 MINUTE",
         "ASOF JOIN items b ON a.id = b.id AND a.sold >= b._timestamp",
         "JOIN items FOR SYSTEM_TIME AS OF proctime() b USING (id)",
+        "JOIN items b FOR SYSTEM_TIME AS OF proctime() USING (id)",
     ],
 )
 def test_a_join_that_limits_its_own_state_runs_before_the_condition(join):
@@ -163,3 +164,45 @@ def test_a_stored_row_has_its_documented_format():
 def test_a_join_with_constant_rows_stays_stateless():
     app = program("SELECT id FROM sales, (VALUES (1), (7)) ages(days) WHERE sold + to_days(days) > now()")
     assert set(app.plan().operators) == {"v-expiring", "v"}
+
+
+@pytest.mark.parametrize(("time", "kept"), [("sold + INTERVAL 1 DAY", [1]), ("coalesce(sold, 'infinity')", [1, 2])])
+def test_a_time_after_the_year_9999_never_expires(time, kept):
+    shop = Shop(f"SELECT id FROM sales WHERE {time} > now()", KEYED)
+    shop.put("sales", {"sold": "9999-12-31T23:59:59Z"}, key="1")
+    shop.sell(2, None)
+    shop.sell(3, 1)
+    assert [shop.ids_at(0), shop.ids_at(2000)] == [[*kept, 3], kept]
+
+
+def test_rows_of_a_captured_table_expire_by_their_latest_time():
+    shop = Shop(IDS, KEYED.replace(";", " WITH (changes = 'debezium');"))
+
+    def capture(operation, number, minute):
+        row = {"id": number, "sold": f"2024-03-31T12:0{minute}:00Z"}
+        before, after = (row, None) if operation == "d" else (None, row)
+        event = {"op": operation, "before": before, "after": after, "source": {}}
+        shop.put("sales", event, key=json.dumps({"id": number}))
+
+    for number in 1, 2, 3:
+        capture("c", number, 0)
+    assert shop.ids_at(0) == [1, 2, 3]
+    capture("u", 2, 2)
+    capture("d", 3, 0)
+    assert [shop.ids_at(1), shop.ids_at(3)] == [[1, 2], [2]]
+    capture("u", 1, 4)
+    assert [shop.ids_at(5), shop.ids_at(6)] == [[1], []]
+
+
+def test_a_proctime_column_closes_windows_by_the_clock_but_hides_no_event_time():
+    tables = f"{SALES} CREATE TABLE arrivals (id INT, sold AS proctime());"
+    query = "SELECT minute(window_end) AS id FROM tumble({}, sold, INTERVAL 1 MINUTE) GROUP BY window_end"
+    shop = Shop(query.format("arrivals"), tables)
+    shop.send("arrivals", {"id": 7}, at=0)
+    assert [shop.ids_at(0), shop.ids_at(2)] == [[], [1]]
+    shop = Shop(query.format("sales"), tables, partitions=1)
+    shop.sell(1, -30)
+    shop.sell(1, 0)
+    assert shop.ids_at(0) == [31]
+    with pytest.raises(SqlError, match="ASOF JOIN"):
+        program("FROM sales s JOIN arrivals FOR SYSTEM_TIME AS OF s.sold USING (id)", tables)

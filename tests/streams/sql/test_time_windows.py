@@ -115,6 +115,7 @@ def test_processing_time_closes_by_the_clock():
         ("hop(bids, placed, INTERVAL 2 HOURS, INTERVAL 1 HOUR)", "slide is longer"),
         ("session(bids, seq, INTERVAL 1 HOUR)", "rows and their event time"),
         ("session(bids, placed, INTERVAL 1 HOUR) WHERE placed > window_start", "only after aggregation"),
+        ("session(bids, placed, INTERVAL 1 HOUR) WHERE placed > now()", "HAVING window_end"),
         ("tumble(items, proctime(), INTERVAL 1 HOUR)", "not updated"),
     ],
 )

@@ -97,7 +97,7 @@ def _time_windows(binder: QueryBinder, call: WindowCall, at: exp.Expr) -> Rows:
     """Resolve a call of `tumble`, `hop` or `session`. The call adds window bounds to a table's columns."""
     node, columns = _table(binder, call.source)
     names, translation = Names(binder, Scope(columns)), binder.translation
-    time = None if call.time is None else bare(names.resolved(call.time))
+    time = None if call.time is None or names.is_clock_column(call.time) else bare(names.resolved(call.time))
     kind = TIMESTAMP_TZ if time is None else translation.type_of(time)
     bounds = [Column(name, translation.new_field(name, kind), columns[0].table) for name in (WINDOW_START, WINDOW_END)]
     size, slide = names.resolved(call.size), call.slide and names.resolved(call.slide)
@@ -141,7 +141,11 @@ def _join(binder: QueryBinder, left: Rows, join: exp.Join, kind: JoinKind) -> Ro
         template = "a >= b" if join.method == "ASOF" and ours == pairs[-1][0] else "a = b"
         condition = placed(filled(template, a=field(ours.field), b=field(theirs.field)), join)
         conditions.append(as_condition(condition, binder.translation))
-    is_lookup = bool(table.args.get("version"))
+    version = table.args.get("version")
+    # An event time can have the same name as another table's column `AS proctime()`.
+    if version and not Names(binder, Scope(left.columns)).is_clock_column(version.expression):
+        check_system_time(version, clock_columns=())
+    is_lookup = bool(version)
     is_asof = is_lookup or join.method == "ASOF"
     node: Node = joined(Join(left.node, right.node, kind, [], join, is_asof, is_lookup), conditions)
     if kind in ("semi", "anti"):

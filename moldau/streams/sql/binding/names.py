@@ -13,6 +13,7 @@ from moldau.streams.sql.binding.trees import operand, placed, unsupported
 from moldau.streams.sql.nodes import field
 from moldau.streams.sql.syntax.dialect import dotted, needs_parentheses, sql_of
 from moldau.streams.sql.syntax.errors import SqlError
+from moldau.streams.sql.syntax.system_time import PROCTIME_ADVICE, reject_clock_column
 from moldau.streams.sql.syntax.window_calls import function_name
 
 # The SQL operator of each comparison, and the operator of its negation.
@@ -21,7 +22,8 @@ _COMPARISONS |= {exp.LTE: ("<=", ">"), exp.GT: (">", "<="), exp.GTE: (">=", "<")
 
 _WINDOW_ADVICE = "a window belongs in FROM: write FROM tumble(table, time, INTERVAL '1 minute') GROUP BY window_start"
 _MISPLACED = dict.fromkeys(("tumble", "hop", "session"), _WINDOW_ADVICE)
-_MISPLACED["proctime"] = "proctime() is allowed only in tumble, hop, session and AS OF: use _timestamp or _offset"
+_MISPLACED["proctime"] = PROCTIME_ADVICE
+_MISPLACED["mz_now"] = "there is no function mz_now: use now(), or epoch_ms(now()) to compare with milliseconds"
 
 
 class Names:
@@ -69,6 +71,11 @@ class Names:
 
         return value.transform(replace)
 
+    def is_clock_column(self, value: exp.Expr) -> bool:
+        """Return whether `value` names a column that is declared `AS proctime()`, and no ordinary column in scope."""
+        is_unknown = isinstance(value, exp.Column) and _find(self._scope, value.parts) is None
+        return is_unknown and value.name.lower() in self._binder.clock_columns
+
     def full_window(self, window: exp.Window) -> exp.Window:
         """Return a copy of a SQL window with all its clauses.
 
@@ -99,6 +106,7 @@ class Names:
         if target is None and not node.table and (row := self._scope.of_table(node.name)):
             target = _struct_of(row, node)
         if target is None:
+            reject_clock_column(node.name, self._binder.clock_columns, node)
             columns = self._scope.columns
             known = [f"{column.table}.{column.name}" if node.table else column.name for column in columns]
             raise unknown("column", ".".join(part.name for part in parts), [*known, *self.aliases], node)

@@ -91,6 +91,13 @@ class VerbatimParser(DuckDBParser):
             join.meta.update(is_comma=first is TokenType.COMMA, is_cross=first is TokenType.CROSS)
         return join
 
+    def _parse_table(self, *args: Any, **options: Any) -> Any:
+        """Parse a table as sqlglot does, but also accept FOR SYSTEM_TIME after the table's alias."""
+        table = super()._parse_table(*args, **options)
+        if isinstance(table, exp.Table) and not table.args.get("version") and (version := self._parse_version()):
+            table.set("version", version)
+        return table
+
     def _parse_select(self, *args: Any, **options: Any) -> Any:
         return self._started(super()._parse_select, *args, **options)
 

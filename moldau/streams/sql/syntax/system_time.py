@@ -1,4 +1,7 @@
-"""Recognizes `JOIN table FOR SYSTEM_TIME AS OF proctime()`, the join with a table's current row."""
+"""Recognizes `JOIN table FOR SYSTEM_TIME AS OF proctime()`, the join with a table's current row.
+
+Also rejects a column that is declared `AS proctime()` where the call is not allowed.
+"""
 
 from __future__ import annotations
 
@@ -8,6 +11,14 @@ from sqlglot import exp
 
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.syntax.window_calls import function_name
+
+PROCTIME_ADVICE = "proctime() is allowed only in tumble, hop, session and AS OF: use _timestamp or _offset"
+
+
+def reject_clock_column(name: str, clock_columns: Collection[str], at: exp.Expr | int | None) -> None:
+    """Raise SqlError if `name` is declared `AS proctime()`. Such a column has no value that a query could read."""
+    if name.lower() in clock_columns:
+        raise SqlError(f"{name} is declared AS proctime(), and {PROCTIME_ADVICE}", at)
 
 
 def check_system_time(clause: exp.Version, clock_columns: Collection[str]) -> None:

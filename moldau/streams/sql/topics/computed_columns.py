@@ -11,17 +11,20 @@ from moldau.streams.sql.binding.trees import cast, placed
 from moldau.streams.sql.nodes import field
 from moldau.streams.sql.syntax.dialect import dotted
 from moldau.streams.sql.syntax.errors import SqlError
+from moldau.streams.sql.syntax.system_time import reject_clock_column
 from moldau.streams.sql.topics.rows import SqlRows
+from moldau.streams.sql.topics.selection import RECORD_COLUMNS
 from moldau.streams.sql.values.scalars import Scalars
 
 
 class ComputedColumns:
     """The computed columns of one table. `fields` maps each name to the function that computes the column."""
 
-    def __init__(self, rows: SqlRows, scalars: Scalars) -> None:
+    def __init__(self, rows: SqlRows, scalars: Scalars, clock_columns: set[str]) -> None:
         self.fields: dict[str, ComputedField] = {}
         self._rows = rows
         self._scalars = scalars
+        self._clock_columns = clock_columns
         self._values: dict[str, exp.Expr] = {column.lower(): field(name) for column, name in rows.attributes.items()}
         self._types = {rows.attributes[column]: kind for column, kind in rows.columns.items()}
 
@@ -47,5 +50,12 @@ class ComputedColumns:
             return node
         first, *members = node.parts
         if first.name.lower() not in self._values:
+            reject_clock_column(first.name, self._clock_columns, node)
+            if first.name.lower() in RECORD_COLUMNS:
+                raise SqlError(
+                    f"a computed column cannot read {first.name}: move the expression to a view. If you leave out the "
+                    "option timestamp, the table's event time is _timestamp",
+                    node,
+                )
             raise unknown("declared column", first.name, self._values, node)
         return dotted([placed(exp.paren(self._values[first.name.lower()]), node), *members])

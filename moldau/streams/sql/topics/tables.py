@@ -24,6 +24,7 @@ from moldau.streams.sql.relations import Changes, Relation
 from moldau.streams.sql.syntax.dialect import dotted
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.syntax.statements import ColumnDeclaration, CreateTable
+from moldau.streams.sql.syntax.system_time import reject_clock_column
 from moldau.streams.sql.syntax.window_calls import function_name
 from moldau.streams.sql.topics.computed_columns import ComputedColumns
 from moldau.streams.sql.topics.options import KEYED_OPTIONS, STREAM_OPTIONS, TABLE_OPTIONS, TEXT, parsed_options
@@ -105,8 +106,8 @@ class DeclaredTable:
             key_form=self.options.get("key_format", JSON),
             schema=schema,
         )
-        self.computed = ComputedColumns(self.rows, scalars)
         self.clock_columns = {column.name.lower() for column in computed if function_name(column.value) == "proctime"}
+        self.computed = ComputedColumns(self.rows, scalars, self.clock_columns)
         self._add_computed(computed, order if stored else [*self.columns, *order], scalars)
         self.time_column: str | None = None
         if self.options.pop("timestamp", None) is not None:
@@ -227,6 +228,7 @@ class DeclaredTable:
         for column in self.columns:
             if folded(column) == folded(name):
                 return column
+        reject_clock_column(name, self.clock_columns, start)
         advice = "" if self._statement.columns else ". To use a field of the record key, declare all columns"
         raise SqlError(f"{self._statement.name} has no column {name}; it has {', '.join(self.columns)}{advice}", start)
 

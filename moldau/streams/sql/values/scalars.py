@@ -262,7 +262,10 @@ def _check_functions(value: exp.Expr) -> None:
         name = call.name.lower() if isinstance(call, exp.Anonymous) else sql_of(call).lower()
         is_age = name == "age" and len(call.expressions) == 1
         if is_age or name in catalog.CLOCK_FUNCTIONS or isinstance(call, _CLOCK_KEYWORDS):
-            raise SqlError(f"{name} reads the clock, which is not supported here: {catalog.CLOCK_ADVICE}", call)
+            periods = "To aggregate over several periods, give each period a subquery with its own WHERE, and join them"
+            raise SqlError(
+                f"{name} reads the clock, which is not supported here: {catalog.CLOCK_ADVICE}. {periods}", call
+            )
         if not catalog.is_repeatable(name):
             raise SqlError(
                 f"{name} would give other results in a replay: derive the value from columns, as with md5()", call

@@ -14,7 +14,7 @@ from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.syntax.window_calls import function_name
 from moldau.streams.sql.translation import Translation
 from moldau.streams.sql.values.catalog import CLOCK_ADVICE
-from moldau.streams.sql.values.types import INTEGERS
+from moldau.streams.sql.values.types import INTEGERS, TIMESTAMPTZ
 
 # The value of each clock function in terms of `now`. A keyword has the name of its sqlglot node.
 _CLOCKS = dict.fromkeys(("now", "currenttimestamp", "get_current_timestamp", "transaction_timestamp"), "now")
@@ -84,7 +84,20 @@ def _bound(comparison: exp.Expr, operator: str, translation: Translation) -> Clo
         kind = BIGINT if kind.id in INTEGERS else DOUBLE
     time, bound = (side if translation.type_of(side) == kind else cast(side, kind) for side in (time, bound))
     bound = bound.transform(lambda node: filled(value, now=field(NOW)) if (value := _clock_value(node)) else node)
-    return ClockBound(time, operator, bound, operator.startswith(">") and bool(fields_in(time)))
+    return ClockBound(_clamped(time, translation), operator, bound, operator.startswith(">") and bool(fields_in(time)))
+
+
+def _clamped(time: exp.Expr, translation: Translation) -> exp.Expr:
+    """Limit a computed time to the years 1 to 9999, which a field can hold.
+
+    A row that never expires often has a later time, such as 'infinity' or 9999-12-31 plus an interval.
+    """
+    kind = translation.type_of(time)
+    if isinstance(time, exp.Column) or kind.id not in ("date", "timestamp", TIMESTAMPTZ):
+        return time
+    # These days are within the range in every time zone.
+    low, high = (cast(exp.Literal.string(day), kind) for day in ("0001-01-02", "9999-12-30"))
+    return filled("CASE WHEN a IS NOT NULL THEN least(greatest(a, low), high) END", a=time, low=low, high=high)
 
 
 def _with_exception(bound: ClockBound, exception: exp.Expr, translation: Translation) -> ClockBound:

@@ -18,6 +18,7 @@ from sqlglot import exp
 from moldau.streams.dsl.windows import Hopping, Session, Tumbling
 from moldau.streams.sql.nodes import Aggregation, Computation, Filter, Node, TimeWindows, fields_in
 from moldau.streams.sql.relations import Changes, Relation
+from moldau.streams.sql.steps.clock.filters import has_clock_condition
 from moldau.streams.sql.steps.grouping.time_windows import as_node, slide_ms, timestamp_delay_ms, window_of
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.translation import Translation
@@ -132,7 +133,12 @@ def _windowed_input(
     delay_ms = timestamp_delay_ms(source, window, relation)
     if delay_ms is None and isinstance(window, Session):
         reason = "a session needs append-only rows and their event time: use the table's timestamp column"
-        if relation.changes is Changes.UPDATES:
+        if has_clock_condition(source.input):
+            reason = (
+                "a session needs append-only rows, but a condition on the clock removes rows: filter the sessions "
+                "instead, as in HAVING window_end > now() - INTERVAL '1 day'"
+            )
+        elif relation.changes is Changes.UPDATES:
             reason += ". These rows are updated: set grace on a deduplicated table, or use ASOF to join a keyed table"
         raise SqlError(reason, source.time)
     groups = _direct_groups(node, source, steps, read)
