@@ -22,6 +22,7 @@ import msgspec
 from moldau.core.base import macos
 from moldau.sql.errors import LimitExceeded, QueryCancelled
 from moldau.sql.service.frames import HEADER, PAYLOAD_BYTES_MAX, Kind, frame
+from moldau.sql.service.kernel_cache import KernelCacheCopy
 from moldau.sql.service.limits import SqlLimits
 from moldau.sql.service.logins import ProcessLogin
 from moldau.sql.service.sandbox import Access
@@ -46,6 +47,9 @@ class QueryProcess:
         self._received = bytearray()
         self._directory = TemporaryDirectory(prefix="moldau-sql-", ignore_cleanup_errors=True)
         inherited = {name: text for name, text in os.environ.items() if name.startswith(_INHERITED)}
+        self._kernels: KernelCacheCopy | None = None
+        if access:
+            inherited["NUMBA_CACHE_DIR"] = f"{self._directory.name}/kernels"
         self._socket, child_end = socket.socketpair()
         with child_end:
             self.child = subprocess.Popen(
@@ -69,6 +73,8 @@ class QueryProcess:
         limit. Raise OSError or msgspec.DecodeError if the process fails.
         """
         self.is_reusable = False
+        if self._kernels is None:  # a spare process copies the cache only now, because it may have been filled since
+            self._kernels = KernelCacheCopy(Path(self._directory.name, "kernels"))
         self._socket.settimeout(limits.timeout_s)
         self._socket.sendall(request)
         self._socket.settimeout(WATCH_S)
@@ -95,6 +101,7 @@ class QueryProcess:
             if now_s - reported_s >= _PROGRESS_EVERY_S:
                 reported_s = math.inf  # ask only once, because requests that a busy child does not read fill the socket
                 self._socket.sendall(frame(Kind.PROGRESS))
+                self._kernels.fill_shared_if_needed()
             elif kind == Kind.PROGRESS:
                 reported_s = now_s
         if reason:

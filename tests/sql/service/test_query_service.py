@@ -98,3 +98,18 @@ def test_a_process_inherits_no_secret(monkeypatch):
 def test_a_large_output_arrives_whole():
     with service_with() as service:
         assert bytes(service.run(LOGIN, "send(bytes(1 << 20)); send(b'end')")) == bytes(1 << 20) + b"end"
+
+
+def test_a_long_job_that_compiles_a_kernel_starts_the_compiler(monkeypatch, tmp_path):
+    monkeypatch.setenv("NUMBA_CACHE_DIR", str(tmp_path))
+    monkeypatch.setattr(queries, "landlock_version", lambda: 1)
+    monkeypatch.setattr("moldau.sql.service.kernel_cache.Thread", thread := Mock())
+    code = f"""
+os.mkdir(cache := os.environ["NUMBA_CACHE_DIR"])
+open(cache + "/kernel", "w").close()
+os.utime(cache + "/kernel", (0, 1 << 32))
+receive({Kind.PROGRESS}); send(b"[0, 0]", {Kind.PROGRESS}); receive({Kind.PROGRESS})
+"""
+    with service_with() as service:
+        service.run(LOGIN, code)
+    assert thread.called
