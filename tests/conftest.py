@@ -7,6 +7,7 @@ import gc
 import logging
 import os
 import random
+import re
 import shutil
 import signal
 import sys
@@ -56,6 +57,8 @@ atexit.register(shutil.rmtree, os.environ["XDG_STATE_HOME"], ignore_errors=True)
 
 # As in a stream program, which sets this before it imports polars. A test module may import polars first.
 os.environ.setdefault("POLARS_MAX_THREADS", "1")
+# Further threads would spin for a while in each process that imports NumPy.
+os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
 
 # A broker in this process sizes itself by the limit at its start, which must not depend on an earlier test.
 raise_open_files_limit()
@@ -89,7 +92,8 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 def pytest_runtest_teardown(item: pytest.Item) -> Generator[None]:
     """Collect the clients that a test has left in reference cycles."""
     yield
-    if "kafka" in sys.modules and item.get_closest_marker("filterwarnings"):
+    filters = str([mark.args for mark in item.iter_markers("filterwarnings")])
+    if "kafka" in sys.modules and re.search("default|ResourceWarning|Unraisable", filters):
         gc.collect()  # now, because the test's own filter allows the warning about kafka-python's sockets
     elif tier_of(item) != "unit":
         gc.collect(1)  # otherwise, a producer would keep reconnecting to its stopped broker for minutes

@@ -33,8 +33,8 @@ FOLDERS = (
     *("tests/manual", "tests/connect/cdc/mysql", "tests/durability/tiered", "tests/interop", "tests/eventstore"),
     *("tests/connect", "tests/interop/cluster", "tests/connect/sql", "tests/connect/cdc", "tests/durability"),
     *("tests/durability/layers", "tests/registry", "tests/interop/commands", "tests/interop/layers", "tests/cli"),
-    *("tests/streams/runtime", "tests/core/server", "tests/examples", "tests/tenants", "tests/client"),
-    *("tests/streams", "tests/deploy", "tests/core", "tests", "tests/streams/sql", "tests/console"),
+    *("tests/streams", "tests/core/server", "tests/streams/runtime", "tests/examples", "tests/core", "tests"),
+    *("tests/streams/sql", "tests/deploy", "tests/console", "tests/tenants", "tests/client"),
     *("tests/core/server/cluster", "tests/conformance", "tests/testing"),
 )
 ALONE_MARK = re.compile(r"\bmark\.alone\b|\balone_in_prove\(")

@@ -186,7 +186,8 @@ async def test_a_blocking_client_and_the_loop_of_the_test(moldau_topic, moldau_p
 def test_the_fixtures_work_with_the_pure_python_clients(pytester: pytest.Pytester) -> None:
     pytester.makeini("[pytest]\nfilterwarnings = error\n")
     pytester.makepyfile(PYTHON_CLIENTS)
-    pytester.runpytest_inprocess("-p", "no:asyncio", "-p", "no:randomly").assert_outcomes(passed=2)
+    # pytest would warn that it cannot rewrite the plugins that this process has already imported.
+    pytester.runpytest_inprocess("--assert=plain", "-p", "no:asyncio", "-p", "no:randomly").assert_outcomes(passed=2)
 
 
 @pytest.mark.slow

@@ -27,7 +27,8 @@ _FILE_MARK = re.compile(r"^pytestmark = [^#\n]*\bpytest\.mark\.(slow|external|pr
 
 
 def tier_of(item: pytest.Item) -> str:
-    return next((tier for tier in reversed(TIERS) if item.get_closest_marker(tier)), "unit")
+    marks = {mark.name for mark in item.iter_markers()}
+    return next((tier for tier in reversed(TIERS) if tier in marks), "unit")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
