@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import gc
 import signal
 
 
 def main() -> None:
+    gc.set_threshold(10_000)  # imports create many objects but no garbage, so frequent collections slow down the start
     interruptible = signal.getsignal(signal.SIGINT) is signal.default_int_handler
     if interruptible:
         # Ctrl-C during imports should end the process quietly; Python's handler would print a traceback.

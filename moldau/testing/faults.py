@@ -14,7 +14,8 @@ from typing import Any, NamedTuple, Protocol, Self, TypeVar, cast
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.protocol.api_keys import APIS, ApiSpec
+from moldau.core.protocol.api_keys import APIS
+from moldau.core.protocol.api_spec import ApiSpec
 from moldau.core.protocol.messages.metadata import (
     MetadataResponse,
     MetadataResponseBroker,

@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from moldau.client.config import Connection
 from moldau.client.errors import checked, raise_for_error
 from moldau.client.net.broker_pool import BrokerPool
-from moldau.core.protocol.api_keys import APIS
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from moldau.core.protocol.messages.update_features import (
     FeatureUpdateKey,
@@ -58,6 +57,8 @@ class ApiVersionRange:
 
 def supported_apis(connection: Connection) -> list[ApiVersionRange]:
     """Return the APIs that the first responding broker supports, sorted by key."""
+    from moldau.core.protocol.api_keys import APIS  # imports all messages, which would slow down every client's start
+
     with BrokerPool(connection) as brokers:
         versions = brokers.any.versions()
     return [

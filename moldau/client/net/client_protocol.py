@@ -12,13 +12,12 @@ from typing import Any, NamedTuple, TypeVar
 
 from moldau.client.errors import LoginFailed, UnsupportedApi, raise_for_error
 from moldau.core.base.errors import CorruptData
-from moldau.core.protocol.api_keys import APIS, ApiSpec
+from moldau.core.protocol.api_spec import ApiSpec, api_of
 from moldau.core.protocol.codec import decoder, encoder
 from moldau.core.protocol.framing import parse_response_header, request_frame
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from moldau.core.protocol.messages.sasl_authenticate import SaslAuthenticateRequest, SaslAuthenticateResponse
 from moldau.core.protocol.messages.sasl_handshake import SaslHandshakeRequest, SaslHandshakeResponse
-from moldau.core.protocol.schema import schema_of
 from moldau.security.sasl.sasl_client import SaslClientMessages
 
 R = TypeVar("R")
@@ -68,7 +67,7 @@ class ClientProtocol:
 
         The default is the newest version that both sides support. Raise UnsupportedApi if there is none.
         """
-        api = APIS[schema_of(type(request)).key]
+        api = api_of(request.__class__)
         if version is None:
             low, high = self.versions.get(api.key, (0, -1))
             version = min(high, api.max_version)

@@ -6,6 +6,7 @@ import dataclasses
 import sys
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import cache
 
 from moldau.core.base.options import (
     CLUSTER_WIDE,
@@ -133,7 +134,8 @@ _BROKER_ONLY_OPTIONS = (
 )
 
 
-def topic_default_options() -> dict[str, Option]:
+@cache
+def topic_default_options() -> Mapping[str, Option]:
     """Return the broker options that set the defaults of topic configs, by broker key."""
     topic_rows = table(LogConfig)
     rows: dict[str, Option] = {row.key: row for row in _BROKER_ONLY_OPTIONS}

@@ -20,7 +20,8 @@ from moldau.core.base.errors import CorruptData
 from moldau.core.base.options import KIB, MIB
 from moldau.core.net.node_client import RequestFailure, RequestOutcome
 from moldau.core.protocol import fetch_fast_path
-from moldau.core.protocol.api_keys import APIS, ApiSpec
+from moldau.core.protocol.api_keys import APIS
+from moldau.core.protocol.api_spec import ApiSpec
 from moldau.core.protocol.codec import decoder, encoder
 from moldau.core.protocol.encoder_generator import CannotEncode
 from moldau.core.protocol.framing import parse_response_header, request_frame

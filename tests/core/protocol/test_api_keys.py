@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
+
 import pytest
 
-from moldau.core.protocol.api_keys import APIS, NEVER_FLEXIBLE, ListenerKind
+from moldau.core.protocol.api_keys import APIS
+from moldau.core.protocol.api_spec import NEVER_FLEXIBLE, ListenerKind
 from tests.support.wire import kafka_definitions
 
 # key: name, versions spoken, first flexible version, as Apache Kafka 4.3 advertises them.
@@ -132,3 +136,9 @@ def test_headers_are_flexible_with_the_body_except_the_answer_to_api_versions(ke
     assert [api.flexible_request(first - 1), api.flexible_request(first)] == [False, True]
     assert [api.flexible_response(first - 1), api.flexible_response(first)] == [False, key != 18]
     assert api.flexible_request(99) == (first <= 99)
+
+
+@pytest.mark.slow
+def test_a_client_does_not_import_all_messages() -> None:
+    code = "import sys, moldau.client.admin.admin_client; assert 'moldau.core.protocol.api_keys' not in sys.modules"
+    subprocess.run([sys.executable, "-c", code], check=True)

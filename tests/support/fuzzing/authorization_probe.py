@@ -11,7 +11,8 @@ from collections.abc import Iterable, Iterator
 from random import Random
 from typing import Any, NamedTuple
 
-from moldau.core.protocol.api_keys import APIS, ApiSpec
+from moldau.core.protocol.api_keys import APIS
+from moldau.core.protocol.api_spec import ApiSpec
 from moldau.core.protocol.schema import FieldSpec
 from tests.support.wire.connection import Closed, Wire, frame
 from tests.support.wire.message_values import Values

@@ -11,7 +11,8 @@ from dataclasses import dataclass
 from random import Random
 from typing import Any
 
-from moldau.core.protocol.api_keys import APIS, ApiSpec, ListenerKind
+from moldau.core.protocol.api_keys import APIS
+from moldau.core.protocol.api_spec import ApiSpec, ListenerKind
 from moldau.core.protocol.encoder_generator import CannotEncode
 from moldau.core.protocol.schema import schema_of
 from tests.support.wire import batches

@@ -7,7 +7,7 @@ from typing import Any, cast
 
 from moldau.core.base.pending import Pending
 from moldau.core.metadata.configs.config_view import ConfigView
-from moldau.core.protocol.api_keys import ListenerKind
+from moldau.core.protocol.api_spec import ListenerKind
 from moldau.core.server.config.broker_config import BrokerConfig
 from moldau.core.server.config.node_config import options
 from moldau.core.server.dispatch.api_registry import DispatchTable

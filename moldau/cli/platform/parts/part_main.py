@@ -36,6 +36,9 @@ def main() -> int:
             return 0
         spec = decode(line, PartSpec)
         checked, run = prepare(spec)
+        # Exempt the imported modules from collections. A user's module may rely on one to close its files at exit.
+        if spec.kind not in _WITH_USER_CODE:
+            gc.freeze()
         gc.enable()
         control.sendall(encode(replace(checked, files=[*checked.files, *_imported_files()])))
         if checked.problems or not (line := requests.readline()):

@@ -8,7 +8,7 @@ from typing import Any
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.pending_results import map_pending
-from moldau.core.protocol.api_keys import ApiSpec
+from moldau.core.protocol.api_spec import ApiSpec
 from moldau.core.server.audit.login_events import peer_fields
 from moldau.core.server.audit.request_summary import TEXT_MAX, summarize_request
 from moldau.core.server.audit.request_tenants import tenants_named

@@ -6,7 +6,7 @@ import logging
 from functools import partial
 
 from moldau.core.metadata.image.metadata_image import MetadataImage
-from moldau.core.protocol.api_keys import ListenerKind
+from moldau.core.protocol.api_spec import ListenerKind
 from moldau.core.server.authorization import (
     cluster_guards,
     consumer_group_guards,

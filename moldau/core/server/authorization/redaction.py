@@ -20,7 +20,7 @@ from msgspec.structs import astuple, force_setattr
 
 from moldau.core.base.errors import ErrorCode, InvariantBroken
 from moldau.core.base.pending import Pending
-from moldau.core.protocol.api_keys import ApiSpec
+from moldau.core.protocol.api_spec import ApiSpec
 from moldau.core.protocol.schema import cache_by_type, schema_of
 from moldau.core.server.authorization.visibility import ENTITIES, NameVisibility, visibility_for
 from moldau.core.server.dispatch.api_registry import FETCH, PRODUCE, Handler

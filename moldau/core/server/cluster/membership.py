@@ -27,7 +27,7 @@ from moldau.core.metadata.features import (
 from moldau.core.metadata.image.metadata_image import EndpointImage, MetadataImage, ResourceType
 from moldau.core.metadata.partitions.leader_changes import shares_an_isr
 from moldau.core.net.node_client import NodeAddress
-from moldau.core.protocol.api_keys import ListenerKind
+from moldau.core.protocol.api_spec import ListenerKind
 from moldau.core.protocol.messages.broker_registration import BrokerRegistrationRequest, Feature, Listener
 from moldau.core.protocol.messages.controller_registration import ControllerRegistrationRequest
 from moldau.core.protocol.schema import schema_of

@@ -13,7 +13,8 @@ from weakref import WeakKeyDictionary
 
 from moldau.core.base.modules import import_all
 from moldau.core.protocol import codec, fetch_fast_path
-from moldau.core.protocol.api_keys import APIS, ApiSpec, ListenerKind
+from moldau.core.protocol.api_keys import APIS
+from moldau.core.protocol.api_spec import ApiSpec, ListenerKind
 from moldau.core.protocol.decoder_generator import Decoder
 from moldau.core.protocol.schema import schema_of
 from moldau.core.server import handlers

@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import Any
 
 from moldau.core.base.errors import ErrorCode, Refusal
-from moldau.core.protocol.api_keys import ApiSpec
+from moldau.core.protocol.api_spec import ApiSpec
 from moldau.core.protocol.schema import FieldSpec, schema_of
 
 FETCH, METADATA = 1, 3

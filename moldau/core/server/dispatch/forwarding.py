@@ -17,7 +17,8 @@ from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError
 from moldau.core.base.pending import Pending
 from moldau.core.net.node_client import RequestFailure
 from moldau.core.protocol import codec
-from moldau.core.protocol.api_keys import APIS, ApiSpec
+from moldau.core.protocol.api_keys import APIS
+from moldau.core.protocol.api_spec import ApiSpec
 from moldau.core.protocol.framing import (
     HEAD,
     SIZE,

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from moldau.core.metadata.controller.quorum_controller import QuorumController
     from moldau.core.metadata.image.metadata_image import MetadataImage
     from moldau.core.net.node_client import ControllerChannel
-    from moldau.core.protocol.api_keys import ApiSpec
+    from moldau.core.protocol.api_spec import ApiSpec
     from moldau.core.replication.fetch_sessions import FetchSessionCache
     from moldau.core.replication.replica_manager import ReplicaManager
     from moldau.core.server.authentication.login_services import LoginServices

@@ -9,7 +9,7 @@ Deviations: this broker is reported as the controller; Kafka reports any live br
 from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.protocol.api_keys import ListenerKind
+from moldau.core.protocol.api_spec import ListenerKind
 from moldau.core.protocol.messages.describe_cluster import (
     DescribeClusterBroker,
     DescribeClusterRequest,

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.metadata.image.verbatim_records import registered_controllers
-from moldau.core.protocol.api_keys import ListenerKind
+from moldau.core.protocol.api_spec import ListenerKind
 from moldau.core.protocol.messages.describe_cluster import (
     DescribeClusterBroker,
     DescribeClusterRequest,

@@ -22,7 +22,7 @@ from typing import Any
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol import fetch_fast_path
-from moldau.core.protocol.api_keys import ListenerKind
+from moldau.core.protocol.api_spec import ListenerKind
 from moldau.core.protocol.fetch_fast_path import SinglePartitionFetch
 from moldau.core.protocol.messages.fetch import FetchableTopicResponse, FetchRequest, FetchResponse
 from moldau.core.replication.fetch_sessions import FINAL_EPOCH, FULL_EPOCH, NO_SESSION

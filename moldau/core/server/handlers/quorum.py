@@ -19,7 +19,7 @@ from typing import Any
 from moldau.core.base.errors import ErrorCode
 from moldau.core.metadata.configs.dead_letters import kafka_node_problem
 from moldau.core.metadata.features import NEEDS_TENANTS, controllers_with_tenants, moldau_controllers
-from moldau.core.protocol.api_keys import ListenerKind
+from moldau.core.protocol.api_spec import ListenerKind
 from moldau.core.protocol.messages.add_raft_voter import AddRaftVoterRequest, AddRaftVoterResponse
 from moldau.core.protocol.messages.begin_quorum_epoch import BeginQuorumEpochRequest
 from moldau.core.protocol.messages.end_quorum_epoch import EndQuorumEpochRequest

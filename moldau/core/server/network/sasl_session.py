@@ -14,7 +14,7 @@ from moldau.core.base.errors import CorruptData
 from moldau.core.base.options import KIB
 from moldau.core.coordinators.pending_results import when_complete
 from moldau.core.net.receive_buffers import SIZE
-from moldau.core.protocol.api_keys import API_VERSIONS_KEY
+from moldau.core.protocol.api_spec import API_VERSIONS_KEY
 from moldau.core.server.authentication.sasl_authenticator import SaslAuthenticator, SaslOutcome
 from moldau.core.server.config.sasl_config import SaslSettings
 from moldau.core.server.dispatch.api_registry import FETCH, ApiEndpoint, DispatchTable

@@ -19,7 +19,7 @@ from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError, MoldauEr
 from moldau.core.base.pending import Pending
 from moldau.core.net.receive_buffers import SHARED_BYTES, SIZE, PartialFrame, UnhandledBytes, invalid_frame_size
 from moldau.core.net.send_queue import SendQueue
-from moldau.core.protocol.api_keys import API_VERSIONS_KEY
+from moldau.core.protocol.api_spec import API_VERSIONS_KEY
 from moldau.core.protocol.framing import HEAD, HeaderReader, parse_request_header
 from moldau.core.protocol.messages.api_versions import ApiVersion
 from moldau.core.replication.delayed_operations import DelayedSingleProduce

@@ -26,7 +26,8 @@ from moldau.core.base.errors import ErrorCode, InvariantBroken, KafkaError
 from moldau.core.base.modules import import_all
 from moldau.core.base.pending import Pending
 from moldau.core.protocol import codec
-from moldau.core.protocol.api_keys import APIS, ApiSpec
+from moldau.core.protocol.api_keys import APIS
+from moldau.core.protocol.api_spec import ApiSpec
 from moldau.core.protocol.schema import schema_of
 from moldau.core.server.audit.login_events import peer_fields
 from moldau.core.server.dispatch.api_registry import ApiEndpoint, Handler

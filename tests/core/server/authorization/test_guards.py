@@ -8,7 +8,8 @@ import pytest
 
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.metadata.image.metadata_image import MetadataImage
-from moldau.core.protocol.api_keys import APIS, ListenerKind
+from moldau.core.protocol.api_keys import APIS
+from moldau.core.protocol.api_spec import ListenerKind
 from moldau.core.protocol.messages import describe_acls
 from moldau.core.protocol.messages.describe_cluster import DescribeClusterRequest
 from moldau.core.server.authorization.guards import GUARDS, create_authorizer, install_guards

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.core.protocol.api_keys import APIS, ListenerKind
+from moldau.core.protocol.api_keys import APIS
+from moldau.core.protocol.api_spec import ListenerKind
 from moldau.core.protocol.decoder_generator import Decoder
 from moldau.core.protocol.messages.heartbeat import HeartbeatRequest
 from moldau.core.protocol.messages.produce import ProduceResponse

@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.protocol.api_keys import APIS, ApiSpec
+from moldau.core.protocol.api_keys import APIS
+from moldau.core.protocol.api_spec import ApiSpec
 from moldau.core.protocol.codec import chunk_encoder, decoder
 from moldau.core.protocol.messages.alter_client_quotas import (
     AlterClientQuotasRequest,

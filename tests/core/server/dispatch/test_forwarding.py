@@ -11,7 +11,8 @@ from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.net.node_client import RequestFailure
 from moldau.core.protocol import codec
-from moldau.core.protocol.api_keys import APIS, ListenerKind
+from moldau.core.protocol.api_keys import APIS
+from moldau.core.protocol.api_spec import ListenerKind
 from moldau.core.protocol.framing import request_frame
 from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
 from moldau.core.protocol.messages.envelope import EnvelopeRequest, EnvelopeResponse

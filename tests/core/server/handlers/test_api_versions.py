@@ -8,7 +8,8 @@ import pytest
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.metadata.features import DEFAULT_LEVELS
-from moldau.core.protocol.api_keys import APIS, ListenerKind
+from moldau.core.protocol.api_keys import APIS
+from moldau.core.protocol.api_spec import ListenerKind
 from moldau.core.protocol.codec import decoder
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from tests.support.wire.connection import Wire

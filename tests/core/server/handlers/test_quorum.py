@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from moldau.core.base.errors import ErrorCode
-from moldau.core.protocol.api_keys import APIS, ListenerKind
+from moldau.core.protocol.api_keys import APIS
+from moldau.core.protocol.api_spec import ListenerKind
 from moldau.core.protocol.messages.remove_raft_voter import RemoveRaftVoterRequest, RemoveRaftVoterResponse
 from moldau.core.quorum import raft_messages
 from moldau.core.quorum.raft import LogEnd, RaftRequest, RaftRequestType
