@@ -31,7 +31,7 @@ WATCH_S = 0.02  # how often limits and cancellation are checked; a result does n
 INTERRUPT_S = 1.0  # a process is killed if its job has not stopped this long after the interrupt
 _PROGRESS_EVERY_S = 0.2
 # A query process inherits only the variables that start like this. Other variables may hold secrets.
-_INHERITED = ("PYTHON", "LD_LIBRARY_PATH", "LC_", "NUMBA_", "SSL_CERT_", "OPENSSL_CONF", "MOLDAU_PROTOBUF_")
+_INHERITED = ("PYTHON", "LD_LIBRARY_PATH", "LC_", "NUMBA_", "SSL_CERT_", "OPENSSL_CONF", "MOLDAU_PROTOBUF_INDEXES")
 
 
 class QueryProcess:
@@ -47,9 +47,10 @@ class QueryProcess:
         self._received = bytearray()
         self._directory = TemporaryDirectory(prefix="moldau-sql-", ignore_cleanup_errors=True)
         inherited = {name: text for name, text in os.environ.items() if name.startswith(_INHERITED)}
+        self._kernel_directory = Path(self._directory.name, "kernels")
         self._kernels: KernelCacheCopy | None = None
         if access:
-            inherited["NUMBA_CACHE_DIR"] = f"{self._directory.name}/kernels"
+            inherited["NUMBA_CACHE_DIR"] = str(self._kernel_directory)
         self._socket, child_end = socket.socketpair()
         with child_end:
             self.child = subprocess.Popen(
@@ -74,7 +75,7 @@ class QueryProcess:
         """
         self.is_reusable = False
         if self._kernels is None:  # a spare process copies the cache only now, because it may have been filled since
-            self._kernels = KernelCacheCopy(Path(self._directory.name, "kernels"))
+            self._kernels = KernelCacheCopy(self._kernel_directory)
         self._socket.settimeout(limits.timeout_s)
         self._socket.sendall(request)
         self._socket.settimeout(WATCH_S)

@@ -76,7 +76,7 @@ def test_cancelling_kills_only_a_process_that_ignores_the_interrupt(monkeypatch,
 
 def test_mapped_libraries_do_not_count_towards_the_memory_limit(monkeypatch):
     status = b"Name:\tpython\nVmRSS:\t 1100000 kB\nRssAnon:\t  700000 kB\nRssFile:\t  400000 kB\n"
-    monkeypatch.setattr(process, "Path", lambda _: Mock(read_bytes=lambda: status))
+    monkeypatch.setattr(process.Path, "read_bytes", lambda _: status)
     with service_with() as service:
         assert service.run(LOGIN, PID) == service.run(LOGIN, PID)
 
