@@ -17,11 +17,9 @@ Everything is kept in the `ReplayStore`. Each key there starts with its kind and
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Mapping
 from hashlib import sha256
 
-import msgspec
 from msgspec.msgpack import decode, encode
 
 from moldau.serialization.wire_format import ID_BYTES
@@ -39,7 +37,6 @@ from moldau.streams.state.keyed_store import key_time, prefix_end, time_key
 _OWN, _FOREIGN = b"o", b"f"
 _TABLE, _OUTPUT, _RESULT, _COUNT, _INDEX, _PLACED = b"t", b"o", b"r", b"n", b"i", b"p"
 _LAST = b"l"
-_KEY_PARTS = msgspec.json.Decoder(dict[str, msgspec.Raw] | list[msgspec.Raw])
 ((_EARLY, _),) = unpack_headers(EARLY)
 
 
@@ -149,15 +146,6 @@ class ReplayResults:
         prefix = topic_prefix(_OUTPUT, topic)
         return any(self._store.get(prefix + key) is None for key, _ in self._store.entries(_TABLE, topic))
 
-    def has_respelled_keys(self, topic: str) -> bool:
-        """Return whether a key to be deleted may be another spelling of a key in the rebuilt table.
-
-        That is assumed if no rebuilt key has the same fields and types, or if the table has the key in lower case.
-        """
-        shapes = {_key_shape(key) for key, _ in self._store.entries(_TABLE, topic)}
-        prefix, gone = topic_prefix(_TABLE, topic), (key or b"" for _, key, *_ in self.gone_rows(topic))
-        return any(_key_shape(key) not in shapes or self._store.get(prefix + key.lower()) for key in gone)
-
     def has_other_key_schemas(self, topic: str) -> bool:
         """Return whether a key to be deleted has a different schema id than the rebuilt table's keys."""
         current = next((key[:ID_BYTES] for key, _ in self._store.entries(_TABLE, topic)), b"")
@@ -244,19 +232,6 @@ def final_results(chunk: Chunk) -> Iterator[tuple[bytes | None, bytes | None, in
     for key, value, time, cell in rows:
         if _EARLY not in (headers := {} if cell is None else dict(unpack_headers(cell))):
             yield key, value, time, -1 if RETRACTION in headers else 1
-
-
-def _key_shape(key: bytes) -> object:
-    """Return a pattern that shows the fields and types of a key, but not its values.
-
-    For example, 21 gives `0`, and 21.50 gives `0.00`. Text that is neither a number nor a time gives an empty pattern.
-    """
-    try:
-        parts = _KEY_PARTS.decode(key)
-    except (msgspec.DecodeError, UnicodeDecodeError):
-        return re.sub(rb"(?<![.\d])-?\d+|\d", b"0", key) if re.fullmatch(rb'"?-?\d[-+\d.:TZ "]*', key) else b""
-    fields = parts.items() if isinstance(parts, dict) else enumerate(parts)
-    return tuple((name, _key_shape(bytes(part))) for name, part in fields)
 
 
 def _result_record(topic: str, entry: bytes) -> Write:

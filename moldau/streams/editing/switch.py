@@ -82,11 +82,11 @@ class Switch:
             changed = self._write(results.changed_rows(topic))
             logger.info("rebuild: correcting %s: rows %d, tombstones %d", topic, changed, gone)
             partitions = self._storage.extent(topic).partitions
-            if gone and len(partitions) > 1 and results.has_new_keys(topic) and results.has_respelled_keys(topic):
+            if gone and len(partitions) > 1 and results.has_new_keys(topic):
                 logger.warning(
                     "the rebuild deleted some keys of %s and added others. A consumer may treat an old and a new key "
                     "as equal, as a database does with 21 and 21.0. The old key's tombstone could then delete the "
-                    "new row. If you have such a consumer, write the table to a new topic",
+                    "new row. If your edit changed the type or spelling of keys, write the table to a new topic",
                     topic,
                 )
         for topic in sorted(results.streams):

@@ -433,29 +433,6 @@ def test_a_rebuild_shows_the_errors_of_skipped_records(caplog) -> None:
     assert "AttributeError" in caplog.text
 
 
-@pytest.mark.parametrize(
-    ("old", "new", "warns"),
-    [
-        ('{"id":7,"name":"a"}', '{"id":-21,"name":"b2"}', False),
-        ('["a",1]', '["b",12]', False),
-        ('["a",21]', '["a",21.0]', True),
-        ("ann", "bob", False),
-        ("Ann", "ann", True),
-        ('{"id":"2.5"}', '{"id":"2.50"}', True),
-        ('{"id":7,"rank":1}', '{"id":7}', True),
-    ],
-)
-def test_replaced_keys_get_a_warning_only_if_their_spelling_differs(old: str, new: str, warns: bool, caplog) -> None:
-    def only(cents: int) -> App:
-        return program(lambda app: app.table("in", value=Account).filter(col("cents") == cents).to("out"))
-
-    driver = TestDriver(only(1), partitions=3)
-    driver.send("in", Account("x", 1), key=old)
-    driver.send("in", Account("x", 2), key=new)
-    driver.restart(only(2), rebuild=True)
-    assert ("the rebuild deleted some keys of" in caplog.text) == warns
-
-
 @pytest.mark.parametrize("partitions", [1, 3])
 def test_old_spellings_of_keys_are_deleted_first_or_warned_about(partitions: int, caplog) -> None:
     def by_cents(kind: type) -> App:
