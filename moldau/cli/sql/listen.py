@@ -46,7 +46,7 @@ def listen_options(command: F) -> F:
         limit_option("--memory", click.IntRange(512, 1 << 20), 1024, "The memory of a query process.", metavar="MIB"),
         limit_option("--cache", click.IntRange(0), 128, "The part of that memory for cached views.", metavar="MIB"),
         limit_option("--max-rows", _COUNT, 10_000_000, "A query with a larger result fails.", metavar="N"),
-        limit_option("--max-queries", click.IntRange(1, 64), 4, "The number of query processes.", metavar="N"),
+        limit_option("--max-queries", click.IntRange(1, 64), 4, "The number of concurrent queries.", metavar="N"),
         *(
             click.option(flag, field, type=_COUNT, default=getattr(PortLimits(), field), show_default=True, help=text)
             for field, (flag, text) in _PORT_LIMITS.items()

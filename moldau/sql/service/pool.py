@@ -12,12 +12,14 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from itertools import accumulate
 from threading import Condition, Event, Thread
 
 from moldau.sql.service.logins import ProcessLogin
 from moldau.sql.service.process import WATCH_S, QueryProcess
 
 IDLE_S = 300.0
+PROCESS_BYTES_MIN = 64 << 20  # assumed for a process whose memory cannot be measured
 WARM_WAIT_S = 1.0  # a query waits this long for its login's busy process, before it takes a process without a cache
 
 
@@ -31,13 +33,19 @@ class _Ticket:
 
 
 class ProcessPool:
-    """Runs at most `size` query processes and one spare. It is thread-safe."""
+    """Runs at most `size` queries at a time, and keeps idle processes within `idle_bytes_max`. It is thread-safe."""
 
     def __init__(
-        self, command: Sequence[str], size: int, is_confined: bool, now_s: Callable[[], float] = time.monotonic
+        self,
+        command: Sequence[str],
+        size: int,
+        idle_bytes_max: int,
+        is_confined: bool,
+        now_s: Callable[[], float] = time.monotonic,
     ) -> None:
         self._command = command
         self._size = size
+        self._idle_bytes_max = idle_bytes_max
         self._is_confined = is_confined
         self._now_s = now_s
         self._waiting: list[_Ticket] = []
@@ -75,6 +83,7 @@ class ProcessPool:
                 self._changed.notify_all()
                 if process.is_reusable and ticket.keeps_process and not self.closed.is_set():
                     self._idle[process] = self._now_s()
+                    self._evict()
                 else:
                     process.close()
                 if is_fresh and all(idle.login for idle in self._idle):
@@ -114,17 +123,22 @@ class ProcessPool:
         return None
 
     def _process_for(self, login: ProcessLogin) -> QueryProcess:
-        """Take the login's most recently used process, or else a fresh one. A full pool ends its oldest idle one."""
+        """Take the login's most recently used process, or else a fresh one."""
         self._end_idle(lambda process: process.child.poll() is not None)
         usable = [process for process in self._idle if process.login == login]
         if not usable:
-            used = [process for process in self._idle if process.login]
-            evicted = used[:1] if len(used) + len(self._running) >= self._size else []
             usable = [spare for spare in self._idle if not spare.login and spare.access in (None, login.access)]
-            self._end_idle(lambda process: process in evicted if process.login else process not in usable)
+            self._end_idle(lambda process: not process.login and process not in usable)
         process = usable[-1] if usable else self._start(login)
         self._idle.pop(process, None)
         return process
+
+    def _evict(self) -> None:
+        """End the least recently used idle processes, until the others fit their memory. The newest always stays."""
+        used = [process for process in reversed(self._idle) if process.login]
+        totals = accumulate(max(process.idle_bytes, PROCESS_BYTES_MIN) for process in used)
+        kept = max(1, sum(total <= self._idle_bytes_max for total in totals))
+        self._end_idle(lambda process: process in used[kept:])
 
     def _start(self, login: ProcessLogin) -> QueryProcess:
         return self._starter.submit(QueryProcess, self._command, login.access if self._is_confined else None).result()

@@ -44,6 +44,7 @@ class QueryProcess:
         self.access = access
         self.login: ProcessLogin | None = None
         self.is_reusable = False
+        self.idle_bytes = 0  # the memory that the process kept after its last job
         self._received = bytearray()
         self._directory = TemporaryDirectory(prefix="moldau-sql-", ignore_cleanup_errors=True)
         inherited = {name: text for name, text in os.environ.items() if name.startswith(_INHERITED)}
@@ -85,7 +86,8 @@ class QueryProcess:
             kind, payload = self._receive()
             if kind == Kind.DONE:
                 # Do not reuse a process that has kept most of its memory, or the next query would reach the limit.
-                self.is_reusable = self._resident_bytes() < limits.memory_bytes * 0.75
+                self.idle_bytes = self._resident_bytes()
+                self.is_reusable = self.idle_bytes < limits.memory_bytes * 0.75
                 break
             is_due = now_s - watched_s >= WATCH_S
             if kind == Kind.OUT_OF_MEMORY or (is_due and self._resident_bytes() > limits.memory_bytes):

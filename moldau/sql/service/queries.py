@@ -45,7 +45,10 @@ class QueryService:
             if limits.sandbox == "required":
                 raise ConfigError(f"{gap}; {limits.flag_prefix}sandbox auto accepts that")
             log.warning("warning: %s", gap)
-        self._pool = ProcessPool((*COMMAND, handler), limits.queries_max, wants_sandbox and landlock_version() > 0)
+        idle_bytes_max = limits.queries_max * limits.memory_bytes // 2
+        self._pool = ProcessPool(
+            (*COMMAND, handler), limits.queries_max, idle_bytes_max, wants_sandbox and landlock_version() > 0
+        )
 
     def run(
         self,

@@ -22,10 +22,10 @@ def clock():
 @pytest.fixture
 def pool(monkeypatch, clock):
     def start(_command, access):
-        return Mock(login=None, access=access, child=Mock(poll=lambda: None))
+        return Mock(login=None, access=access, idle_bytes=300 << 20, child=Mock(poll=lambda: None))
 
     monkeypatch.setattr(pool_module, "QueryProcess", start)
-    with closing(ProcessPool((), 3, True, clock)) as pool:
+    with closing(ProcessPool((), 3, 1000 << 20, True, clock)) as pool:
         yield pool
 
 
@@ -53,6 +53,15 @@ def test_a_process_serves_one_login_until_it_is_evicted(pool):
     assert not bob.close.called
     process_of(pool, "eve")
     assert (ann.close.called, bob.close.called) == (False, True)
+
+
+def test_more_logins_than_slots_keep_their_processes_while_the_memory_suffices(pool):
+    processes = []
+    for user in "abcdefgh":
+        with running(pool, user) as process:
+            process.idle_bytes = 100 << 20
+            processes.append(process)
+    assert [process_of(pool, user) for user in "abcdefgh"] == processes
 
 
 def test_an_idle_process_expires(pool, clock, monkeypatch):
