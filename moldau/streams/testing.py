@@ -280,6 +280,7 @@ class TestDriver:
                 records = self._log(topic)[partition][position:]
                 if not records:
                     self._engine.wait(topic, partition, self.now_ms)
+                    self._engine.read_until((topic, partition), self.now_ms)
                 elif self._has_table_rows(topic, partition):
                     self._feed(topic, partition, position, records)
                     worked = True

@@ -40,7 +40,7 @@ def streams() -> None:
 @click.option(
     "--http", metavar="HOST:PORT", help="The address for state queries.  [default: 127.0.0.1:8084, or a free port]"
 )
-@click.option("--once", is_flag=True, help="Process the available records, then exit.")
+@click.option("--once", is_flag=True, help="Process records until the input pauses for a second, then exit.")
 @click.option(
     "--processes",
     type=click.IntRange(1, _PROCESSES_MAX),

@@ -164,6 +164,8 @@ class BulkReader:
         # Tells callers when each partition was known to be fully read. The value is the send time of the latest fetch.
         # A partition has an entry only if that fetch found no records at the high watermark.
         self.empty_at_ms: dict[PartitionKey, int] = {}
+        # Holds each partition's latest high watermark, with the send time of the fetch that returned it.
+        self.timed_ends: dict[PartitionKey, tuple[int, int]] = {}
 
     def __enter__(self) -> BulkReader:
         return self
@@ -474,6 +476,7 @@ class BulkReader:
             raise KafkaError(ErrorCode.CORRUPT_MESSAGE, f"{key[0]}-{key[1]}, offset {position}: {DAMAGED_RECORDS}")
         raise_for_error(data.error_code, resource=f"{key[0]}-{key[1]}")
         end = self._ends[key] = data.last_stable_offset if self._isolation else data.high_watermark
+        self.timed_ends[key] = data.high_watermark, flight.sent_ms
         if not data.records and position >= data.high_watermark:
             self.empty_at_ms[key] = flight.sent_ms
         else:

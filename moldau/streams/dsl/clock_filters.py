@@ -8,7 +8,7 @@ from datetime import datetime
 
 import msgspec
 
-from moldau.streams.dsl.topology import OperatorInput, OperatorNode, Step, add_operator
+from moldau.streams.dsl.topology import InputNode, OperatorInput, OperatorNode, Step, add_operator
 from moldau.streams.dsl.values.expressions import Expr
 from moldau.streams.dsl.values.schema import ValueType, value_type
 
@@ -22,12 +22,16 @@ class ClockFilterNode(OperatorNode):
 
     `time` names a field with a datetime, a date, an int or a float. `bound` computes a value of the same type from the
     field NOW, and must grow with the clock.
+
+    `time_lead_ms` says how far a row's `time` can exceed the event time of a later record in the same partition. It is
+    None if `time` is not derived from the event time.
     """
 
     row: ValueType
     time: str
     operator: str
     bound: Expr
+    time_lead_ms: int | None = None
 
     @property
     def expires(self) -> bool:
@@ -41,6 +45,15 @@ class ClockFilterNode(OperatorNode):
 
     def __str__(self) -> str:
         return f"filter {self.name}: while {self.time} {self.operator} {self.bound!r}"
+
+
+def leads_to_clock_filter(start: Step) -> bool:
+    """Return whether a step's records reach a filter that follows the clock."""
+    level = {start}
+    while level and not any(isinstance(step.what, ClockFilterNode) for step in level):
+        operators = {step.what.operator for step in level if isinstance(step.what, InputNode)}
+        level = operators.union(*(step.next for step in level))
+    return bool(level)
 
 
 def add_clock_filter(source: Step, node: ClockFilterNode, by: Sequence[Expr], register: Callable[[str], None]) -> Step:

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from moldau.core.base.errors import ConfigError
 from moldau.streams.dsl.async_steps import AsyncNode
+from moldau.streams.dsl.clock_filters import ClockFilterNode
 from moldau.streams.dsl.plan import JoinPlan
 from moldau.streams.dsl.row_metadata import EVERYTHING, stored_metadata
 from moldau.streams.dsl.row_versions import RowVersionsNode, VersionsNode
@@ -60,6 +61,11 @@ DOWNGRADED = "it lacks the records that were read while Moldau was downgraded"
 _UNKNOWN = Difference(Severity.UNKNOWN, "it has no fingerprint yet")
 _DROPPED = "the waiting records are dropped"
 _OLD_RESULTS = "each row keeps the old code's result until that row changes"
+_OLD_QUERY = "earlier records keep the results of the old query"
+_OLD_CLOCK_QUERY = (
+    "a new interval from now() also applies to earlier rows, but expired rows do not return, and rows that have "
+    f"entered the view do not wait again. After other edits, {_OLD_QUERY}"
+)
 _WRONG_RETRACTIONS = "it keeps its rows, and becomes wrong if its upstream steps now give different results"
 _OUTDATED = Difference(Severity.UNUSABLE, "the stored results of an upstream function are outdated")
 _REPLACED = Difference(Severity.UNUSABLE, "it was computed from another table than the one it now reads")
@@ -409,7 +415,8 @@ class Comparison:
         # A mixture of old and new state would be wrong for both versions of the query.
         if old.logic != new.logic and name in self.graph.plan.sql_stages:
             reason = "its query, or a table, schema or function that it reads, has changed"
-            return Difference(Severity.MEANING, reason, "earlier records keep the results of the old query")
+            has_clock = any(isinstance(step.what, ClockFilterNode) for step in self.graph.before([stage.step]))
+            return Difference(Severity.MEANING, reason, _OLD_CLOCK_QUERY if has_clock else _OLD_QUERY)
         if old.logic != new.logic:
             return Difference(Severity.FORWARD, "a function, an option or a step on its stream has changed")
         if corrected := self._corrected_columns([stage.step]):

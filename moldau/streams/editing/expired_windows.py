@@ -1,4 +1,4 @@
-"""Decides whether the expired records of a stream belong only to windows that have closed.
+"""Decides whether the expired records of a stream belong only to closed windows, or are too old for a view.
 
 The timestamps of expired records are unknown, so they are estimated from the first remaining record of each partition.
 That record is assumed to have arrived while its windows were still open. This limits how new the expired records can
@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from moldau.streams.dsl.clock_filters import ClockFilterNode
 from moldau.streams.dsl.final_results import FinalResultsNode
 from moldau.streams.dsl.materialized import RecentResultsNode
 from moldau.streams.dsl.topology import Step
@@ -18,20 +19,25 @@ from moldau.streams.editing.program_graph import following_steps
 from moldau.streams.editing.scope import RebuildScope
 from moldau.streams.engine.frontiers import frontier_key, grouping_of
 from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, TimeProgress, combined_progress
+from moldau.streams.operators.clock_filter import has_expired
 
 
-def incomplete_until(step: Step, time: int, closed: int, scope: RebuildScope) -> Iterator[tuple[Step, int]]:
+def incomplete_until(
+    step: Step, time: int, closed: int, now_ms: int, scope: RebuildScope
+) -> Iterator[tuple[Step, int]]:
     """Yield (step, time) pairs that say up to which time each step's results are incomplete.
 
     The pairs cover the given step and all rebuilt steps after it. Results are incomplete if retention has deleted some
     of their input records. If a pair has the time FUTURE, even the step's current state would be incomplete.
 
     The argument `time` is that time for the given step. The argument `closed` is the time up to which the program has
-    closed its windows.
+    closed its windows. The pairs end at a condition on now() that would reject all deleted records at `now_ms`.
     """
     yield step, time
     graph = scope.graph
     for following in scope.running.intersection(following_steps(step)):
+        if isinstance(following.what, ClockFilterNode) and has_expired(following.what, time, now_ms):
+            continue
         group, until = grouping_of(following), time
         if group is not None and isinstance(group.window, FixedWindow | Sliding):
             until = _last_result(group.window, _last_result(group.window, time) + group.grace_ms)
@@ -39,7 +45,7 @@ def incomplete_until(step: Step, time: int, closed: int, scope: RebuildScope) ->
         else:
             remembers = following in graph.stages and step in graph.remembered_inputs(following)
             is_complete = not remembers or isinstance(following.what, FinalResultsNode | RecentResultsNode)
-        yield from incomplete_until(following, until, closed, scope) if is_complete else [(following, FUTURE)]
+        yield from incomplete_until(following, until, closed, now_ms, scope) if is_complete else [(following, FUTURE)]
 
 
 def reached_time(comparison: Comparison, topics: set[str]) -> int:

@@ -32,6 +32,7 @@ from moldau.streams.editing.severity import Severity
 from moldau.streams.editing.storage import ProgramStorage
 from moldau.streams.editing.switch import Switch, filled_outputs
 from moldau.streams.engine.error_handling import BROKEN
+from moldau.streams.engine.frontiers import grouping_of
 from moldau.streams.engine.missing_fields import MissingFields
 from moldau.streams.engine.recent_drops import RecentDrops, describe_drops
 from moldau.streams.engine.stream_time import FUTURE, UNKNOWN
@@ -73,7 +74,7 @@ class Rebuild:
 
     def losses(self) -> Iterator[str]:
         """Yield warnings about how the results will differ from a run that always had the new code."""
-        if self.history.expired:
+        if self.history.expired and any(map(grouping_of, self._incomplete)):
             yield "closed windows whose records have expired stay in old outputs, but queries and new outputs lack them"
         if not self.scope.has_versions:
             yield "a table's topic has lost its old row versions, so older records look up the table's current rows"
@@ -168,7 +169,8 @@ class Rebuild:
             start = max(0, first_time(source, ranges, times, scope, storage, self._resources))
             merged = graph.before(graph.after([source]) & scope.running)
             streams = {topic_read_by(step) for step in merged if not (graph.inputs[step] or step.is_table)}
-            for step, until in incomplete_until(source, start, reached_time(comparison, streams), scope):
+            closed, now_ms = reached_time(comparison, streams), self._resources.clock().now_ms
+            for step, until in incomplete_until(source, start, closed, now_ms, scope):
                 if until >= (FUTURE if (first_due := due.get(step)) is None else first_due):
                     raise HistoryMissing(reason)
                 self._incomplete[step] = max(until, self._incomplete.get(step, UNKNOWN))

@@ -3,8 +3,8 @@
 A rebuild is rejected if retention or compaction has removed needed records, or if the records' topic was recreated. It
 is also rejected if a step depends on the clock, because the time at which a record was processed is not stored.
 
-There is one exception. A stream's expired records may belong to closed windows, which need no rebuild. This module only
-lists such records, and `expired_windows` checks them.
+There is one exception. A stream's expired records may belong to closed windows, or be too old for a condition on
+now(). This module only lists such records, and `expired_windows` checks them.
 """
 
 from __future__ import annotations

@@ -68,7 +68,7 @@ class ReplayResources:
         return MemoryBudget(self.memory_bytes // (3 if scope.seeds else 2), self.directory)
 
     def engine(self, scope: RebuildScope, partitions: Mapping[str, int], write: RecordWriter) -> ReplayEngine:
-        clock = replace(self.clock(), once=True)
+        clock = replace(self.clock(), once=True, is_replay=True)
         return ReplayEngine(scope.graph.plan, partitions, write, clock, formats=self.formats, memory=self.memory(scope))
 
 

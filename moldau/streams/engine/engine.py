@@ -270,6 +270,11 @@ class StreamEngine:
         if isinstance(task, SourceTask) and now_ms is not None:
             task.wait(now_ms)
 
+    def read_until(self, place: Partition, time_ms: int) -> None:
+        """Tell a source task that it was fed all records that existed at this wall-clock time."""
+        if isinstance(task := self._tasks.get(place), SourceTask):
+            task.read_ms = time_ms
+
     def reached(self, positions: Mapping[Partition, int]) -> None:
         """Tell the tasks that all records before these offsets were fed. Call this before a commit."""
         for place, offset in positions.items():

@@ -140,6 +140,7 @@ class OperatorTask:
         self.progress = TimeProgress(stored.shown, stored.shown)  # the input's progress at the last commit
         self._partitions = stored.partitions
         self._senders = {Sender(input, at): TimeProgress(shown, shown) for input, at, shown in stored.senders}
+        self._read_ms: dict[Sender, int] = {}  # each sender's last known `TimeProgress.read_ms`
         self._is_used = bool(self._kept)
         self.input_offsets = InputOffsets(plan, self._partitions)
         self.output_offsets: Offsets = {}
@@ -184,6 +185,8 @@ class OperatorTask:
                 # Keep the highest partition count, because a sender may not know about added partitions yet.
                 self._partitions[sender.input] = max(message.partitions, self._partitions.get(sender.input, 0))
                 self._senders[sender] = TimeProgress(*message.progress)
+                if message.read_ms is not None:
+                    self._read_ms[sender] = message.read_ms
                 self.input_offsets.report(sender, {(topic, at): offset for topic, at, offset in message.offsets})
                 continue
             # An upstream task that sends rows is no longer idle. Record that now, because its next progress message may
@@ -202,10 +205,11 @@ class OperatorTask:
         self.has_backlog, self.cancel_calls, self.fed_bytes = False, None, 0
         self.output_offsets = self.input_offsets.combined()
         self._relay.advance()
-        progress = self.operator.advance(self._progress(), now_ms)
+        inputs = self._progress()
+        progress = self.operator.advance(inputs, now_ms)
         for shuffle in self._flow.shuffles:
             shuffle.include({} if self.has_backlog or self.cancel_calls else self.output_offsets)
-        self._flow.commit(progress, now_ms)
+        self._flow.commit(progress._replace(read_ms=UNKNOWN if self.has_backlog else inputs.read_ms), now_ms)
         self._changelog.write(*self.store.take_changes(), self._reached)
         senders = sorted((*sender, time.shown) for sender, time in self._senders.items())
         shape, relayed = self._shape + self.plan.what.state_format, self._relay.positions or msgspec.UNSET
@@ -251,7 +255,9 @@ class OperatorTask:
         self.watermark = max(self.watermark, combined.shown)
         combined = combined._replace(shown=self.watermark, closing=max(self.watermark, combined.closing))
         self.progress = combined
-        return InputProgress(combined, inputs, senders, len(partitions) == len(inputs))
+        is_complete = len(partitions) == len(inputs)
+        read_ms = min(self._read_ms.get(sender, UNKNOWN) for sender in senders) if is_complete else UNKNOWN
+        return InputProgress(combined, inputs, senders, is_complete, read_ms)
 
     # The methods of `OperatorContext`.
 

@@ -20,7 +20,7 @@ from moldau.streams.dsl.plan import JoinPlan, TablePlan
 from moldau.streams.dsl.topology import AggregationNode, Grouping, InputNode, steps
 from moldau.streams.engine.error_handling import NULL_KEY, DroppedRecords, ErrorPolicy, RecordWriter, reported_row
 from moldau.streams.engine.joins import join_keys
-from moldau.streams.engine.stream_time import REPEAT_MS, EngineClock, TimeProgress
+from moldau.streams.engine.stream_time import REPEAT_MS, UNKNOWN, EngineClock, TimeProgress
 from moldau.streams.errors import Unwritable
 from moldau.streams.state.formats import part_chunks
 from moldau.streams.state.formats.internal_formats import (
@@ -74,12 +74,13 @@ class StreamTimeBroadcaster:
         Windows wait for each source partition until it reports a time, or reports that it is idle.
         """
         groups = [group for group in self._groups if group.window is not None and not group.window.by_clock]
-        if not (groups or self._step_ms) or (progress == TimeProgress() and self._sent is None):
+        is_needed = groups or self._step_ms or progress.read_ms != UNKNOWN
+        if not is_needed or (progress == TimeProgress() and self._sent is None):
             return
         closing = [progress.idle, *(group.closed_before(time) for group in groups for time in progress[:2])]
         if self._step_ms:
             closing += [progress.shown, progress.closing // max(self._step_ms, idle_step_ms(progress))]
-        news = closing, progress.ended, self._clock.repeat_round(now_ms)
+        news = closing, progress.ended, progress.read_ms, self._clock.repeat_round(now_ms)
         if news == self._sent:
             return
         self._sent = news

@@ -49,7 +49,7 @@ from moldau.streams.engine.error_handling import (
 )
 from moldau.streams.engine.repartition import idle_step_ms
 from moldau.streams.engine.source_offsets import Offsets
-from moldau.streams.engine.stream_time import FUTURE, ClockMode, TimeProgress
+from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, ClockMode, TimeProgress
 from moldau.streams.errors import Unwritable
 from moldau.streams.operators.operator import GROUP_KEY, TOPIC, VALUE
 from moldau.streams.operators.over.candidates import candidate_filter_of
@@ -150,7 +150,7 @@ class ShuffleWriter:
     def commit(self, progress: TimeProgress, now_ms: int) -> None:
         """Send the buffered rows, and then tell all target partitions about any new progress."""
         if self._is_timeless:
-            progress = TimeProgress(idle=True)
+            progress = TimeProgress(idle=True, read_ms=progress.read_ms)
         if self._new:
             frame = self._take_new()
             self._send(frame if self._ranks is None else self._ranks.candidates(frame, self._sent, progress))
@@ -158,7 +158,8 @@ class ShuffleWriter:
             self._sent, self._sent_round, self._has_rows = progress, self._clock.repeat_round(now_ms), False
             self._sent_offsets = self._offsets
             offsets = [(*place, offset) for place, offset in self._offsets.items()]
-            message = ShuffleProgress(self._what.index, self._partition, self._partitions, progress, offsets)
+            message = ShuffleProgress(self._what.index, self._partition, self._partitions, progress[:4], offsets)
+            message.read_ms = None if progress.read_ms == UNKNOWN else progress.read_ms
             for target in range(self._targets):
                 self._write(self._topic, None, shuffle_format.encode(message), None, target)
 

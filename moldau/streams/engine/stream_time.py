@@ -59,6 +59,7 @@ class EngineClock:
     user_loop: UserLoop = field(default_factory=UserLoop)
     size_limit: SizeLimit = field(default_factory=SizeLimit)
     rebalances: int = 0
+    is_replay: bool = False  # true during a rebuild
 
     def repeat_round(self, now_ms: int) -> int:
         """Return a number that changes whenever all tasks must resend their stream times.
@@ -76,12 +77,16 @@ class TimeProgress(NamedTuple):
     `shown` is the time that the data has reached. Windows that end before it are final. `closing` also includes idle
     time. Windows that end before it get a result, which may be corrected later. `ended` says that a run with `--once`
     has read everything.
+
+    `read_ms` is a wall-clock time. All source records that existed at that time have been processed. It is sent only
+    to the steps that lead to a condition on now().
     """
 
     shown: int = UNKNOWN
     closing: int = UNKNOWN
     idle: bool = False
     ended: bool = False
+    read_ms: int = UNKNOWN
 
     def held_back(self, time: int) -> TimeProgress:
         """Return this progress capped at `time`, for an operator that still has rows to emit for that time."""
@@ -92,7 +97,8 @@ def combined_progress(sources: Collection[TimeProgress]) -> TimeProgress:
     """Combine the progress of several partitions. An idle partition keeps no window open."""
     active = [time.closing for time in sources if not time.idle]
     closing = min(active) if active else max(time.closing for time in sources)
-    return TimeProgress(min(time.shown for time in sources), closing, not active, all(time.ended for time in sources))
+    ended, read_ms = all(time.ended for time in sources), min(time.read_ms for time in sources)
+    return TimeProgress(min(time.shown for time in sources), closing, not active, ended, read_ms)
 
 
 class StreamTime:

@@ -50,6 +50,7 @@ from moldau.streams.columnar.projection import passes_json
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.captured_tables import captured_row
+from moldau.streams.dsl.clock_filters import leads_to_clock_filter
 from moldau.streams.dsl.plan import JoinPlan
 from moldau.streams.dsl.row_metadata import SOURCE_OFFSET, SOURCE_PARTITION, SOURCE_TIMESTAMP, reads_source_columns
 from moldau.streams.dsl.topology import AggregationNode, SinkNode, Step, steps
@@ -119,12 +120,15 @@ class Subtopology:
         self.frontier = Frontier()  # At the last commit, the first step's results had been written up to this time.
         self._newest = UNKNOWN  # the highest stream time in the first step's output; not tracked for sources
         self._targets: dict[int, Target] = {}  # by the id of their step
+        self._before_clock: set[int] = set()  # the keys of the targets that need `TimeProgress.read_ms`
         self._places: tuple[Timestamps, Timestamps]
         self._topics: pl.Series | None = None
         self._has_partly_late = False
 
     def attach(self, step: Step, target: Target) -> None:
         self._targets[id(step)] = target
+        if leads_to_clock_filter(step):
+            self._before_clock.add(id(step))
 
     @property
     def shuffles(self) -> list[ShuffleWriter]:
@@ -153,8 +157,8 @@ class Subtopology:
         self.frontier = self.frontier.advanced(self.root, progress, self._newest)
         for sent in self.runner.sent.values():
             sent.commit(progress.shown)
-        for target in self._targets.values():
-            target.commit(progress, now_ms)
+        for key, target in self._targets.items():
+            target.commit(progress if key in self._before_clock else progress._replace(read_ms=UNKNOWN), now_ms)
 
     def _warn_of_partly_late(self, table: AggregationNode, frame: pl.DataFrame) -> None:
         """Warn once if a record is too late for only some of its hopping windows.
@@ -428,6 +432,7 @@ class SourceTask:
         self.streams = streams
         self.copies = copies
         self.progress: list[tuple[Step, TimeProgress]] = []  # each stream's progress at the last commit
+        self.read_ms = UNKNOWN  # All records that existed at this wall-clock time were fed.
 
     def feed(self, records: RecordColumns) -> None:
         """Pass a source partition's records to its streams and tables. Only streams skip to the start offset."""
@@ -460,7 +465,7 @@ class SourceTask:
         """Commit each stream of this source partition with its current event-time progress."""
         self.progress = [(stream.flow.root, stream.time.progress()) for stream in self.streams]
         for stream, (_, progress) in zip(self.streams, self.progress, strict=True):
-            stream.flow.commit(progress, now_ms)
+            stream.flow.commit(progress._replace(read_ms=self.read_ms), now_ms)
 
     def times(self) -> str:
         return ",".join(stream.time.encode() for stream in self.streams)
@@ -547,9 +552,9 @@ class JoinTask:
 
     def commit(self, now_ms: int) -> None:
         """Pass the event-time progress to the join and the steps after it, and commit their work."""
-        shown, closing, idle, ended = self._times.progress()
+        shown, closing, idle, ended, read_ms = self._times.progress()
         self._shown = max(self._shown, shown)
-        progress = TimeProgress(self._shown, max(self._shown, closing), idle, ended)
+        progress = TimeProgress(self._shown, max(self._shown, closing), idle, ended, read_ms)
         self._joining.commit(progress, now_ms)
         self._flow.commit(progress, now_ms)
 

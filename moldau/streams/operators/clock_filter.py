@@ -3,8 +3,12 @@
 The `RowIndex` "A" holds the rows that the filter's bound has not reached yet. Its key is a row's time in eight bytes
 that sort in time order. Input that is not processed yet waits in a `RowQueue`.
 
-Only the index decides whether a retraction is passed on, and the clock is not stored. Therefore, a clock that goes back
-cannot make the operator emit or retract a row twice.
+A stored row becomes due at a time only after all input that existed at that time has arrived. A filter of waiting rows
+stores that time under the key "T", in decimal milliseconds. Without it, an update after a restart would make a row wait
+again.
+
+Only the index decides whether a retraction is passed on. Therefore, a clock that goes back cannot make the operator
+emit or retract a row twice.
 """
 
 from __future__ import annotations
@@ -20,7 +24,7 @@ from moldau.streams.columnar.encoded_rows import EncodedRows
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.records import Numbers
 from moldau.streams.dsl.clock_filters import CLOCK, NOW, ClockFilterNode
-from moldau.streams.engine.stream_time import TimeProgress
+from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
 from moldau.streams.operators.joins.changing_rows import summed
 from moldau.streams.operators.joins.stored_values import change_frame, signs
 from moldau.streams.operators.operator import VALUE, InputProgress, OperatorContext, Sender
@@ -28,6 +32,7 @@ from moldau.streams.state.row_index import Changes, RowIndex
 from moldau.streams.state.row_queue import RowQueue
 
 _SIGN_BIT = np.int64(-1 << 63)
+_DUE_KEY = b"T"
 
 
 class ClockFilter:
@@ -42,23 +47,36 @@ class ClockFilter:
         self._queue = RowQueue(context.store, b"")
         self._start = b""  # No stored key is lower. A scan starts here, to skip the deleted keys.
         self._now_ms = 0
+        self._finished_ms = UNKNOWN  # No stored row is due at this time.
+        self._due_ms = int(context.store.get(_DUE_KEY) or UNKNOWN)  # the time that stored rows were last compared with
 
     def add(self, _sender: Sender, frame: pl.DataFrame) -> None:
         self._queue.append(frame)
 
-    def advance(self, _progress: InputProgress, now_ms: int) -> TimeProgress:
-        """Handle the stored rows that are due, and then the new rows, as far as the commit has time."""
-        # A run with `--once` reads the clock only at its start. If rows kept expiring, the run would never end.
-        if not (self._context.clock.once and self._now_ms):
-            self._now_ms = now_ms
-        clock = pl.Series(NOW, [self._now_ms * 1000]).cast(pl.Datetime("us", "UTC")).to_frame()
-        stop = _sort_keys(clock.select(self._bound).to_series())[0]
-        if self._node.operator in (">", "<="):  # A row that equals the bound is due too.
-            stop += b"\0"
-        if self._context.in_pieces(partial(self._remove_due, stop)):
-            self._context.in_pieces(partial(self._apply_queued, stop))
+    def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
+        """Handle the new rows, and then the stored rows that are due, as far as the commit has time."""
+        context, self._now_ms = self._context, now_ms
+        read_ms = now_ms if context.clock.is_replay else min(progress.read_ms, now_ms)
+        if not len(self._queue) and read_ms == self._finished_ms:
+            return TimeProgress(idle=True)
+        self._finished_ms = UNKNOWN
+        # A new row that is too old for the wall clock is dropped, so that a long backlog is not stored. A waiting row
+        # is compared with the previous time, because the rest of the queue may still retract it.
+        stop = self._first_key_not_due(now_ms if self._node.expires else self._due_ms)
+        self._start = min(self._start, stop)
+        if context.in_pieces(partial(self._apply_queued, stop)) and read_ms != UNKNOWN:
+            self._due_ms = read_ms
+            if context.in_pieces(partial(self._remove_due, self._first_key_not_due(read_ms))):
+                self._finished_ms = read_ms
         self._queue.save()
         return TimeProgress(idle=True)
+
+    def _first_key_not_due(self, time_ms: int) -> bytes:
+        """Return the lowest key that the bound has not reached at a time. At an unknown time, no row is due."""
+        if time_ms == UNKNOWN:
+            return b""
+        key: bytes = _sort_keys(_bound_at(self._bound, min(time_ms, self._now_ms)))[0]
+        return key + b"\0" if self._node.operator in (">", "<=") else key
 
     def _remove_due(self, stop: bytes, most: int) -> int:
         """Remove up to `most` stored rows with keys below `stop`, and retract or emit them. Return their number."""
@@ -92,8 +110,23 @@ class ClockFilter:
         """Emit copies of rows. A negative count retracts its row, and retractions come first."""
         order = np.argsort(counts > 0, kind="stable")
         if len(at := order.repeat(np.abs(counts[order]))):
+            if not self._node.expires:
+                self._context.store.put(_DUE_KEY, b"%d" % self._due_ms)
             kinds = np.where(counts[at] > 0, ChangeKind.INSERT, ChangeKind.RETRACT)
             self._context.emit(change_frame(nulls(len(at)), kinds, self._now_ms), self._encoded.lazy(taken(rows, at)))
+
+
+def has_expired(node: ClockFilterNode, event_ms: int, now_ms: int) -> bool:
+    """Return whether a filter now rejects all records that precede a record with the event time `event_ms`."""
+    if not node.expires or node.time_lead_ms is None:
+        return False
+    bound = _bound_at(to_polars(node.bound, CLOCK.schema), now_ms)
+    return bool(event_ms + node.time_lead_ms < (bound.dt.epoch("ms") if bound.dtype.is_temporal() else bound)[0])
+
+
+def _bound_at(bound: pl.Expr, time_ms: int) -> pl.Series:
+    """Evaluate a filter's bound for one time of the clock."""
+    return pl.Series(NOW, [time_ms * 1000]).cast(pl.Datetime("us", "UTC")).to_frame().select(bound).to_series()
 
 
 def _sort_keys(times: pl.Series) -> pl.Series:

@@ -31,7 +31,7 @@ import polars as pl
 from moldau.streams.columnar.batch import LazyValues
 from moldau.streams.dsl.plan import OperatorPlan
 from moldau.streams.engine.source_offsets import InputOffsets, Offsets
-from moldau.streams.engine.stream_time import EngineClock, TimeProgress
+from moldau.streams.engine.stream_time import UNKNOWN, EngineClock, TimeProgress
 from moldau.streams.state.keyed_store import KeyedStore
 
 GROUP_KEY = "\0group"
@@ -62,6 +62,7 @@ class InputProgress(NamedTuple):
     inputs: Sequence[TimeProgress]
     senders: Mapping[Sender, TimeProgress]
     is_complete: bool
+    read_ms: int = UNKNOWN  # the lowest `TimeProgress.read_ms` of all senders
 
 
 class OperatorContext(Protocol):

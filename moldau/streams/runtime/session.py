@@ -30,6 +30,7 @@ from moldau.streams.runtime.assignors import TaskAssignor
 from moldau.streams.runtime.held_windows import warn_of_held_windows
 from moldau.streams.runtime.membership import GroupMembership
 from moldau.streams.runtime.process_identity import ProcessIdentity
+from moldau.streams.runtime.read_times import ReadTimes
 from moldau.streams.runtime.state_restorer import pieces
 from moldau.streams.runtime.table_readers import GlobalTableReader, TableBarrier
 from moldau.streams.runtime.transactional_writer import TransactionalWriter
@@ -119,6 +120,8 @@ class WorkerSession:
         self.committed: dict[Partition, int] = {}  # the offsets of the last commit
         self._committed_ms = 0  # when the last transaction was committed
         self.once = worker.once  # end when nothing is left to do
+        self._read_times = ReadTimes(time.time_ns() // 1_000_000, once=self.once)
+        self._external_topics = worker.plan.sources.keys() - worker.plan.outputs
         self.activity = WorkerActivity(time.monotonic())
         # The engine's counters at the last commit. Uncommitted records are excluded, because the next session counts
         # them again.
@@ -315,6 +318,8 @@ class WorkerSession:
             self._parts.popleft()
         if len(records):
             self._engine.clock.now_ms = time.time_ns() // 1_000_000
+            if part.topic in self._external_topics:
+                self._read_times.input_ms = self._engine.clock.now_ms
             began_s = time.monotonic()
             with self._worker.timeout.working():
                 self._engine.feed(*place, records)
@@ -331,6 +336,8 @@ class WorkerSession:
         unfed = self._barrier.positions | {part[:2]: part.position for part in reversed(self._parts)}
         reached = {**self._reader.positions, **unfed}
         self._engine.reached(reached)
+        for place, read_ms in self._read_times.advance(reached, self._reader.timed_ends):
+            self._engine.read_until(place, read_ms)
         for place in self.group.open & self._reader.drained() - unfed.keys():
             self._engine.wait(*place, now_ms if self.once else self._reader.empty_at_ms.get(place))
         self._engine.clock.now_ms = now_ms

@@ -2,12 +2,15 @@
 
 import json
 from datetime import UTC, datetime
+from unittest.mock import patch
 
 import pytest
 
 from moldau.streams import App, TestDriver
+from moldau.streams.editing.errors import HistoryMissing
 from moldau.streams.engine import operator_task, work_budget
 from moldau.streams.sql.syntax.errors import SqlError, UnboundedStateWarning
+from tests.streams.editing.interruptions import expired
 from tests.support.sql_views import current_rows
 
 pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("error:.*grows without bound")]
@@ -41,6 +44,11 @@ class Shop(TestDriver):
         self.run()
         self.written += self.read("v")
         return sorted(json.loads(row)["id"] for row in current_rows(self.written))
+
+    def lagging(self, topic):
+        """Return a context in which the engine is never told that `topic` was read to its end."""
+        report = self._engine.read_until
+        return patch.object(self._engine, "read_until", lambda place, time: place[0] == topic or report(place, time))
 
     def stored(self):
         """Return the live entries of all changelogs."""
@@ -92,18 +100,64 @@ def test_equal_rows_expire_in_bounded_pieces(monkeypatch):
     monkeypatch.setattr(operator_task, "_FIRST_PIECE", 2)
     monkeypatch.setattr(work_budget, "WORK_S", 1e-9)
     shop.restart()
+    shop._engine.operators["v-expiring", 0]._read_ms[0, 0] = NOON + 2 * MINUTE_MS
     shop._engine.commit(NOON + 2 * MINUTE_MS)
     shop.restart()
     assert [shop.ids_at(0), shop.ids_at(2)] == [[3], [0]]
 
 
-def test_a_run_with_once_reads_the_clock_only_at_its_start():
-    shop = Shop(IDS)
-    shop._clock.once = True
+@pytest.mark.parametrize("latest", ["max(sold)", "max(sold) + to_seconds(count(DISTINCT sold))"])
+def test_a_backlog_after_downtime_raises_no_false_alarm(latest):
+    with pytest.warns(UnboundedStateWarning):
+        shop = Shop(f"SELECT id FROM sales GROUP BY id HAVING {latest} < now() - INTERVAL 2 MINUTES", partitions=3)
     shop.sell(1, 0)
-    assert shop.ids_at(0) == shop.ids_at(5) == [1]
+    shop.sell(2, 0)
+    assert shop.ids_at(0) == []
     shop.restart()
-    assert shop.ids_at(5) == []
+    shop.sell(1, 5)
+    assert shop.ids_at(5) == [2]
+    assert len(shop.written) == 1
+
+
+def test_a_row_waits_for_the_backlog_of_its_partner_at_the_first_start():
+    shop = Shop(
+        f"""{IDS} AND sold < now() AND NOT EXISTS
+            (FROM payments WHERE sale = id AND paid > now() - INTERVAL 1 HOUR)""",
+        f"{SALES} CREATE TABLE payments (sale INT, paid TIMESTAMPTZ);",
+    )
+    shop.sell(1, -1)
+    shop.sell(2, -1)
+    with shop.lagging("payments"):
+        assert shop.ids_at(0) == []
+    shop.put("payments", {"sale": 1, "paid": NOON})
+    assert shop.ids_at(0) == [2]
+    assert len(shop.written) == 1
+
+
+def test_an_update_after_a_restart_does_not_make_a_row_wait_again():
+    shop = Shop("SELECT id FROM sales WHERE sold < now()", KEYED)
+    shop.sell(1, -2)
+    assert shop.ids_at(0) == [1]
+    assert shop.stored()["shop-v-waiting-changelog", 0, b"kT"] == b"1711886400000"
+    shop.restart()
+    shop.sell(1, -1)
+    with shop.lagging("sales"):
+        assert shop.ids_at(1) == [1]
+
+
+@pytest.mark.parametrize("kind", ["TIMESTAMPTZ", "TIMESTAMP"])
+def test_a_rebuild_needs_no_records_that_are_too_old_for_the_view(kind):
+    tables = SALES.replace("TIMESTAMPTZ", kind)
+    shop = Shop(IDS, tables)
+    for number, minute in enumerate([-3000, -2000, -5, 0]):
+        shop.now_ms = NOON + minute * MINUTE_MS
+        shop.sell(number, minute)
+    assert shop.ids_at(0) == [3]
+    with expired(NOON - 2000 * MINUTE_MS, ["sales"]):
+        with pytest.raises(HistoryMissing, match="expired rows do not return"):
+            shop.restart(program(IDS.replace("2 MINUTES", "2001 MINUTES"), tables), rebuild=True)
+        shop.restart(program(IDS.replace("2 MINUTES", "9 MINUTES"), tables), rebuild=True)
+    assert shop.ids_at(0) == [2, 3]
 
 
 def test_all_stores_stop_growing_although_the_keys_are_always_new():

@@ -134,7 +134,8 @@ class TablePartition:
         else:
             progress = progress._replace(closing=max(progress.closing, self.least_closing))
             self.progress = self._windows.rules.input_time(progress, now_ms, has_records=added is not None)
-            progress = self._windows.commit(added, self.progress, now_ms)
+            results = self._windows.commit(added, self.progress, now_ms)
+            progress = results._replace(read_ms=UNKNOWN if self.has_backlog else progress.read_ms)
         self._log.save_checkpoint(self.times, self._closings, has_time=self.progress.shown != UNKNOWN)
         self._advanced(progress, now_ms)
 

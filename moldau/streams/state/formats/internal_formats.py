@@ -271,7 +271,9 @@ class RepartitionFormat:
 
 
 def encode_time(partition: int, partitions: int, progress: TimeProgress) -> bytes:
-    return _encode((_TIME, partition, partitions, *progress[:3]))
+    """Encode a source partition's progress. `ended` is never passed on, and an unknown `read_ms` is left out."""
+    fields = progress[:3] if progress.read_ms == UNKNOWN else progress._replace(ended=False)
+    return _encode((_TIME, partition, partitions, *fields))
 
 
 def encode_join_record(record: JoinRecord) -> bytes:

@@ -31,6 +31,7 @@ class ShuffleProgress(msgspec.Struct, array_like=True, tag=2, omit_defaults=True
     # A lookup waits until its table's sources have been read far enough. These are their (topic, partition, offset)
     # values.
     offsets: list[tuple[str, int, int]] = []
+    read_ms: int | None = None  # `TimeProgress.read_ms`, if it is known
 
 
 class OperatorCheckpoint(msgspec.Struct):

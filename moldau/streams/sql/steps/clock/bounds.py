@@ -38,6 +38,7 @@ class ClockBound(NamedTuple):
     operator: str
     bound: exp.Expr
     limits_rows: bool
+    unclamped: exp.Expr  # `time` before it was limited to the years that a field can hold
 
 
 def reads_clock(value: exp.Expr) -> bool:
@@ -84,7 +85,8 @@ def _bound(comparison: exp.Expr, operator: str, translation: Translation) -> Clo
         kind = BIGINT if kind.id in INTEGERS else DOUBLE
     time, bound = (side if translation.type_of(side) == kind else cast(side, kind) for side in (time, bound))
     bound = bound.transform(lambda node: filled(value, now=field(NOW)) if (value := _clock_value(node)) else node)
-    return ClockBound(_clamped(time, translation), operator, bound, operator.startswith(">") and bool(fields_in(time)))
+    limits_rows = operator.startswith(">") and bool(fields_in(time))
+    return ClockBound(_clamped(time, translation), operator, bound, limits_rows, time)
 
 
 def _clamped(time: exp.Expr, translation: Translation) -> exp.Expr:
@@ -106,7 +108,7 @@ def _with_exception(bound: ClockBound, exception: exp.Expr, translation: Transla
     lowest, highest = ("-9e18", "9e18") if kind.id in _NUMBERS else ("1000-01-01", "9000-01-01")
     extreme = cast(exp.Literal.string(highest if bound.operator.startswith(">") else lowest), kind)
     time = filled("CASE WHEN a THEN b ELSE c END", a=exception, b=extreme, c=bound.time)
-    return bound._replace(time=time, limits_rows=False)
+    return bound._replace(time=time, limits_rows=False, unclamped=time)
 
 
 def _grows(value: exp.Expr, translation: Translation) -> bool:

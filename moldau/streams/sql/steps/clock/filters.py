@@ -2,12 +2,15 @@
 
 A filter that follows the clock stores rows, and its results have no event time. So it runs after ordinary filters, and
 after the joins that limit their own state by event time. It runs before all other joins, to free their state.
+
+An upper bound frees no state. It runs after a left or anti join, so that a row also waits for its partner's input.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
+from datetime import timedelta
 
 from duckdb.sqltypes import TIMESTAMP_TZ
 from sqlglot import exp
@@ -16,6 +19,7 @@ from moldau.streams.dsl.clock_filters import NOW, ClockFilterNode, add_clock_fil
 from moldau.streams.dsl.stream import Stream
 from moldau.streams.dsl.values.expressions import col, lit
 from moldau.streams.sql.binding.placement import as_fields
+from moldau.streams.sql.binding.trees import bare
 from moldau.streams.sql.nodes import Computation, Filter, Join, Node, fields_in
 from moldau.streams.sql.relations import Changes, Relation
 from moldau.streams.sql.steps.clock.bounds import clock_bounds, comparisons, reads_clock
@@ -79,8 +83,27 @@ def _postponed_join(node: Join, needed: set[str], translation: Translation) -> P
         node = replace(node, right=as_node(_applied(right, of_right, kept, translation)))
     if is_bounded and node.kind not in ("right", "outer"):
         conditions, of_left = [*of_left, *conditions], []
+    elif node.kind in ("left", "anti"):
+        parts = [part for condition in of_left for part in comparisons(condition)]
+        conditions = [part for part in parts if _is_upper_bound(part, translation)]
+        of_left = [part for part in parts if part not in conditions]
+        kept |= fields_in(*conditions)
     node = replace(node, left=as_node(_applied(left, of_left, kept, translation)))
     return translation.build(node, needed | fields_in(*conditions)), conditions
+
+
+def _is_upper_bound(condition: exp.Expr, translation: Translation) -> bool:
+    """Return whether a condition only makes rows wait for the clock, and never removes them."""
+    return reads_clock(condition) and all("<" in bound.operator for bound in clock_bounds(condition, translation))
+
+
+def _time_lead_ms(time: exp.Expr, relation: Relation) -> int | None:
+    """Return how far `time` can exceed the event time of a later record. Return None if that is unknown."""
+    lead = relation.grace
+    if isinstance(time, exp.Cast):  # A cast can shift a time by the offset of a time zone.
+        time, lead = bare(time.this), lead + timedelta(hours=14)
+    is_event_time = isinstance(time, exp.Column) and time.name in relation.times
+    return lead // timedelta(milliseconds=1) - relation.times[time.name] if is_event_time else None
 
 
 def _applied(
@@ -93,9 +116,10 @@ def _applied(
             bounds += clock_bounds(part, translation)
         else:
             relation = translation.filtered(relation, part)
-    # Upper bounds come first. Otherwise, both steps would store a row that is still waiting.
-    bounds.sort(key=lambda bound: bound.operator)
-    for index, (value, operator, bound, limits_rows) in enumerate(bounds):
+    # Lower bounds come first. Otherwise, the expired rows of a backlog would be stored as waiting rows.
+    bounds.sort(key=lambda bound: bound.operator, reverse=True)
+    for index, (value, operator, bound, limits_rows, unclamped) in enumerate(bounds):
+        lead_ms = _time_lead_ms(unclamped, relation)
         timed, (time,) = as_fields(as_node(relation), [("time", value)], translation)
         kept = {*needed, time, *fields_in(*(later.time for later in bounds[index + 1 :]))}
         relation = translation.selected(translation.build(timed, kept), kept)
@@ -104,7 +128,7 @@ def _applied(
         limit = translation.scalars.compiled(bound, {NOW: TIMESTAMP_TZ})
         # Partition by the key if there is one, so that both halves of an update are passed on in the same commit.
         by = list(map(col, relation.fields if relation.key is None else relation.key)) or [lit(0)]
-        node = ClockFilterNode(name, source.value, time, operator, limit)
+        node = ClockFilterNode(name, source.value, time, operator, limit, lead_ms)
         stream = Stream(add_clock_filter(source, node, by if source.is_updating else (), register), register)
         relation = Relation(stream, Changes.UPDATES, relation.key, grows=relation.grows and not limits_rows)
     if bounds and relation.grows:
