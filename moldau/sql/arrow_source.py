@@ -7,6 +7,7 @@ WHERE conditions that are pushed down to it.
 from __future__ import annotations
 
 import threading
+import traceback
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import contextmanager, suppress
 
@@ -73,6 +74,8 @@ class TableSource(ArrowScanSource):
                     batch = next(scan, None)
                 except BaseException as error:
                     self.failure = error
+                    # The traceback's variables would keep the scan's reader and its connections open.
+                    traceback.clear_frames(error.__traceback__)
                     raise
             if batch is None:
                 return
