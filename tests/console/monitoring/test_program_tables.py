@@ -34,6 +34,12 @@ def remember(boat: Boat, context: Context[Boat]) -> None:
     context.state = boat
 
 
+@pytest.fixture(autouse=True)
+def no_renamed_columns(monkeypatch: pytest.MonkeyPatch) -> None:
+    """These tests have no broker whose records could announce a rename."""
+    monkeypatch.setattr("moldau.console.monitoring.program_tables.newest_headers", lambda *_: [])
+
+
 @pytest.fixture
 def read() -> Iterator[Read]:
     """The texts of a table's rows, as its page shows them."""
