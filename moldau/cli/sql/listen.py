@@ -42,6 +42,7 @@ def listen_options(command: F) -> F:
         click.option("--listen", metavar="[HOST:]PORT", help="Serve PostgreSQL's protocol, with the next options."),
         click.option("--certificate", metavar="PATH", help="A PEM file, or a directory with tls.key and tls.crt."),
         file_option("--masking", help="A TOML file that lists record fields to hide."),
+        click.option("--postgres-defaults", is_flag=True, help="Divide integers and sort NULL as PostgreSQL does."),
         limit_option("--query-timeout", NumberRange(1, 86_400), 60.0, "The seconds after which a query is stopped."),
         limit_option("--memory", click.IntRange(512, 1 << 20), 1024, "The memory of a query process.", metavar="MIB"),
         limit_option("--cache", click.IntRange(0), 128, "The part of that memory for cached views.", metavar="MIB"),
@@ -68,6 +69,7 @@ def serve(connection: Connection, registry: str, flags: dict[str, Any]) -> None:
     from moldau.serialization import masking
     from moldau.serialization.settings import is_serializer_setting
     from moldau.sql.postgres.backend import Backend
+    from moldau.sql.postgres.protocol.settings import DEFAULTS, POSTGRES_DEFAULTS
     from moldau.sql.postgres.server import PostgresServer
     from moldau.worker.certificate import ReloadingCertificate
     from moldau.worker.listener import is_loopback
@@ -93,7 +95,9 @@ def serve(connection: Connection, registry: str, flags: dict[str, Any]) -> None:
             listener = listen(host, port)
         except OSError as error:
             raise CliError(f"cannot listen on {host}:{port}: {error.strerror}; choose another address") from None
-        server = PostgresServer(listener, backend, tls, PortLimits(**{field: flags[field] for field in _PORT_LIMITS}))
+        limits = PortLimits(**{field: flags[field] for field in _PORT_LIMITS})
+        defaults = POSTGRES_DEFAULTS if flags["postgres_defaults"] else DEFAULTS
+        server = PostgresServer(listener, backend, tls, limits, defaults)
         with listener, signal_handler(lambda *_: server.stop(), (signal.SIGINT, signal.SIGTERM)):
             message(f"SQL is ready: postgresql://{join_address(host, listener.getsockname()[1])}/moldau")
             notify_ready()

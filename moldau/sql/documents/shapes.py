@@ -29,7 +29,10 @@ from moldau.sql.documents.scalars import (
 
 DEPTH_MAX = 12  # values that are nested more deeply get the type JSON
 _FIELDS_MAX = 200  # an object with more fields becomes a MAP instead of a STRUCT
-HOW_TO_DECLARE = "with CREATE TABLE (not in the console), and use a PRIMARY KEY instead of latest()"
+HOW_TO_DECLARE = (
+    "with CREATE TABLE, and use a PRIMARY KEY instead of latest(). The console and the PostgreSQL port are read-only: "
+    "declare the table in a SQL program, and query a materialized view of it"
+)
 _JSON_MARK = {"ARROW:extension:name": "arrow.json", "ARROW:extension:metadata": ""}
 
 

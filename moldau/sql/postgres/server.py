@@ -20,6 +20,7 @@ from moldau.sql.postgres.protocol.errors import PostgresError, SqlState
 from moldau.sql.postgres.protocol.limits import PortLimits
 from moldau.sql.postgres.protocol.login import CANCEL_REQUEST, log_in, negotiate_encryption
 from moldau.sql.postgres.protocol.messages import error_response
+from moldau.sql.postgres.protocol.settings import DEFAULTS
 
 log = logging.getLogger("moldau.sql")
 
@@ -27,7 +28,10 @@ _POLL_S = 0.2
 
 
 class PostgresServer:
-    """Serves the clients of a listening socket. `tls` returns the context for a client that asks for TLS."""
+    """Serves the clients of a listening socket.
+
+    `tls` returns the context for a client that asks for TLS. `defaults` has the settings with which a session starts.
+    """
 
     def __init__(
         self,
@@ -35,11 +39,13 @@ class PostgresServer:
         backend: Backend,
         tls: Callable[[], ssl.SSLContext] | None = None,
         limits: PortLimits | None = None,
+        defaults: dict[str, str] = DEFAULTS,
     ) -> None:
         self._listener = listener
         self._backend = backend
         self._tls = tls
         self._limits = limits or PortLimits()
+        self._defaults = defaults
         self._stopped = Event()
         self._lock = Lock()
         self._threads: dict[Channel, Thread] = {}
@@ -84,7 +90,7 @@ class PostgresServer:
             if code == CANCEL_REQUEST:
                 self._cancel(fields.take(8))
             else:
-                client = log_in(channel, code, fields, self._backend)
+                client = log_in(channel, code, fields, self._backend, self._defaults)
                 connection = Connection(channel, client, self._backend, self._limits)
                 self._admit(channel, connection)
                 connection.serve()

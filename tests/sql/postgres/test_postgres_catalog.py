@@ -10,7 +10,7 @@ from moldau.client.config import Connection
 from moldau.client.views.declaration import ViewDeclaration, ViewKind
 from moldau.sql.postgres.catalog.contents import table_oids
 from moldau.sql.postgres.catalog.queries import PostgresQueries
-from moldau.sql.postgres.protocol.settings import DEFAULTS
+from moldau.sql.postgres.protocol.settings import DEFAULTS, POSTGRES_DEFAULTS
 from moldau.sql.postgres.types import postgres_type
 from moldau.testing import ThreadedBroker
 from tests.support.stored_topics import Topics
@@ -144,3 +144,39 @@ def test_a_new_topic_appears_at_once_and_changes_no_oid(session):
 
 def test_names_with_the_same_checksum_get_different_oids():
     assert len(set(table_oids(["plumless", "buckeroo"]).values())) == 2
+
+
+def test_division_and_null_order_do_not_leak_into_another_session(session):
+    text = "SELECT n / 2 FROM (VALUES (7), (NULL)) t(n), pg_database ORDER BY n DESC"
+    assert session.query(text, **POSTGRES_DEFAULTS).rows() == [(None,), (3,)]
+    assert session.query(text).rows() == [(3.5,), (None,)]
+
+
+def test_the_parameter_of_an_integer_division_has_a_type(session):
+    assert session.queries.describe("SELECT 7 / $1", [], POSTGRES_DEFAULTS).parameter_types == ["INTEGER"]
+
+
+def test_array_operators_accept_arrays_as_text(session):
+    text = "SELECT tags @> $1, $1 <@ tags, tags && '{c}' FROM (SELECT ['a', 'b'] AS tags)"
+    assert session.query(text, "{a}").rows() == [(True, True, False)]
+    assert session.queries.describe(text, [], DEFAULTS).parameter_types == ["VARCHAR[]"]
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        *(f"to_char(now(), '{pattern}')" for pattern in ("SSSS", "DDDD", "DDth", "Mm", "TZ", "FMMM", 'DD"', "DDTHH24")),
+        *(f"to_char({value}, '99')" for value in ("1.5", "INTERVAL 1 DAY", "DATE '12345-01-01'")),
+        *(f"date_bin('{stride}', now(), now())" for stride in ("1 month", "1 year", "0 seconds")),
+        "width_bucket(1, 2, 2, 3)",
+    ],
+)
+def test_functions_reject_what_they_cannot_compute(session, call):
+    with pytest.raises(sql.QueryError, match=f"Invalid Input Error: {call.partition('(')[0]} "):
+        session.query(f"SELECT {call}")
+
+
+def test_the_advice_for_an_empty_topic_works_without_create_table(session):
+    session.topics.new(name="empty")
+    with pytest.raises(sql.QueryError, match="query a materialized view"):
+        session.query("SELECT n FROM empty")

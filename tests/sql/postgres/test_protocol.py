@@ -329,3 +329,8 @@ def test_statements_and_portals_are_limited_in_number_and_size(url):
         assert exchange(stream, parse("q" * 3000, "a"), parse("query", "b"), SYNC) == "1 54000"
         portals = bind("a"), bind("b"), execute("a", 1), execute("b", 1)
         assert exchange(stream, parse("large"), *portals, SYNC) == "1 2 2 D s 54000"
+
+
+def test_the_error_for_copy_names_an_alternative(client):
+    with pytest.raises(errors.FeatureNotSupported, match="psql --csv"):
+        client.execute("COPY t TO STDOUT")

@@ -204,3 +204,31 @@ def test_psycopg_cancels_a_query(client):
         wait_until(lambda: client.cancel_safe() or query.done())  # a cancel before the query's start has no effect
     assert "was cancelled" in str(query.exception())
     assert client.execute("SELECT 1").fetchone() == (1,)
+
+
+MOMENTS = """(VALUES (1, '2027-01-01 00:04:05.678901'::timestamptz), (2, '1969-09-30 23:59:59.9996'),
+    (3, '2026-03-29 12:00'), (4, NULL)) AS moments(n, moment)"""
+
+
+@pytest.mark.parametrize(
+    "columns",
+    [
+        """to_char(moment, 'YYYY-MM-DD"T"HH24:MI:SS.MS US % ř'), to_char(moment::date, 'yyyymmdd hh24miss')""",
+        "to_char(moment::timestamp, 'IYYY-IW YY Q HH HH12 AM Mon MON Month FMMonth Dy Day FMDay FMDD')",
+        "to_char(max(moment), 'DD'), to_char((SELECT DATE '0099-01-02'), 'YYYY'), to_char(moment, '')",
+        "date_bin('7 minutes', moment, '2020-01-01'), date_bin(interval '1 day', moment::timestamp, '2020-01-01 3:00')",
+        "date_bin('1 day', max(moment), timestamptz '2020-01-01')",
+        "width_bucket(n, 2, 4, 5), width_bucket(n, 3, 1, 4), width_bucket(n * 0.01, 0, 0.1, 10)",
+        "width_bucket(n::float8 / 10, 0, 1, 10), width_bucket(nullif(n, 1), 0, 2000000000, 2000000000)",
+        "make_interval(days => '2', secs => 1.000001), width_bucket(n::numeric, 0, 10, 5)",
+        "make_interval(days => n), make_interval(1, 2, 3, 4, 5, 6, 7.5), make_interval(mins => -n, secs => 0.1)",
+        "json_build_object('n', n, 'more', json_build_object('a', NULL, 'b', 'x'))",
+        "extract(epoch FROM moment)::bigint / 3600 * 3600 AS start, -7 / n AS whole, n / 2.0 AS half",
+    ],
+)
+def test_functions_and_settings_give_the_results_of_postgresql(client, postgresql, columns):
+    client.execute("SET integer_division = true; SET default_null_order = postgres")
+    text = f"SELECT {columns} FROM {MOMENTS} GROUP BY n, moment ORDER BY moment DESC"
+    actual, expected = client.execute(text), postgresql.execute(text)
+    assert actual.fetchall() == expected.fetchall()
+    assert [column.name for column in actual.description] == [column.name for column in expected.description]

@@ -43,6 +43,7 @@ masking = "masking.toml"
 listener = 0
 certificate = "tls/broker.pem"
 max-rows = 1000
+postgres-defaults = true
 """
 
 
@@ -84,6 +85,12 @@ def test_a_tenant_sees_only_its_own_topics(query):
     assert query("blue/admin", "SELECT tablename FROM pg_tables WHERE schemaname = 'public'") == [("orders",)]
     with pytest.raises(psycopg.errors.UndefinedTable):
         query("blue/admin", 'FROM "red.orders"')
+
+
+def test_a_session_starts_with_the_servers_defaults_and_can_override_them(query):
+    text = "SELECT n / 2 FROM (VALUES (7), (NULL)) t(n) ORDER BY n DESC"
+    assert query("blue/admin", text) == [(None,), (3,)]
+    assert query("blue/admin", text, options="-c integer_division=off") == [(None,), (3.5,)]
 
 
 def test_the_consoles_masks_apply(query):

@@ -34,10 +34,13 @@ def _typed_operands(query: Node) -> Iterator[tuple[list[Node], Node]]:
         match node:
             case {"class": "CAST", "child": operand}:
                 yield [operand], node
-            case {"function_name": "+" | "-" | "*" | "/" | "%", "arguments": [left, right]}:
+            case {"function_name": "+" | "-" | "*" | "/" | "//" | "%", "arguments": [left, right]}:
                 # abs() accepts only numbers. Next to a date or an interval, the parameter's type stays unknown.
                 yield [left["expression"]], call("abs", right["expression"])
                 yield [right["expression"]], call("abs", left["expression"])
+            case {"function_name": "@>" | "<@" | "&&", "arguments": [left, right]}:
+                yield [left["expression"]], right["expression"]
+                yield [right["expression"]], left["expression"]
             case {"class": "COMPARISON", "left": left, "right": right}:
                 yield [left], right
                 yield [right], left

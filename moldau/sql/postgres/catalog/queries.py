@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import cached_property, lru_cache
+from importlib.resources import files
 from typing import Any, NamedTuple
 
 import duckdb
@@ -28,7 +29,7 @@ from moldau.sql.result import Result
 
 _TRANSLATIONS_MAX = 256
 _SESSION_MACROS = """
-SET allowed_configs = ['TimeZone'];
+SET allowed_configs = ['TimeZone', 'integer_division', 'default_null_order'];
 SET VARIABLE settings = MAP()::MAP(TEXT, TEXT);
 CREATE MACRO current_setting(name, missing_ok := false) AS coalesce(
     getvariable('settings')[lower(name)],
@@ -76,6 +77,7 @@ class PostgresQueries:
         self._settings: dict[str, str] = {}
         self._translation = lru_cache(_TRANSLATIONS_MAX)(self._translate)
         database.duckdb.execute(_SESSION_MACROS.format(user=string_literal(user), version=__version__))
+        database.duckdb.execute(files(__package__).joinpath("functions.sql").read_text())
 
     def query(self, text: str, parameters: Sequence[Any], settings: Mapping[str, str]) -> Result:
         """Run one query with the values of `$1`, `$2` and so on. The names of `settings` are in lower case."""
@@ -115,16 +117,19 @@ class PostgresQueries:
             if settings != self._settings:
                 engine = self._database.duckdb
                 engine.execute("SET TimeZone = ?", [settings.get("timezone", "UTC")])
+                engine.execute("SET integer_division = ?", [settings.get("integer_division") == "on"])
+                engine.execute("SET default_null_order = ?", [settings.get("default_null_order", "nulls_last")])
                 engine.execute("SET VARIABLE settings = MAP(?, ?)", [list(settings), list(settings.values())])
                 self._settings = dict(settings)
-            query = self._translation(text)
+            query = self._translation(text, settings.get("integer_division"))
             if query.uses_catalog:
                 self._catalog.refresh(settings)
         except duckdb.Error as error:
             raise QueryError(str(error)) from None
         return query
 
-    def _translate(self, text: str) -> _Translation:
+    def _translate(self, text: str, _integer_division: str | None) -> _Translation:
+        """Translate a query. `integer_division` is part of the cache's key, because it changes how `/` is parsed."""
         engine = self._database.duckdb
         text = respell(engine, text)
         tree = parse(engine, text)

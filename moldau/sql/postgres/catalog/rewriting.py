@@ -38,8 +38,6 @@ def rewrite(tree: Node) -> None:
                     _replace_cast(operand, "name")
             case {"function_name": operator, "arguments": [text, pattern]} if operator in _LIKE:
                 replace(node, call(_LIKE[operator], text["expression"], pattern["expression"], "\\"))
-            case {"function_name": "json_build_object"}:
-                node.update(function_name="json_object", qualified_name={"path": ["json_object"]})
             case {"function_name": name, "schema": "information_schema"}:
                 node.update(schema="", qualified_name={"path": [name]})
             case {"type": "TABLE_FUNCTION", "function": function} if function["function_name"] in _SCALAR_FUNCTIONS:

@@ -43,7 +43,9 @@ def respell(engine: duckdb.DuckDBPyConnection, text: str) -> str:
     for pattern, template in _PHRASES.items():
         data = _edited(data, [(*match.span(), match.expand(template)) for match in _matches(pattern, data)])
     tree = parse(engine, data.decode())
-    return _edited(data, [*_type_edits(tree, data), *_array_edits(tree), *_alias_edits(tree, data)]).decode()
+    # The function is renamed after parsing, so that its result column keeps PostgreSQL's name.
+    calls = [(*match.span(), b"json_object") for match in _matches(rb"jsonb?_build_object(?=\s*\()", data)]
+    return _edited(data, [*calls, *_type_edits(tree, data), *_array_edits(tree), *_alias_edits(tree, data)]).decode()
 
 
 def parameter_numbers(text: str) -> set[int]:
@@ -60,13 +62,15 @@ def with_null_parameters(text: str, types: Mapping[int, str]) -> str:
 
 
 def array_operands(tree: Node) -> Iterator[Node]:
-    """Yield the expressions that must be arrays: the operands of ANY, ALL, unnest and casts to an array type."""
+    """Yield the expressions that must be arrays: the operands of ANY, ALL, unnest, array operators and array casts."""
     for node in walk(tree):
         match node:
             case {"class": "CAST", "type_expr": {"type_name": "list"}, "child": operand}:
                 yield operand
             case {"function_name": "unnest", "arguments": [{"expression": operand}]}:
                 yield operand
+            case {"function_name": "@>" | "<@" | "&&", "arguments": arguments}:
+                yield from (argument["expression"] for argument in arguments)
 
 
 def _matches(pattern: bytes, data: bytes) -> list[re.Match[bytes]]:

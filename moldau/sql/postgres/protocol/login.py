@@ -11,7 +11,7 @@ from moldau.sql.postgres.backend import Backend
 from moldau.sql.postgres.protocol.channel import Channel
 from moldau.sql.postgres.protocol.errors import PostgresError, SqlState
 from moldau.sql.postgres.protocol.messages import Fields, message
-from moldau.sql.postgres.protocol.settings import DEFAULTS, checked_value
+from moldau.sql.postgres.protocol.settings import checked_value
 from moldau.sql.service.logins import QueryLogin
 
 CANCEL_REQUEST, _SSL_REQUEST, _GSS_REQUEST = 80877102, 80877103, 80877104
@@ -48,7 +48,7 @@ def negotiate_encryption(channel: Channel, tls: Callable[[], ssl.SSLContext] | N
             channel.start_tls(context)
 
 
-def log_in(channel: Channel, version: int, startup: Fields, backend: Backend) -> Client:
+def log_in(channel: Channel, version: int, startup: Fields, backend: Backend, defaults: dict[str, str]) -> Client:
     """Read a StartupMessage, and check the user's password if the cluster has logins. Raise MoldauError on failure."""
     if version >> 16 != 3:
         raise PostgresError(SqlState.NOT_SUPPORTED, "only version 3 of the protocol is supported")
@@ -62,7 +62,7 @@ def log_in(channel: Channel, version: int, startup: Fields, backend: Backend) ->
         raise PostgresError(SqlState.UNKNOWN_DATABASE, f'database "{database}" does not exist; connect to "moldau"')
     chosen = _parse_options(parameters.pop("options", ""))
     chosen |= {name.lower(): value for name, value in parameters.items() if name not in extensions}
-    settings = DEFAULTS | {name: checked_value(name, value) for name, value in chosen.items()}
+    settings = defaults | {name: checked_value(name, value) for name, value in chosen.items()}
     return Client(user, login, settings, backend.tenant_of(login))
 
 

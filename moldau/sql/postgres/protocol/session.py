@@ -154,6 +154,8 @@ class Session:
                 return "CLOSE CURSOR"
             case ["unlisten" | "discard", _]:
                 pass  # connection pools send these, although there is nothing to remove
+            case ["copy", *_]:
+                raise PostgresError(SqlState.NOT_SUPPORTED, "COPY is not supported; export with psql --csv -c QUERY")
             case _:
                 raise PostgresError(SqlState.NOT_SUPPORTED, f"this {words[0].upper()} statement is not supported")
         return words[0].upper()

@@ -14,6 +14,9 @@ _UNITS_S = {"ms": 0.001, "s": 1, "min": 60, "h": 3600, "d": 86_400}
 _CHANGEABLE = {
     "application_name": ("", ".{0,1000}"),
     "client_min_messages": ("notice", r"debug\d?|log|notice|warning|error"),
+    # Moldau's own SQL needs NULL last in ascending order, so DuckDB's other orders are not offered.
+    "default_null_order": ("nulls_last", "nulls_last|postgres|nulls_last_on_asc_first_on_desc"),
+    "integer_division": ("off", "on|off|true|false|1|0"),
     "search_path": ("public", ".{0,1000}"),
     "statement_timeout": ("0", _DURATION),
     "timezone": ("UTC", ".+"),
@@ -40,6 +43,8 @@ _FIXED = {
 }
 _SETTINGS = _CHANGEABLE | _FIXED
 DEFAULTS = {name: default for name, (default, _) in _SETTINGS.items()}
+# With these defaults, integers are divided and NULL is sorted as in PostgreSQL.
+POSTGRES_DEFAULTS = DEFAULTS | {"integer_division": "on", "default_null_order": "postgres"}
 # The server sends these settings after the login, and whenever they change. Clients expect exactly these spellings.
 REPORTED = (
     *("application_name", "client_encoding", "DateStyle", "default_transaction_read_only", "integer_datetimes"),
@@ -56,6 +61,8 @@ def checked_value(name: str, value: str) -> str:
         raise PostgresError(SqlState.INVALID_SETTING, f"{name} cannot be set to '{value}'; its default is '{default}'")
     if value == default or name in _FIXED:
         return default
+    if name == "integer_division":
+        return "on" if value.lower() in ("on", "true", "1") else "off"
     return _time_zone(value) if name == "timezone" else value
 
 
