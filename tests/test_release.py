@@ -140,7 +140,8 @@ def test_the_wheel_holds_the_package_and_nothing_else(wheel: Path) -> None:
     info = f"moldau-{moldau.__version__}.dist-info/"
     templates = (ROOT / "moldau" / "cli" / "platform" / "templates").rglob("*.*")
     projects = {str(path.relative_to(ROOT)) for path in templates if path.suffix != ".pyc"}
-    assert modules | projects | {"moldau/py.typed", "moldau/sql/postgres/catalog/definitions.sql"} <= set(names)
+    scripts = {f"moldau/sql/postgres/catalog/{name}.sql" for name in ("definitions", "functions")}
+    assert modules | projects | {"moldau/py.typed", *scripts} <= set(names)
     assert {name for name in names if not name.startswith(("moldau/", info))} == set()
     assert f"{info}licenses/LICENSE" in names
 
