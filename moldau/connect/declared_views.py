@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
+from moldau.client.views.declaration import ViewKind
+
+WHOLE_KEY = "_key"  # the column for the record key of a view that does not select its key columns
 UNKNOWN = ""  # the type of a field whose values a transform may change
 
 
@@ -18,6 +21,7 @@ class SinkView(NamedTuple):
         routed_topic: The topic's name after the transforms, or None if that name depends on the record.
         json_columns: The columns that hold nested JSON, under their names before the transforms.
         json_depths: The number of list dimensions of each field whose list items are JSON, such as 1 for `JSON[]`.
+        keyless_kind: The kind of the view if its record keys do not identify its rows, and otherwise None.
     """
 
     fields: Mapping[str, str] = {}
@@ -26,6 +30,7 @@ class SinkView(NamedTuple):
     routed_topic: str | None = None
     json_columns: Sequence[str] = ()
     json_depths: Mapping[str, int] = {}
+    keyless_kind: ViewKind | None = None
 
 
 NO_VIEW = SinkView()

@@ -20,12 +20,14 @@ from starlette.responses import HTMLResponse, RedirectResponse, Response
 from moldau.client.admin.tenancy import visible_tenants
 from moldau.client.model import is_authorized
 from moldau.client.pipeline.model import PipelineNode
+from moldau.client.views.store import read_declarations
 from moldau.console.auth.cache import CachedValue
 from moldau.console.auth.sessions import BrowserSession, ClusterLogin
 from moldau.console.monitoring.cluster_monitor import is_allowed_on_cluster, latest_snapshot
 from moldau.console.site import ConsoleOptions, Site
 from moldau.security.acl import AclOperation
 from moldau.security.tenants.tenant import NAME_SEPARATOR
+from moldau.serialization.masking import TopicMask
 
 T = TypeVar("T")
 PROBLEMS = "problems"  # the key of `PageContext.problems` in a login's store
@@ -101,6 +103,11 @@ class PageContext:
     def problems(self) -> list[PipelineNode]:
         """The pipeline nodes that were blocked or degraded when their health was last checked for this user."""
         return list(self.login.store.get(PROBLEMS, ()))
+
+    def mask_of(self, topic: str) -> TopicMask:
+        """Return what to hide in a topic's records, including the keys of a view that has masked columns."""
+        mask = self.options.masking.of(topic)
+        return mask.for_view() if mask.value and read_declarations(self.login.connection, [topic]) else mask
 
     def service_option(self, kind: str, url: str = "URL") -> str:
         """Return the command-line option that would add a `connect`, `program` or `projection` URL for this user."""

@@ -65,6 +65,14 @@ class TopicMask:
     def __bool__(self) -> bool:
         return bool(self.key or self.value or self.headers)
 
+    def for_view(self) -> TopicMask:
+        """Return the mask for a view's topic. It hides the whole record key if any rule applies to the value.
+
+        A view's key repeats columns without their names, and may contain columns that the view does not select.
+        """
+        hidden = [FieldMask(whole=True, text=rule.text) for rule in self.value]
+        return TopicMask([*self.key, *hidden], self.value, self.headers)
+
     def header_text(self, name: str) -> str | None:
         """Return the text that replaces a header's value, or None if the header is shown.
 

@@ -40,7 +40,9 @@ class TopicTables:
             return (
                 latest_table(run, topic, mask) if reading is Reading.LATEST else topic_table(run, topic, mask, reading)
             )
-        if not view.program:
+        if view.moved_to:
+            run.warn(f"{topic} is no longer updated, because the view has a new topic: query {view.moved_to} instead")
+        elif not view.program:
             run.warn(f"{topic} is no longer updated, because the view was removed or its program was reset")
         elif problem := self._programs.problem(view.program):
             run.warn(f"{topic} may be out of date, because its program {view.program!r} {problem}; see `moldau status`")

@@ -32,6 +32,7 @@ class ViewDeclaration(msgspec.Struct, frozen=True):
         has_row_keys: Whether a record replaces the earlier record with the same record key. If it is false, each record
             adds a row, and each retraction removes one row with the same record key and value.
         key_format: The format of the record keys. None means plain text, or a JSON array for several columns.
+        moved_to: The topic to which the program has moved the view, if any.
     """
 
     program: str
@@ -44,6 +45,7 @@ class ViewDeclaration(msgspec.Struct, frozen=True):
     format: str = "json"
     has_row_keys: bool = False
     key_format: str | None = None
+    moved_to: str = ""
 
 
 def decode_declaration(topic: str, data: str | bytes | None) -> ViewDeclaration | None:

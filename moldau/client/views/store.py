@@ -9,15 +9,17 @@ the name of a view's topic. Its value is the declaration, or is empty if the dec
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
+from functools import partial
 
 from moldau.client.admin.configs import TOPIC_RESOURCE, describe_configs
 from moldau.client.admin.metadata import all_topics
+from moldau.client.admin.propagation import retry_while
 from moldau.client.config import Connection
-from moldau.client.consumer.bulk_reader import BulkReader
-from moldau.client.model import TopicDescription
+from moldau.client.consumer.bulk_reader import LEADER_CHANGED, BulkReader
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.views.declaration import ViewDeclaration, decode_declaration
+from moldau.core.base.errors import KafkaError
 from moldau.core.protocol.messages.describe_configs import VIEW_CONFIG
 
 VIEWS_SUFFIX = "-program-views"
@@ -36,7 +38,12 @@ def read_declarations(
             return {}
         if configs := view_configs(brokers, names):
             return {topic: view for topic, text in configs.items() if (view := decode_declaration(topic, text))}
-        views = _from_topics(connection, all_topics(brokers), program)
+        try:
+            read = partial(_from_topics, connection, brokers, program)
+            views = retry_while(KafkaError, read, connection.timeout_s, codes=LEADER_CHANGED)
+        except KafkaError as error:
+            problem = f"the declarations of views cannot be read ({error}): check the brokers, and try again"
+            raise KafkaError(error.code, problem) from error
         return {view.topic: view for view in views if view.topic in names}
 
 
@@ -46,11 +53,12 @@ def view_configs(brokers: BrokerPool, topics: Collection[str]) -> dict[str, str 
     return {result.resource_name: config.value for result in results for config in result.configs}
 
 
-def _from_topics(connection: Connection, topics: Mapping[str, TopicDescription], program: str) -> list[ViewDeclaration]:
+def _from_topics(connection: Connection, brokers: BrokerPool, program: str) -> list[ViewDeclaration]:
     """Return the valid declarations in the readable `APP-program-views` topics, in order of rising precedence.
 
     A view that has moved to another program is declared twice. The newest declaration that names a program wins.
     """
+    topics = all_topics(brokers)
     ranked: list[tuple[tuple[bool, int], ViewDeclaration]] = []
     for source in topics.values():
         if not source.name.endswith(VIEWS_SUFFIX) or "READ" not in source.may:

@@ -177,6 +177,8 @@ def _topic_mask(context: PageContext, topic: str) -> TopicMask:
             return replace(mask, value=[FieldMask(whole=True, text="Hidden: the schema registry cannot be read.")])
     try:
         synonyms = with_renames(names.synonyms, newest_headers(context, topic))
+        if context.mask_of(topic) != mask:  # The topic belongs to a view, whose table may show the record key.
+            mask = replace(mask, value=[replace(rule, fields=(*rule.fields, ("_key",))) for rule in mask.value])
     except MoldauError:
         return replace(mask, value=[FieldMask(whole=True, text=f"Hidden: the topic {topic} cannot be read.")])
     return replace(mask, value=[replace(rule, fields=rule.paths(synonyms)) for rule in mask.value])

@@ -12,6 +12,7 @@ from importlib.util import find_spec
 import msgspec
 from starlette.responses import Response, StreamingResponse
 
+from moldau.client.views.store import read_declarations
 from moldau.console.errors import PageError
 from moldau.console.events.event_topics import TopicKind, topic_kinds
 from moldau.console.monitoring.cluster_monitor import latest_snapshot
@@ -40,10 +41,13 @@ def show(context: PageContext) -> Response:
     snapshot = latest_snapshot(context.login).value
     readable = [topic for topic in snapshot.state.topics if "READ" in topic.may and topic.name not in snapshot.internal]
     listed = readable[:TOPICS_MAX]
-    kinds = topic_kinds(context.login, listed).kinds
+    views = context.login.cached("views", read_declarations).value
+    others = [topic for topic in listed if topic.name not in views]
+    kinds = topic_kinds(context.login, others).kinds
     stores = [name for name, kind in kinds.items() if kind is not TopicKind.OTHER]
     sources = {
-        "Topics": {topic.name: _topic_source(topic.name) for topic in listed if topic.name not in stores},
+        "Views": {topic.name: f"latest({_literal(topic.name)})" for topic in listed if topic.name in views},
+        "Topics": {topic.name: _topic_source(topic.name) for topic in others if topic.name not in stores},
         "Event stores": {name: f"events({_literal(name)})" for name in stores},
         "Tables of programs": {
             f"{program} / {report.name}": f"program_table({_literal(program)}, {_literal(report.name)})"

@@ -16,6 +16,7 @@ from typing import Any, Protocol
 
 from moldau.client.admin.tenancy import other_name
 from moldau.client.config import Connection
+from moldau.client.views.store import read_declarations
 from moldau.serialization.masking import MaskingRules
 from moldau.serialization.registry_client import registry_client
 from moldau.sql import Database, Limits
@@ -23,6 +24,7 @@ from moldau.sql.service.frames import HEADER, PAYLOAD_BYTES_MAX, Kind, frame
 from moldau.sql.service.limits import SqlLimits
 from moldau.sql.service.logins import ProcessLogin
 from moldau.sql.service.record_masks import record_mask
+from moldau.sql.topics.decoding import RecordMask
 
 THREADS = 2
 
@@ -42,8 +44,14 @@ def open_database(login: ProcessLogin, limits: SqlLimits, masking: MaskingRules,
     DuckDB gets half of the memory limit. The rest is for Python, for decoding records and for the cache of views.
     """
     rules = masking.also_by(lambda topic: other_name(topic, login.tenant, lambda: login.tenants))
+    connection = Connection(login.bootstrap, login.settings, login.timeout_s)
+
+    @lru_cache(1000)  # The cache of views compares masks by identity.
+    def cached_mask(topic: str, is_view: bool) -> RecordMask | None:
+        return record_mask(rules.of(topic).for_view() if is_view else rules.of(topic))
+
     return Database(
-        Connection(login.bootstrap, login.settings, login.timeout_s),
+        connection,
         registry_client(login.registry, login.settings) if login.registry else None,
         limits=Limits(
             memory_bytes=limits.memory_bytes // 2,
@@ -52,7 +60,7 @@ def open_database(login: ProcessLogin, limits: SqlLimits, masking: MaskingRules,
             is_locked=True,
             view_cache_bytes=limits.cache_bytes,
         ),
-        masks=lru_cache(1000)(lambda topic: record_mask(rules.of(topic))),
+        masks=lambda topic: cached_mask(topic, bool(rules.of(topic).value and read_declarations(connection, [topic]))),
         **options,
     )
 

@@ -19,6 +19,7 @@ class _Entry(NamedTuple):
     source: object  # the declaration, mask and topic; the entry is invalid if one of them changes
     rows: CachedRows | None  # None if the view could not be cached
     stored_s: float
+    absent_columns: set[str]  # the columns that some of the cached records lack
 
 
 class ViewCache:
@@ -51,10 +52,11 @@ class ViewCache:
                 return None
             with suppress(NotCacheable):
                 rows = refresh.updated(entry.rows)
+                decoder.warn_of_absent_columns(entry.absent_columns)
         with suppress(NotCacheable):
             rows = rows or refresh.updated(CachedRows())
         self._entries.pop(key, None)
-        self._entries[key] = _Entry(source, rows, now_s)
+        self._entries[key] = _Entry(source, rows, now_s, decoder.absent_columns)
         while self.size_bytes > bytes_max:
             del self._entries[next(key for key, old in self._entries.items() if old.rows)]
         return rows

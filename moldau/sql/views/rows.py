@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import cached_property, lru_cache, partial
 from typing import Any
 
@@ -10,7 +10,7 @@ import numpy as np
 import polars as pl
 import pyarrow as pa
 
-from moldau.client.views.declaration import ViewDeclaration
+from moldau.client.views.declaration import ViewDeclaration, ViewKind
 from moldau.serialization.changes.column_types import UNKNOWN_TYPE, ColumnType
 from moldau.serialization.changes.column_values import load_json
 from moldau.serialization.changes.payloads import UNREADABLE, Payload, PayloadReader, msgpack_payload, registry_payload
@@ -56,6 +56,7 @@ class ViewRows:
         self._view = view
         self._mask = mask
         self._is_strict = is_strict
+        self.absent_columns: set[str] = set()  # the columns that some records lack
         self._types = column_types(view, mask)
         self._columns = {f"column_{index}": column for index, column in enumerate(self._types)}
         self.schema = pa.schema(zip(self._columns, map(arrow_type, map(field_type, self._types.values())), strict=True))
@@ -78,9 +79,31 @@ class ViewRows:
             columns = _json_projection(self._rows, tuple(needed))(batch.records)
         if columns is None:
             batch, columns = self._decode_singly(batch, needed)
+        if self._view.kind is not ViewKind.UPDATING:  # A rebuild replaces the old rows of an updating view.
+            self._check_nulls(batch, {self._columns[name]: columns[field] for name, field in fields.items()})
         return pa.table(
             {name: to_arrow(columns[fields[name]]) if name in fields else batch.fixed(name) for name in names}
         )
+
+    def _check_nulls(self, batch: TopicBatch, columns: Mapping[str, pl.Series]) -> None:
+        """Warn of the columns that are NULL because a record has no such field.
+
+        Only each column's first NULL is checked, because the records from before an edit come first.
+        """
+        for name, column in columns.items():
+            if column.has_nulls():
+                first = batch.only(np.arange(len(batch)) == column.is_null().arg_max())
+                if (data := first.records.values[0]) and name not in self._payload_reader(first)(data)[0]:
+                    self.warn_of_absent_columns([name])
+
+    def warn_of_absent_columns(self, names: Iterable[str]) -> None:
+        """Warn that some records lack these columns, and add the columns to `absent_columns`."""
+        for name in sorted(names):
+            self.absent_columns.add(name)
+            self._run.warn(
+                f"{self._view.topic}: {name} is NULL in the rows from before that column was added or renamed; "
+                "to compute them again, give the view a new topic with WITH (topic = '...')"
+            )
 
     def warn_of_masked_columns(self) -> None:
         """Warn if the query uses a masked column, as `decode` does. A query of cached rows may decode no record."""

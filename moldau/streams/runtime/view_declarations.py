@@ -37,8 +37,11 @@ def publish_views(
     """
     # A program without views checks only its outputs, so that its start stays cheap in a large cluster.
     stored = read_declarations(connection, None if views or not outputs else outputs, program=app)
+    new_topics = {(app, view.name): view.topic for view in views}
     wanted = {
-        topic: None if topic in outputs else replace(view, program="")
+        topic: None
+        if topic in outputs
+        else replace(view, program="", moved_to=new_topics.get((view.program, view.name), view.moved_to))
         for topic, view in stored.items()
         if view.program in (app, "")
     }

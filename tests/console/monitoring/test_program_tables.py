@@ -64,6 +64,7 @@ def read() -> Iterator[Read]:
         options = ConsoleOptions(programs=[PartAddress("", url)], masking=rules or MaskingRules())
         login = SimpleNamespace(connection=SimpleNamespace(settings={}))
         context: Any = SimpleNamespace(query=query, options=options, login=login, registry="")
+        context.mask_of = context.options.masking.of
         shown = read_table(context, url, report, next(table for table in report.tables if table.name == name))
         assert not shown.notice
         return [{column.name: cell.text for column, cell in zip(shown.columns, row, strict=True)} for row in shown.rows]

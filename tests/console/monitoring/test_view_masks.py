@@ -1,11 +1,13 @@
 """A masked part of a record is masked in every column of a view that is computed from it, and in no other."""
 
 from dataclasses import dataclass
+from unittest.mock import MagicMock
 
 import msgspec
 import pydantic
 import pytest
 
+from moldau.console.monitoring import program_tables
 from moldau.console.monitoring.program_tables import masked_row
 from moldau.serialization.masking import FieldMask, TopicMask
 from moldau.streams import App, col, count, record_key
@@ -44,6 +46,17 @@ def test_masks_follow_the_steps_of_a_query(query, masked):
     app = App("shop")
     app.sql(f"{TABLES} CREATE MATERIALIZED VIEW v AS SELECT {query}")
     assert {path: masked_columns(app, path) for path in masked} == masked
+
+
+def test_a_rule_for_a_views_own_topic_hides_the_key_column(monkeypatch):
+    monkeypatch.setattr(program_tables, "newest_headers", lambda *_: [])
+    context, mask = MagicMock(registry=""), TopicMask(value=[FieldMask(fields=(("contact",),))])
+    context.options.masking.of.return_value, context.mask_of.return_value = mask, mask.for_view()
+    app = App("shop")
+    app.sql(f"{TABLES} CREATE MATERIALIZED VIEW v AS SELECT email contact, count(*) a FROM t GROUP BY email, n")
+    (table,) = (table for table in described(app.plan()).tables if table.name == "v")
+    row = {"_key": '["secret",1]', "contact": "secret", "a": 1}
+    assert masked_row(row, table, [program_tables._topic_mask(context, "v")]) == dict.fromkeys(row, "•••") | {"a": 1}
 
 
 @dataclass

@@ -7,10 +7,12 @@ from collections.abc import Iterator
 from pathlib import Path
 from urllib.parse import quote
 
+import msgspec
 import pytest
 from playwright.sync_api import Page, expect
 
 from moldau.client.admin.admin_client import Admin
+from moldau.client.views.declaration import ViewDeclaration, ViewKind
 from moldau.console.pages import sql
 from moldau.console.site import ConsoleOptions
 from moldau.eventstore import SyncStore
@@ -28,6 +30,10 @@ pytestmark = pytest.mark.slow
 
 MARKUP = "<img src=x onerror=alert(1)>"
 RULES = """
+[[mask]]
+topics = ["by_email"]
+value = ["email"]
+
 [[mask]]
 topics = ["red.orders", "odd"]
 value = ["email", "card.number", "payload.pin", "after.iban"]
@@ -57,7 +63,10 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
         red, blue = site.connection("red/admin"), site.connection("blue/admin")
         for connection, topic in ((red, "orders"), (red, "odd"), (blue, "orders"), (blue, "salaries")):
             Admin(connection).create_replicated_topic(topic, 1, -1, {})
+        view = ViewDeclaration("", "v", "v", "", ViewKind.UPDATING, {"email": "VARCHAR"}, ("email",), has_row_keys=True)
+        Admin(red).create_replicated_topic("by_email", 1, -1, {"moldau.view": msgspec.json.encode(view).decode()})
         producer = red.producer({})
+        producer.produce("by_email", '{"email": "secret"}', "secret")
         for n in range(120):
             order = {"n": n, "shop": MARKUP if n % 2 else "web", "email": "secret@x", "card": {"number": "secret"}}
             producer.produce("orders", json.dumps(order), f"secret-{n % 3}", headers={"Token": "secret"})
@@ -107,6 +116,19 @@ def test_sql_never_sees_masked_data(console: Web) -> None:
         assert result["rows"]
         assert "secret" not in str(result), source
     assert "secret" not in red.get("/topics/odd/export").source
+
+
+def test_a_rule_for_a_views_column_hides_its_keys(console: Web) -> None:
+    red = log_in(console, "red/admin")
+    for function in ("latest", "topic", "records"):
+        assert run_query(red, f"SELECT _key FROM {function}('by_email')")["rows"] == [["•••"]]
+    exported = red.get("/topics/by_email/export").source
+    assert "email" in exported
+    assert "secret" not in exported
+
+
+def test_the_list_offers_the_current_rows_of_a_view(console: Web) -> None:
+    assert 'data-source="latest(&#39;by_email&#39;)"' in log_in(console, "red/admin").get("/sql").source
 
 
 def test_a_query_in_a_child_process_sees_masked_records(site: Site, rules: str) -> None:
@@ -184,7 +206,7 @@ def test_a_tenant_queries_masked_records_in_a_browser(
         page.locator("[name=user]").fill("red/admin")
         page.locator("[name=password]").fill(PASSWORD)
         page.keyboard.press("Enter")
-        expect(page.locator("[data-source]")).to_have_text(["odd", "orders", "accounts"])
+        expect(page.locator("[data-source]")).to_have_text(["by_email", "odd", "orders", "accounts"])
 
         submit(page, "SELECT sum(range) FROM range(1e15::BIGINT)")
         page.get_by_role("button", name="Cancel").click()

@@ -14,14 +14,17 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.configs import TOPIC_RESOURCE, alter_configs
 from moldau.client.config import Connection
 from moldau.client.net.broker_pool import BrokerPool
+from moldau.client.views.declaration import ViewDeclaration, ViewKind
 from moldau.serialization.masking import HIDDEN, FieldMask, TopicMask
 from moldau.sql.service.record_masks import record_mask
 from moldau.streams import App, TestDriver
+from moldau.streams.runtime.view_declarations import publish_views
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
 from tests.support.registry.memory_registry import MemoryTopic
 from tests.support.registry.registry_api import Api
 from tests.support.stored_topics import Sent
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:.*grows without bound")]
 
@@ -84,6 +87,7 @@ def view_of(topics, records, **fields):
 def test_a_view_has_the_types_and_values_of_its_query(dashboard, form):
     actual, expected = dashboard.query(f'FROM "{form}"'), dashboard.query(EXPECTED)
     assert (actual.columns, actual.types, actual.rows()) == (expected.columns, expected.types, expected.rows())
+    assert "is NULL" not in str(actual.warnings)
 
 
 @pytest.mark.parametrize("form", FORMATS)
@@ -200,3 +204,18 @@ def test_corrections_apply_even_in_another_partition(dashboard, topics, query):
         topic = view_of(topics, records, columns=view.columns, kind=view.kind, has_row_keys=view.has_row_keys)
         results.append(dashboard.query(f"FROM {topic} ORDER BY ALL").rows())
     assert results[0] == results[1] != []
+
+
+def test_every_query_warns_of_rows_from_before_a_rename(dashboard, topics):
+    view = view_of(topics, [{"old": 1}, {"n": 2}], kind="windowed")
+    for table in (view, view, view, f"topic('{view}')"):
+        assert "n is NULL in the rows from before" in str(dashboard.query(f"SELECT sum(n) FROM {table}").warnings)
+
+
+def test_the_old_topic_of_a_view_names_the_new_topic(dashboard, topics):
+    old, new, connection = view_of(topics, [], program="mover"), topics.new(), dashboard.connection
+    view = ViewDeclaration("", "v", new, "", ViewKind.WINDOWED, {"n": "INTEGER"})
+    wait_until(lambda: old in dashboard.views())
+    for _ in range(2):
+        publish_views(connection, Admin(connection), "mover", [view], [new])
+        wait_until(lambda: f"query {new} instead" in str(dashboard.query(f"FROM {old}").warnings))

@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 
 from moldau.client.views.declaration import ViewDeclaration
-from moldau.connect.declared_views import NO_VIEW, UNKNOWN, SinkView, is_nested
+from moldau.connect.declared_views import NO_VIEW, UNKNOWN, WHOLE_KEY, SinkView, is_nested
 from moldau.connect.runtime.routing import TopicRoutes
 from moldau.connect.transforms.chain import Chain
 from moldau.connect.transforms.kafka.cast import Cast
@@ -76,6 +76,8 @@ def sink_view(view: ViewDeclaration, chain: Chain) -> SinkView:
     fields, key = view.columns, {name: view.columns.get(name, UNKNOWN) for name in view.key}
     if view.key_format is None and list(key.values()) == ["BLOB"]:
         key = {}  # The key has raw bytes, which a binary column would read as Base64.
+    elif view.key_format is None and view.has_row_keys and not key:
+        key = {WHOLE_KEY: "VARCHAR"}
     routes = TopicRoutes(chain)
     for step in chain.steps:
         fields = fields and _fields_after(step, fields)
@@ -83,6 +85,7 @@ def sink_view(view: ViewDeclaration, chain: Chain) -> SinkView:
             key = {}
     is_routed = routes.is_exact and not any(step.predicate for step in chain.steps)
     known = SinkView(fields, key, view.key_format is None, routes.route(view.topic) if is_routed else None)
+    known = known._replace(keyless_kind=None if view.has_row_keys or view.key else view.kind)
     if view.format != "json":  # The other formats store JSON as text.
         return known
     # Every string in these columns is a JSON string. A struct or map with a VARCHAR member is left out, because that

@@ -10,12 +10,14 @@ from typing import Any
 import msgspec
 import sqlalchemy as sa
 
+from moldau.connect.declared_views import NO_VIEW
 from moldau.connect.json_numbers import exact_number
 from moldau.connect.records import Schema, SinkRecord
 from moldau.connect.sql.database import Database, SqlTable
 from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.snapshots.table_writers import source_of
 from moldau.connect.sql.sink.statement_groups import RowChange
+from moldau.connect.sql.sink.view_keys import check_view_key, key_advice
 from moldau.connect.sql.values import text_of
 from moldau.serialization.json_strings import marked_fields
 from moldau.serialization.retractions import is_retraction
@@ -56,6 +58,8 @@ def change_of(options: SinkOptions, record: SinkRecord) -> RowChange:
         fields = {
             name: value for name, value in fields.items() if name in key or options.is_written(record.topic, name)
         }
+    if options.pk_mode == "record_key" and (view := options.view_of(record)) is not NO_VIEW:
+        check_view_key(options, view, key, fields)
     if options.pk_mode in ("kafka", "record_key"):
         fields = {**fields, **key}
     return RowChange(fields, key)
@@ -108,6 +112,9 @@ def key_of(options: SinkOptions, record: SinkRecord) -> Mapping[str, Any]:
         topic = record.topic if options.reads_one_topic else record.original_topic or record.topic
         return dict(zip(names or KAFKA_COLUMNS, (topic, record.partition, record.offset), strict=True))
     part, which = (record.key, "key") if mode == "record_key" else (record.value, "value")
+    lacks_columns = part is None or not (names or isinstance(part, dict))
+    if lacks_columns and mode == "record_key" and (view := options.view_of(record)).keyless_kind:
+        raise ValueError(f"its view has no key that identifies a row: {key_advice(options, view)}")
     if part is None:
         advice = "; moldau.keyless.tables=skip skips such tables" * (mode == "record_key" and any(source_of(record)))
         raise ValueError(f"the record has no {which}, but {options.names.pk_mode} uses it as the primary key{advice}")

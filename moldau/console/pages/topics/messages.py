@@ -68,7 +68,7 @@ def show(context: PageContext) -> Response:
         view=view,
         formats=format_titles(with_schemas=bool(context.registry)),
         problem=problem,
-        mask=context.options.masking.of(topic.name),
+        mask=context.mask_of(topic.name),
         limit_max=LIMIT_MAX,
         export_max=EXPORT_MAX,
     )

@@ -47,7 +47,7 @@ def show(context: PageContext) -> Response:
         parts=[_part("key", record.key, most), _part("value", record.value, most)],
         headers=_headers(record),
         formats=format_titles(with_schemas=bool(context.registry)),
-        mask=context.options.masking.of(topic.name),
+        mask=context.mask_of(topic.name),
         MASKED=MASKED,
         **place,
     )

@@ -18,7 +18,7 @@ from tests.connect.converters.captured import converters
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.registry.memory_registry import MemoryTopic
 from tests.support.registry.registry_api import Api
-from tests.support.stored_topics import Topics
+from tests.support.stored_topics import Sent, Topics
 
 pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:.*grows without bound")]
 
@@ -44,6 +44,12 @@ DAILY = "SELECT sold::DATE AS day, sum(price) AS total, max(note) AS note FROM s
 VIEWS = [
     f"daily AS {DAILY} GROUP BY 1",
     f"unsold AS {DAILY} WHERE price < 0 GROUP BY 1",
+    "one AS SELECT count(*) AS id FROM bids",
+    "best AS SELECT id FROM bids ORDER BY id DESC LIMIT 2",
+    "joined AS SELECT id FROM bids LEFT JOIN one USING (id)",
+    "appended AS SELECT id, lot FROM bids",
+    "kept WITH (updating = true) AS SELECT lot AS id FROM bids",
+    "avro_times WITH (format = 'avro') AS SELECT sold, price, count(*) AS n FROM sales GROUP BY 1, 2",
     "edited AS SELECT price FROM sales",
     "cheap AS SELECT price < 2 AS is_cheap, count(*) AS n FROM sales GROUP BY 1",
     "times AS SELECT sold, price, count(*) AS n FROM sales GROUP BY 1, 2",
@@ -63,11 +69,12 @@ def registry():
 def copy(tmp_path_factory, registry):
     """Run the program. Yield a function that copies topics to a database, and returns the sink's failure."""
     directory, app = tmp_path_factory.mktemp("views"), App("shop")
-    app.sql("CREATE TABLE sales (sold TIMESTAMP, price DECIMAL(9, 2), note TEXT)")
+    app.sql("CREATE TABLE sales (sold TIMESTAMP, price DECIMAL(9, 2), note TEXT); CREATE TABLE bids (id INT, lot INT)")
     app.sql(";".join(f"CREATE MATERIALIZED VIEW {view}" for view in VIEWS))
     with ThreadedBroker() as broker:
         Topics(broker.bootstrap_servers).new([{"sold": str(MOMENT), "price": 1.1}], name="sales")
         Topics(broker.bootstrap_servers).new([{"removed": 1}], name="edited")
+        Topics(broker.bootstrap_servers).new([Sent({"id": n, "lot": 5}, "5") for n in (7, 8, 9)], name="bids")
         settings = {"schema.registry.url": registry, "state.dir": str(directory)}
         connection = Connection.build(broker.bootstrap_servers, "", "", settings)
         StreamWorker(app.plan(), connection, ShutdownFlag(), once=True).run()
@@ -142,3 +149,26 @@ def test_values_inside_json_stay_what_they_are(copy, postgresql, settings):
     postgresql.sql('CREATE TABLE docs (doc jsonb, "doc.a" jsonb, items jsonb[])')
     assert copy(postgresql, "docs", settings) is None
     assert postgresql.sql("""SELECT coalesce("doc.a", doc -> 'a'), items[2] FROM docs""") == [("123", [2])]
+
+
+@pytest.mark.parametrize(("view", "ids"), [("one", [3]), ("best", [8, 9]), ("joined", [7, 8, 9]), ("kept", [5, 5, 5])])
+def test_a_key_that_the_view_does_not_select_gets_its_own_column(copy, target, view, ids):
+    assert "would overwrite it: remove pk.fields" in str(copy(target, view, UPSERT | {"pk.fields": "id"}))
+    assert copy(target, view, UPSERT) is None
+    assert target.sql(f"SELECT id FROM {view} ORDER BY id") == [(n,) for n in ids]
+
+
+def test_the_advice_for_an_append_only_view_keeps_every_row(copy, sqlite):
+    for settings in UPSERT, UPSERT | {"pk.fields": "id"}:
+        assert "set pk.mode=kafka and delete.enabled=false" in str(copy(sqlite, "appended", settings))
+    assert copy(sqlite, "appended", UPSERT | {"pk.mode": "kafka", "delete.enabled": "false"}) is None
+    assert sqlite.sql("SELECT id FROM appended ORDER BY id") == [(7,), (8,), (9,)]
+
+
+def test_a_key_that_equals_its_column_is_accepted(copy, sqlite, registry):
+    assert copy(sqlite, "appended", UPSERT | {"pk.fields": "lot"}) is None
+    settings = {"transforms": "r", "transforms.r.type": "ReplaceField$Value", "transforms.r.renames": "sold:t"}
+    settings |= UPSERT | {"pk.fields": "t,price"}
+    assert copy(sqlite, "times", settings) is None
+    avro = {"value.converter": "AvroConverter", "value.converter.schema.registry.url": registry}
+    assert copy(sqlite, "avro_times", settings | avro) is None

@@ -1,0 +1,51 @@
+"""Checks that the record keys of a materialized view fit the sink's primary key, and advises other settings."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from datetime import UTC, datetime
+from decimal import Decimal
+from typing import Any
+
+from moldau.client.views.declaration import ViewKind
+from moldau.connect.declared_views import WHOLE_KEY, SinkView
+from moldau.connect.sql.sink.options import SinkOptions
+from moldau.connect.sql.values import text_of
+
+
+def check_view_key(options: SinkOptions, view: SinkView, key: Mapping[str, Any], row: Mapping[str, Any]) -> None:
+    """Raise ValueError if a part of the record key would overwrite a column of the row with a different value."""
+    if list(key) == list(view.key) and WHOLE_KEY not in key:
+        return
+    for name, part in key.items():
+        if name not in row or row[name] == part or isinstance(part, bytes):  # JSON has the same bytes as Base64.
+            continue
+        comparable = text_of if view.fields.get(name) == "VARCHAR" else _parsed
+        if comparable(part) != comparable(row[name]):
+            raise ValueError(
+                f"its key differs from the view's column {name}, and would overwrite it: {key_advice(options, view)}. "
+                "If the table exists, drop it, and rename the connector so that it reads the topic again"
+            )
+
+
+def key_advice(options: SinkOptions, view: SinkView) -> str:
+    """Return the change of settings that gives the table one row for each row of the view."""
+    names = options.names
+    if view.keyless_kind is ViewKind.APPEND_ONLY:
+        return f"for an append-only view, set {names.pk_mode}=kafka and delete.enabled=false, without {names.pk_fields}"
+    if view.keyless_kind:
+        return f"give the view the option updating = true and a new topic, and omit {names.pk_fields}"
+    return f"remove {names.pk_fields}" if view.key else f"set {names.pk_fields}={WHOLE_KEY}"
+
+
+def _parsed(value: Any) -> object:
+    """Return a value as a number, a time or lowercase text. A key and a column may spell the same value differently."""
+    text = text_of(value)
+    with suppress(ArithmeticError):
+        if (number := Decimal(text)).is_finite():
+            return number
+    with suppress(ValueError):
+        moment = datetime.fromisoformat(text)
+        return moment.replace(tzinfo=moment.tzinfo or UTC)
+    return text.lower()

@@ -1,0 +1,19 @@
+"""Reading the declarations of views from Apache Kafka, which stores them in topics."""
+
+from unittest.mock import MagicMock, Mock
+
+import pytest
+
+from moldau.client.config import Connection
+from moldau.client.views import store
+from moldau.core.base.errors import ErrorCode, KafkaError
+
+
+def test_a_leader_election_is_awaited_and_another_error_is_explained(monkeypatch):
+    view, connection = Mock(topic="v"), Connection("", {})
+    outcomes = [KafkaError(ErrorCode.UNKNOWN_LEADER_EPOCH), [view], KafkaError(ErrorCode.CORRUPT_MESSAGE)]
+    monkeypatch.setattr(store, "BrokerPool", MagicMock())
+    monkeypatch.setattr(store, "_from_topics", Mock(side_effect=outcomes))
+    assert store.read_declarations(connection, ["v"]) == {"v": view}
+    with pytest.raises(KafkaError, match="declarations of views cannot be read"):
+        store.read_declarations(connection, ["v"])
