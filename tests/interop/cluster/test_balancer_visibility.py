@@ -48,7 +48,8 @@ def test_moves_are_visible_from_the_plan_to_their_end(tmp_path: Path, capsys: py
             return Samples(ask("127.0.0.1", ports[node], "/metrics").body)
 
         def doctor() -> dict[str, dict[str, str]]:
-            return {row["check"]: row for row in moldau.json("doctor --cluster-only")}
+            """The first row of each check. Further rows can describe the machine, such as its nearly full disk."""
+            return {row["check"]: row for row in reversed(moldau.json("doctor --cluster-only"))}
 
         def audited() -> Counter[str]:
             assert run(["audit", "show", f"{tmp_path}/a{active}", "--type", "move", "--output", "json"]) == 0
