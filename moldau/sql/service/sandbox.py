@@ -85,7 +85,7 @@ def confine(access: Access, directory: str) -> None:
         rights = _READ_FILE | (_READ_DIR if os.path.isdir(path) else 0)
         if path == directory:
             rights |= _WRITE_FILE | _REMOVE | _CREATE | _TRUNCATE
-        descriptor = os.open(path, os.O_PATH)
+        descriptor = os.open(path, getattr(os, "O_PATH", os.O_RDONLY))
         _call("syscall", _ADD_RULE, ruleset, _PATH_RULE, struct.pack("=Qi", rights & file_rights, descriptor), 0)
         os.close(descriptor)
     for port in access.ports if port_rights else ():
