@@ -42,7 +42,9 @@ def listen_options(command: F) -> F:
         click.option("--listen", metavar="[HOST:]PORT", help="Serve PostgreSQL's protocol, with the next options."),
         click.option("--certificate", metavar="PATH", help="A PEM file, or a directory with tls.key and tls.crt."),
         file_option("--masking", help="A TOML file that lists record fields to hide."),
-        click.option("--postgres-defaults", is_flag=True, help="Divide integers and sort NULL as PostgreSQL does."),
+        click.option(
+            "--postgres-defaults", is_flag=True, help="Truncate integer division, even of sums. Sort NULL as highest."
+        ),
         limit_option("--query-timeout", NumberRange(1, 86_400), 60.0, "The seconds after which a query is stopped."),
         limit_option("--memory", click.IntRange(512, 1 << 20), 1024, "The memory of a query process.", metavar="MIB"),
         limit_option("--cache", click.IntRange(0), 128, "The part of that memory for cached views.", metavar="MIB"),

@@ -16,7 +16,7 @@ from hashlib import sha256
 import msgspec
 
 from moldau import __version__
-from moldau.streams.dsl.table_lookups import TableLookupNode
+from moldau.streams.dsl.table_lookups import CurrentLookupNode, TableLookupNode
 from moldau.streams.dsl.topology import Step
 from moldau.streams.editing.checkpoints import CheckpointEnd, Checkpoints
 from moldau.streams.editing.differences import Comparison
@@ -78,6 +78,15 @@ class Rebuild:
             yield "closed windows whose records have expired stay in old outputs, but queries and new outputs lack them"
         if not self.scope.has_versions:
             yield "a table's topic has lost its old row versions, so older records look up the table's current rows"
+        if lookups := [step for step in self.scope.needing_history() if isinstance(step.what, CurrentLookupNode)]:
+            graph = self.scope.graph
+            later = graph.after(lookups)
+            outputs = sorted(topic for topic in self.scope.table_outputs if later.intersection(graph.sinks[topic]))
+            yield (
+                "FOR SYSTEM_TIME AS OF looks up today's rows for old records too, which can change earlier results in "
+                f"{', '.join(outputs) or 'the views that use it'}. To keep those results, pass --keep-state, or put "
+                "the edited view into its own file. ASOF JOIN gives repeatable results"
+            )
         tables = {topic_read_by(step) for step in self.scope.graph.inputs if reads_table(step)} - {""}
         known = {topic for topic, _ in self._comparison.progress}.union(self._comparison.stored.inputs)
         for topic in filter(self._has_lost_rows, sorted(tables - known)):

@@ -19,7 +19,7 @@ from moldau.streams.sql.nodes import Node, field
 from moldau.streams.sql.relations import Relation
 from moldau.streams.sql.values.scalars import Scalars
 
-_FORGETTING = "To remove rows as they age, add a condition such as WHERE _timestamp > now() - INTERVAL '1 day'"
+_FORGETTING = "If old rows may leave the result, add a condition such as WHERE _timestamp > now() - INTERVAL '1 day'"
 
 
 class Source(Protocol):

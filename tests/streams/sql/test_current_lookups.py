@@ -45,7 +45,7 @@ def test_a_join_that_cannot_be_a_lookup_is_rejected(join, reason):
         program(f"{totals} SELECT 1 FROM {join.format('FOR SYSTEM_TIME AS OF proctime()')}")
 
 
-def test_a_rebuild_looks_up_the_current_rows():
+def test_a_rebuild_looks_up_the_current_rows_and_says_so(caplog):
     query = "SELECT sum(cents) AS total FROM orders JOIN prices FOR SYSTEM_TIME AS OF proctime() ON item = id"
     driver = TestDriver(program(query))
     for cents in 1, 10:
@@ -54,3 +54,4 @@ def test_a_rebuild_looks_up_the_current_rows():
     assert driver.read("v")[-1].json() == {"total": 11}
     driver.restart(program(query.replace("(cents)", "(-cents)")), rebuild=True)
     assert driver.read("v")[-1].json() == {"total": -20}
+    assert "can change earlier results in v." in caplog.text
