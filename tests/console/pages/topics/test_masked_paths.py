@@ -130,6 +130,6 @@ def test_the_mask_for_a_programs_input_has_both_names_of_a_renamed_column(topics
     (tmp_path / "rules").write_text(f"[[mask]]\ntopics = ['*']\nvalue = ['{name}']")
     options = ConsoleOptions(masking=masking.read(str(tmp_path / "rules")))
     login = SimpleNamespace(connection=Connection(topics.bootstrap, {}))
-    context = SimpleNamespace(options=options, login=login, registry=None)
+    context = SimpleNamespace(options=options, login=login, registry=None, mask_of=options.masking.of)
     assert sorted(_topic_mask(context, topic).value[0].fields) == [("email",), ("mail",)]
     assert _topic_mask(context, "missing") == options.masking.of("missing")
