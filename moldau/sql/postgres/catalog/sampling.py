@@ -52,7 +52,7 @@ def _selects_over_topics(tree: Node) -> Iterator[Node]:
 
 
 def _excludes_topics(source: Node) -> bool:
-    """Return whether each row of a FROM clause needs a row of a catalog table that never describes a topic."""
+    """Return whether a FROM clause cannot have rows about a topic, as after an inner join with `pg_index`."""
     match source:
         case {"join_type": "INNER" | "LEFT" as kind, "left": left, "right": right}:
             return _excludes_topics(left) or (kind == "INNER" and _excludes_topics(right))
