@@ -11,6 +11,7 @@ import re
 import shutil
 import sys
 import tempfile
+import time
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import closing
 from dataclasses import replace
@@ -20,7 +21,7 @@ from pathlib import Path
 import pytest
 from confluent_kafka import KafkaException
 
-from bench import conditions, jit, report
+from bench import conditions, jit, questions, report
 from bench.balancer import balancer_rows
 from bench.capture import capture_rows
 from bench.change_sink import ChangesToSql
@@ -54,7 +55,7 @@ from bench.transactional import transactional_rows
 from bench.transfers import transfer_rows
 from bench.transforms import transform_rows
 from bench.verify import verify_rows
-from bench.views.rows import ViewRow, optional_view_rows, view_rows
+from bench.views.rows import view_rows
 from tests.support import peer
 from tests.support.brokers.process import StartFailed
 
@@ -63,48 +64,13 @@ from tests.support.brokers.process import StartFailed
 FAILURES = (ClientFailed, StartFailed, KafkaException, AssertionError, pytest.skip.Exception)
 
 Round = tuple[list[Measured], dict[Figure, Ceiling]]
+Start = Callable[[Sequence[str], Path], list[Side]]
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
     options = parse(arguments)
-    of_one_broker = [
-        *all_rows(),
-        PythonConsume(rate_target=1.0),
-        PythonConsume(rate_target=1.0, backoff_ms=10),
-        *many_topics_rows(),
-        *transactional_rows(),
-        *share_rows(),
-        *side_by_side_rows(),
-        *eventstore_rows(),
-        *transfer_rows(),
-        *projection_rows(),
-        *stream_index_rows(),
-        *streams_rows(),
-        *stream_peer_rows(),
-        *view_rows(),
-        *(optional_view_rows() if options.rows or options.list else ()),
-        StreamsLatency(),
-        TwoProcesses(),
-        SqlScan(),
-        SqlDashboard(),
-        *connect_rows(),
-        *transform_rows(),
-        *syslog_rows(),
-        *capture_rows(),
-        ChangesToSql(),
-        *verify_rows(),
-        *tenant_rows(),
-        TenantFlood(),
-        PlatformStart(),
-        *balancer_rows(),
-        *tiered_rows(),
-        MirrorCatchUp(),
-    ]
-    by_start = {
-        started: wanted(of_one_broker, options.rows),
-        started_clusters: wanted([*cluster_rows(), *failover_rows()], options.rows),
-        started_kafka_controlled: wanted(kafka_controlled_rows(), options.rows),
-    }
+    words = options.rows or ([""] if options.list else [f"^{name}$" for name in questions.MAIN_ROWS])
+    by_start = {start: wanted(rows, words) for start, rows in rows_by_start().items()}
     if not any(by_start.values()):
         print(f"bench: no row matches {' '.join(options.rows)}; --list shows their names", file=sys.stderr)
         return 2
@@ -134,6 +100,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
                     measured += figures
                     if not figures:
                         failed.append(row.name)
+                    elif options.save and row.name not in questions.MAIN_ROWS:
+                        say(f"{row.name}: not stored, because it is not a main row")
                     elif reasons := objections(figures):
                         refused.append(f"{row.name} ({reasons})")
                     elif options.save:  # at once, so that an interrupted run keeps its rows
@@ -155,16 +123,57 @@ def main(arguments: Sequence[str] | None = None) -> int:
     return 1 if missed or failed or (refused and options.save) else 0
 
 
+def rows_by_start() -> dict[Start, list[Row]]:
+    """Return all rows, grouped by the function that starts the brokers that they share."""
+    of_one_broker = [
+        *all_rows(),
+        PythonConsume(),
+        PythonConsume(backoff_ms=10),
+        *many_topics_rows(),
+        *transactional_rows(),
+        *share_rows(),
+        *side_by_side_rows(),
+        *eventstore_rows(),
+        *transfer_rows(),
+        *projection_rows(),
+        *stream_index_rows(),
+        *streams_rows(),
+        *stream_peer_rows(),
+        *view_rows(),
+        StreamsLatency(),
+        TwoProcesses(),
+        SqlScan(),
+        SqlDashboard(),
+        *connect_rows(),
+        *transform_rows(),
+        *syslog_rows(),
+        *capture_rows(),
+        ChangesToSql(),
+        *verify_rows(),
+        *tenant_rows(),
+        TenantFlood(),
+        PlatformStart(),
+        *balancer_rows(),
+        *tiered_rows(),
+        MirrorCatchUp(),
+    ]
+    return {
+        started: of_one_broker,
+        started_clusters: [*cluster_rows(), *failover_rows()],
+        started_kafka_controlled: kafka_controlled_rows(),
+    }
+
+
 def objections(figures: Sequence[Rounds]) -> str:
     return "; ".join(dict.fromkeys(reason for figure in figures for reason in conditions.objections(figure)))
 
 
 def parse(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m bench", description=__doc__)
-    parser.add_argument("rows", nargs="*", help="rows to run, by parts of their names; NAME$ ends there (default: all)")
-    parser.add_argument("--list", action="store_true", help="list the rows and exit")
+    parser.add_argument("rows", nargs="*", help="parts of rows' names; NAME$ ends there (default: the main rows)")
+    parser.add_argument("--list", action="store_true", help="list all rows, or the named ones, and exit")
     parser.add_argument("--quick", action="store_true", help="short rounds: to try the harness, not to compare")
-    parser.add_argument("--rounds", type=int, help="interleaved rounds per row; the rows of views have at most 3")
+    parser.add_argument("--rounds", type=int, help="interleaved rounds per row (default: 3)")
     parser.add_argument("--seconds", type=float, help="length of a round of small requests")
     parser.add_argument("--sides", default="moldau,peer", help="moldau,peer or one of them")
     parser.add_argument("--directory", help="where the brokers' data goes (default: the temporary folder)")
@@ -194,13 +203,13 @@ def parse(arguments: Sequence[str] | None) -> argparse.Namespace:
 
 
 def wanted(rows: Sequence[Row], words: Sequence[str]) -> list[Row]:
-    """The rows whose names contain one of the words, which may be regular expressions; all if there are none."""
-    return [row for row in rows if not words or any(re.search(word, row.name) for word in words)]
+    """Return the rows whose names contain one of the words, which may be regular expressions."""
+    return [row for row in rows if any(re.search(word, row.name) for word in words)]
 
 
 def run(
     rows: Sequence[Row],
-    start: Callable[[Sequence[str], Path], list[Side]],
+    start: Start,
     names: Sequence[str],
     scale: Scale,
     directory: Path,
@@ -213,6 +222,7 @@ def run(
     shared: list[Side] = []
     try:
         for row in rows:
+            begun_s = time.monotonic()
             if row.own_brokers:
                 sides = [Side(name, directory / row.name) for name in names]
             else:
@@ -226,6 +236,7 @@ def run(
             finally:
                 if isinstance(row, Closable):
                     row.close()
+            say(f"{row.name}: took {time.monotonic() - begun_s:.0f} s")
             yield row, figures
     finally:
         for side in shared:
@@ -241,10 +252,8 @@ def started(names: Sequence[str], directory: Path) -> list[Side]:
 
 def run_row(row: Row, sides: Sequence[Side], scale: Scale, filler: Filler | None) -> list[Rounds]:
     """Warm up every side on this row, then A B A B ..."""
-    if isinstance(row, ViewRow):  # A round of these rows can take minutes.
-        scale = replace(scale, rounds=min(scale.rounds, conditions.ROUNDS_MIN))
     commit = conditions.measured_commit()
-    rounds = {figure: Rounds(figure, row=row.name) for figure in row.figures}
+    rounds = {figure: questions.empty_rounds(row.name, figure) for figure in row.figures}
     for side in sides:
         say(f"{row.name}: warming up {side.name}")
         row.warm_up(side, scale)

@@ -26,7 +26,6 @@ from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import Topic
 from tests.support.wire.topic_admin import make_topic
 
-SLOWDOWN_MAX = 2.0
 MEASURED, MOVED = Topic("measured"), "moved"
 PARTITIONS = 6
 VOLUME = 3  # times what the throttle allows in the measured time; two thirds of it move
@@ -49,7 +48,7 @@ class ProduceDuringMoves:
         self.figures = (
             Figure("produce p99, quiet", "ms", self.mode),
             Figure("produce p99 during the balancer's moves", "ms", self.mode),
-            Figure("produce p99 during moves, over its quiet value", "times", self.mode, limit=SLOWDOWN_MAX),
+            Figure("produce p99 during moves, over its quiet value", "times", self.mode),
         )
 
     def warm_up(self, side: Side, scale: Scale) -> None:
@@ -97,8 +96,8 @@ class Planning:
     name: str = "planner"
     own_brokers: bool = True
     figures: tuple[Figure, ...] = (
-        Figure("planning 200,000 replicas on 100 brokers: CPU time", "s", "-", limit=planner.SECONDS_MAX),
-        Figure("planning 200,000 replicas on 100 brokers: memory", "MB", "-", limit=planner.MEGABYTES_MAX),
+        Figure("planning 200,000 replicas on 100 brokers: CPU time", "s", "-"),
+        Figure("planning 200,000 replicas on 100 brokers: memory", "MB", "-"),
     )
 
     def warm_up(self, side: Side, scale: Scale) -> None:

@@ -85,10 +85,10 @@ class PostgresCapture:
     own_brokers = True
 
     def __init__(self) -> None:
-        self.rate = Figure("PostgreSQL capture: rate", "changes/s", "page-cache", Better.HIGHER, 2.0, PEER)
+        self.rate = Figure("PostgreSQL capture: rate", "changes/s", "page-cache", Better.HIGHER, PEER)
         self.cpu = Figure("PostgreSQL capture: worker CPU per million", "s", "page-cache", against=PEER)
-        self.memory = Figure("PostgreSQL capture: peak memory", "MB", "page-cache", against=PEER, limit=250)
-        self.latency = Figure("PostgreSQL capture: commit to topic, p50", "ms", "page-cache", against=PEER, limit=10)
+        self.memory = Figure("PostgreSQL capture: peak memory", "MB", "page-cache", against=PEER)
+        self.latency = Figure("PostgreSQL capture: commit to topic, p50", "ms", "page-cache", against=PEER)
         self._stack = ExitStack()
         self._workers: dict[str, tuple[Worker, Worker]] = {}  # by side: for the rate, and for the latency
         self._runs = 0

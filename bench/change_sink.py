@@ -53,7 +53,7 @@ class ChangesToSql:
 
     def __init__(self) -> None:
         title = "change events to PostgreSQL: rate per CPU second"
-        self.figures = (Figure(title, "records/s", "page-cache", Better.HIGHER, 3.0, PEER),)
+        self.figures = (Figure(title, "records/s", "page-cache", Better.HIGHER, PEER),)
         self._stack = ExitStack()
         self._end_offset = 0
         self._runs = 0

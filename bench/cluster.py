@@ -136,13 +136,13 @@ def _started(sides: Sequence[ClusterSide]) -> list[Side]:
 def cluster_rows() -> list[Row]:
     """In the order they run: bulk first, since a JVM has compiled most of what it runs after some gigabytes.
 
-    The synced rows have no targets. They show what it costs that an acknowledged record is on three disks.
+    The synced rows show what it costs that an acknowledged record is on three disks.
     """
     return [
-        BulkProduce(1024, "page-cache", rate_target=1.3, cpu_target=0.5, memory_target=0.2, nodes=NODES),
-        SmallProduce(100, "page-cache", rate_target=1.0, nodes=NODES),
-        SmallProduce(10, "page-cache", rate_target=1.5, nodes=NODES),
-        SmallProduce(1, "page-cache", rate_target=1.5, nodes=NODES),
+        BulkProduce(1024, "page-cache", nodes=NODES),
+        SmallProduce(100, "page-cache", nodes=NODES),
+        SmallProduce(10, "page-cache", nodes=NODES),
+        SmallProduce(1, "page-cache", nodes=NODES),
         BulkProduce(1024, "synced", nodes=NODES),
         SmallProduce(100, "synced", nodes=NODES),
         SmallProduce(10, "synced", nodes=NODES),

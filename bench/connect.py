@@ -47,8 +47,8 @@ class FileToTopic:
 
     def __init__(self) -> None:
         peer = "FileStreamSource of Kafka Connect 4.3.1"
-        self.rate = Figure("file to topic: rate", "lines/s", "page-cache", Better.HIGHER, 1.5, peer)
-        self.cpu = Figure("file to topic: connector CPU per million", "s", "page-cache", target=0.5, against=peer)
+        self.rate = Figure("file to topic: rate", "lines/s", "page-cache", Better.HIGHER, peer)
+        self.cpu = Figure("file to topic: connector CPU per million", "s", "page-cache", against=peer)
         self._stack = ExitStack()
         self._workers: dict[str, Worker] = {}  # by side
 
@@ -125,7 +125,7 @@ class NginxToTopic:
 
     def __init__(self) -> None:
         peer = "rsyslog with mmnormalize and omkafka"
-        self.rate = Figure("nginx to topic: rate per CPU second", "lines/s", "page-cache", Better.HIGHER, 4.0, peer)
+        self.rate = Figure("nginx to topic: rate per CPU second", "lines/s", "page-cache", Better.HIGHER, peer)
 
     @property
     def figures(self) -> tuple[Figure, ...]:
@@ -172,7 +172,7 @@ class TopicToSql:
     own_brokers = True
 
     def __init__(self) -> None:
-        self.rate = Figure("topic to PostgreSQL: rate", "rows/s", "page-cache", Better.HIGHER, 0.85, "psql \\copy")
+        self.rate = Figure("topic to PostgreSQL: rate", "rows/s", "page-cache", Better.HIGHER, "psql \\copy")
         self._server: PostgreSQL | None = None
 
     @property

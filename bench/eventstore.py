@@ -78,9 +78,7 @@ class FirstLoad:
 
     def __init__(self) -> None:
         self.figures = tuple(
-            Figure(
-                f"first load in a new process, {events // 10**6} million events", "ms", "synced", against=PEER, limit=20
-            )
+            Figure(f"first load in a new process, {events // 10**6} million events", "ms", "synced", against=PEER)
             for events in FIRST_LOAD_EVENTS
         )
 
@@ -115,10 +113,10 @@ def _run_module(*arguments: object) -> dict[str, float]:
 
 
 def eventstore_rows() -> list[Row]:
-    def appended(clients: int, target: float) -> Events:
+    def appended(clients: int) -> Events:
         what = "1 client" if clients == 1 else f"{clients} clients"
-        figure = Figure(f"events appended one at a time, {what}", "events/s", "synced", Better.HIGHER, target, PEER)
+        figure = Figure(f"events appended one at a time, {what}", "events/s", "synced", Better.HIGHER, PEER)
         return Events(f"events-append-{clients}", "append", clients, figure)
 
-    rebuilt = Figure("aggregates of 1,000 events rebuilt", "aggregates/s", "synced", Better.HIGHER, 20, PEER)
-    return [appended(1, 1.3), appended(32, 5), Events("events-rebuild", "rebuild", STREAMS, rebuilt), FirstLoad()]
+    rebuilt = Figure("aggregates of 1,000 events rebuilt", "aggregates/s", "synced", Better.HIGHER, PEER)
+    return [appended(1), appended(32), Events("events-rebuild", "rebuild", STREAMS, rebuilt), FirstLoad()]

@@ -88,19 +88,11 @@ class Failover:
 
     own_brokers = False
 
-    def __init__(
-        self,
-        role: str,
-        fault: Fault,
-        *,
-        kafka_controlled: bool = False,
-        limit: float | None = None,
-        target: float | None = None,
-    ) -> None:
+    def __init__(self, role: str, fault: Fault, *, kafka_controlled: bool = False) -> None:
         self._role, self._fault = role, fault
         self.name = f"{role}-{fault.name.lower()}-nodes-{NODES}" + "-kafka-controller" * kafka_controlled
         what = f"{role} {fault.value}, {NODES} nodes" + " under a controller of Apache Kafka" * kafka_controlled
-        self.gap = Figure(f"{what}: time without acknowledgements", "s", "page-cache", target=target, limit=limit)
+        self.gap = Figure(f"{what}: time without acknowledgements", "s", "page-cache")
 
     @property
     def figures(self) -> tuple[Figure, ...]:
@@ -167,16 +159,16 @@ class Failover:
 def failover_rows() -> list[Row]:
     """With controllers of the same kind as the brokers."""
     return [
-        Failover("leader", Fault.KILLED, limit=1.0),
-        Failover("leader", Fault.STOPPED, limit=0.2),
-        Failover("leader", Fault.FROZEN, limit=3.0),
-        Failover("follower", Fault.FROZEN, limit=3.0),
+        Failover("leader", Fault.KILLED),
+        Failover("leader", Fault.STOPPED),
+        Failover("leader", Fault.FROZEN),
+        Failover("follower", Fault.FROZEN),
     ]
 
 
 def kafka_controlled_rows() -> list[Row]:
-    """The first has no target: both sides wait for the same session to end, so chance decides which is ahead."""
+    """Return the rows with Apache Kafka's controller. After a kill, both sides wait for the same session timeout."""
     return [
         Failover("leader", Fault.KILLED, kafka_controlled=True),
-        Failover("leader", Fault.RESTARTED, kafka_controlled=True, target=1.0),
+        Failover("leader", Fault.RESTARTED, kafka_controlled=True),
     ]

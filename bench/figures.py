@@ -23,18 +23,13 @@ class Better(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Figure:
-    """One line of the table. `target` bounds the ratio moldau / peer; None: shown only. `against`: who the peer is.
-
-    `limit`: Moldau's own value has to stay below it, whatever the peer's is.
-    """
+    """A quantity that a row measures. `against` names the peer."""
 
     name: str
     unit: str
     mode: str
     better: Better = Better.LOWER
-    target: float | None = None
     against: str = APACHE_KAFKA
-    limit: float | None = None
 
 
 class Ceiling(NamedTuple):
@@ -54,6 +49,8 @@ class Rounds:
     moldau_cores: list[float] = field(default_factory=list)
     peer_cores: list[float] = field(default_factory=list)
     row: str = ""
+    target: float | None = None  # a bound for the ratio moldau / peer
+    limit: float | None = None  # Moldau's own value has to stay below this
     jit_cores: float | None = None  # what the compilers of the peer's JVMs used at the end of the warm-up
     is_peer_rising: bool = False  # its warm-up ended by a time limit
     other_cores: float = 0.0  # the load on the machine that is not the benchmark's, in the worst round
@@ -75,10 +72,10 @@ class Rounds:
     @property
     def met(self) -> bool | None:
         """Whether the target and the limit are met; None if there is neither, or nothing was measured."""
-        limit = self.figure.limit
+        limit = self.limit
         if limit is not None and self.moldau and median(self.moldau) >= limit:
             return False
-        ratio, target = self.ratio, self.figure.target
+        ratio, target = self.ratio, self.target
         if target is None and limit is not None and self.moldau:
             return True
         if ratio is None or target is None:
@@ -105,8 +102,8 @@ class Rounds:
             "ceiling": rounded(median(each.value for each in self.ceilings)) if self.ceilings else None,
             "ceiling_of": self.ceilings[0].what if self.ceilings else None,
             "spread": rounded(self.spread),
-            "target": self.figure.target,
-            "limit": self.figure.limit,
+            "target": self.target,
+            "limit": self.limit,
             "better": self.figure.better.value,
             "met": self.met,
             "cores": {

@@ -17,8 +17,6 @@ class ManyTopics:
     """librdkafka with its default batching, acks=all; each record goes to another topic than the last."""
 
     size: int
-    rate_target: float | None = None
-    cpu_target: float | None = None
     own_brokers: bool = False
     name: str = field(init=False)
     rate: Figure = field(init=False)
@@ -27,7 +25,7 @@ class ManyTopics:
     def __post_init__(self) -> None:
         self.name = f"bulk-produce-{self.size}-page-cache-topics-{TOPICS}"
         what = f"bulk produce, {size_label(self.size)} records, {TOPICS:,} topics"
-        self.rate, self.cpu = of_volume(what, "page-cache", self.rate_target, self.cpu_target)
+        self.rate, self.cpu = of_volume(what, "page-cache")
 
     @property
     def figures(self) -> tuple[Figure, ...]:
@@ -49,7 +47,7 @@ class ManyTopics:
 def many_topics_rows() -> list[Row]:
     """In the order they run."""
     return [
-        SmallProduce(50, "page-cache", rate_target=1.0, cpu_target=1.0, topics=TOPICS),
-        ManyTopics(100, rate_target=1.0, cpu_target=1.0),
-        ManyTopics(1024, rate_target=1.0, cpu_target=1.0),
+        SmallProduce(50, "page-cache", topics=TOPICS),
+        ManyTopics(100),
+        ManyTopics(1024),
     ]

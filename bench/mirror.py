@@ -84,10 +84,10 @@ class MirrorCatchUp:
         self.cpu: dict[str, Figure] = {}
         self.synced_rates: dict[str, Figure] = {}
         for topic in COMPRESSION:
-            self.rates[topic] = Figure(f"mirror: rate, {topic}", "MB/s", "page-cache", Better.HIGHER, 3.0, PEER)
+            self.rates[topic] = Figure(f"mirror: rate, {topic}", "MB/s", "page-cache", Better.HIGHER, PEER)
             self.cpu[topic] = Figure(f"mirror: target's CPU per GB, {topic}", "s", "page-cache", against=PEER)
             self.synced_rates[topic] = Figure(f"mirror: synced rate, {topic}", "MB/s", "synced", Better.HIGHER)
-        self.memory = Figure("mirror: peak memory above idle", "MB", "both", limit=100)
+        self.memory = Figure("mirror: peak memory above idle", "MB", "both")
         self._stack = ExitStack()
         self._checksums: dict[str, list[int]] = {}  # of the source's partitions, by topic
         self._connectors = 0

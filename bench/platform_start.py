@@ -22,7 +22,7 @@ class PlatformStart:
 
     name: str = "platform-start"
     own_brokers: bool = True
-    figures: tuple[Figure, ...] = (Figure("moldau up until ready (the peer is one broker)", "s", "synced", limit=3.0),)
+    figures: tuple[Figure, ...] = (Figure("moldau up until ready (the peer is one broker)", "s", "synced"),)
 
     def warm_up(self, side: Side, scale: Scale) -> None:
         self.measure(side, scale, -1)

@@ -212,17 +212,17 @@ class Projected:
 
 
 def projection_rows() -> list[Row]:
-    def row(database: str, style: str, handler: str, target: float | None) -> Projected:
+    def row(database: str, style: str, handler: str) -> Projected:
         label, against = f"projection into {database}, {handler}", f"eventsourcing on {database}"
-        figure = Figure(label, "events/s", "synced", Better.HIGHER, target, against)
+        figure = Figure(label, "events/s", "synced", Better.HIGHER, against)
         return Projected(f"projection-{database.lower()}-{style}", database, style, figure)
 
     return [
-        row("SQLite", "expression", "an SQLAlchemy expression per event", None),
-        row("SQLite", "event", "a statement per event", 10),
-        row("SQLite", "batch", "batch handler", 10),
-        row("PostgreSQL", "event", "a statement per event", 5),
-        row("PostgreSQL", "batch", "batch handler", 10),
+        row("SQLite", "expression", "an SQLAlchemy expression per event"),
+        row("SQLite", "event", "a statement per event"),
+        row("SQLite", "batch", "batch handler"),
+        row("PostgreSQL", "event", "a statement per event"),
+        row("PostgreSQL", "batch", "batch handler"),
     ]
 
 

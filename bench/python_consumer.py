@@ -26,8 +26,6 @@ class PythonConsume:
     for a second, whenever the broker has delivered 64 MB more than the application has taken.
     """
 
-    rate_target: float | None = None
-    cpu_target: float | None = None
     backoff_ms: int | None = None
     own_brokers: bool = False
     name: str = field(init=False)
@@ -39,7 +37,7 @@ class PythonConsume:
         if self.backoff_ms is not None:
             what += f", back-off of {self.backoff_ms} ms"
             self.name += f"-backoff-{self.backoff_ms}"
-        self.rate, self.cpu = of_volume(what, "page-cache", self.rate_target, self.cpu_target)
+        self.rate, self.cpu = of_volume(what, "page-cache")
 
     @property
     def figures(self) -> tuple[Figure, ...]:

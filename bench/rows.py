@@ -1,6 +1,6 @@
 """The rows of the benchmark. Each warms up both brokers on itself, then gives one value per figure and round.
 
-Targets are ratios moldau / peer. A row never looks at which broker it drives.
+A row never looks at which broker it drives.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ BATCH_BYTES = 1_000_000  # one record per batch; the librdkafka rows measure bat
 class Scale:
     """Durations and volumes. `quick` only tests the harness: its figures mean little."""
 
-    rounds: int = 5
+    rounds: int = 3
     seconds: float = 2.0
     warm_up_seconds: float = 2.0
     bulk_bytes: int = 1_000_000_000
@@ -84,11 +84,11 @@ def size_label(size: int) -> str:
     return "1 KB" if size == 1024 else f"{size} B"
 
 
-def of_volume(what: str, mode: str, rate_target: float | None, cpu_target: float | None) -> tuple[Figure, Figure]:
+def of_volume(what: str, mode: str) -> tuple[Figure, Figure]:
     """How fast bytes move, and what a GB of them costs the broker."""
     return (
-        Figure(f"{what}: rate", "MB/s", mode, Better.HIGHER, rate_target),
-        Figure(f"{what}: broker CPU per GB", "s", mode, target=cpu_target),
+        Figure(f"{what}: rate", "MB/s", mode, Better.HIGHER),
+        Figure(f"{what}: broker CPU per GB", "s", mode),
     )
 
 
@@ -102,8 +102,8 @@ class Start:
     memory: Figure = field(init=False)
 
     def __post_init__(self) -> None:
-        self.time = Figure("start to first acknowledged record", "s", "page-cache", target=0.25)
-        self.memory = Figure("idle memory", "MB", "page-cache", target=0.15)
+        self.time = Figure("start to first acknowledged record", "s", "page-cache")
+        self.memory = Figure("idle memory", "MB", "page-cache")
 
     @property
     def figures(self) -> tuple[Figure, ...]:
@@ -135,9 +135,6 @@ class SmallProduce:
 
     connections: int
     mode: str
-    rate_target: float | None = None
-    p50_target: float | None = None
-    cpu_target: float | None = None
     partitions: int = 1
     at_once: bool = False
     topics: int = 1
@@ -161,10 +158,10 @@ class SmallProduce:
             what += f", {self.topics:,} topics"
             self.name += f"-topics-{self.topics}"
         what, self.name = on_nodes(self.nodes, *over(self.over, what, self.name))
-        self.rate = Figure(f"{what}: rate", "requests/s", self.mode, Better.HIGHER, self.rate_target)
-        self.p50 = Figure(f"{what}: p50", "us", self.mode, target=self.p50_target)
+        self.rate = Figure(f"{what}: rate", "requests/s", self.mode, Better.HIGHER)
+        self.p50 = Figure(f"{what}: p50", "us", self.mode)
         self.p99 = Figure(f"{what}: p99", "us", self.mode)
-        self.cpu = Figure(f"{what}: broker CPU per request", "us", self.mode, target=self.cpu_target)
+        self.cpu = Figure(f"{what}: broker CPU per request", "us", self.mode)
 
     @property
     def figures(self) -> tuple[Figure, ...]:
@@ -221,12 +218,9 @@ class BulkProduce:
 
     size: int
     mode: str
-    rate_target: float | None = None
-    cpu_target: float | None = None
     over: str = PLAINTEXT
     idempotent: bool = False
     nodes: int = 1
-    memory_target: float | None = None
     own_brokers: bool = False
     name: str = field(init=False)
     rate: Figure = field(init=False)
@@ -239,8 +233,8 @@ class BulkProduce:
         )
         what, self.name = what + ", idempotent" * self.idempotent, self.name + "-idempotent" * self.idempotent
         what, self.name = on_nodes(self.nodes, what, self.name)
-        self.rate, self.cpu = of_volume(what, self.mode, self.rate_target, self.cpu_target)
-        self.memory = Figure(f"{what}: memory", "MB", self.mode, target=self.memory_target)
+        self.rate, self.cpu = of_volume(what, self.mode)
+        self.memory = Figure(f"{what}: memory", "MB", self.mode)
 
     @property
     def figures(self) -> tuple[Figure, ...]:
@@ -273,8 +267,6 @@ class BulkProduce:
 class FullRecords:
     """Batches of 1 MB over TLS by OpenSSL itself: records of 16 KB, as Java's clients send them, and a cheap client."""
 
-    rate_target: float | None = None
-    cpu_target: float | None = None
     own_brokers: bool = False
     name: str = "bulk-produce-full-tls-records"
     rate: Figure = field(init=False)
@@ -282,7 +274,7 @@ class FullRecords:
 
     def __post_init__(self) -> None:
         what = "bulk produce, TLS records of 16 KB"
-        self.rate, self.cpu = of_volume(what, "page-cache", self.rate_target, self.cpu_target)
+        self.rate, self.cpu = of_volume(what, "page-cache")
 
     @property
     def figures(self) -> tuple[Figure, ...]:
@@ -315,8 +307,6 @@ class FullRecords:
 class BulkConsume:
     """librdkafka reads one topic of 1 KB records from its start, all of it in the page cache."""
 
-    rate_target: float | None = None
-    cpu_target: float | None = None
     over: str = PLAINTEXT
     size: int = 1024
     own_brokers: bool = False
@@ -326,7 +316,7 @@ class BulkConsume:
 
     def __post_init__(self) -> None:
         what, self.name = over(self.over, "bulk consume, 1 KB records", "bulk-consume")
-        self.rate, self.cpu = of_volume(what, "page-cache", self.rate_target, self.cpu_target)
+        self.rate, self.cpu = of_volume(what, "page-cache")
 
     @property
     def figures(self) -> tuple[Figure, ...]:
@@ -362,8 +352,6 @@ class FanOut:
     """Many consumers read the same partition from its start, all at once; it is in the page cache."""
 
     consumers: int
-    rate_target: float | None = None
-    cpu_target: float | None = None
     size: int = 1024
     own_brokers: bool = False
     name: str = field(init=False)
@@ -374,7 +362,7 @@ class FanOut:
     def __post_init__(self) -> None:
         self.name = f"fan-out-{self.consumers}"
         what = f"fan-out to {self.consumers} consumers"
-        self.rate, self.cpu = of_volume(what, "page-cache", self.rate_target, self.cpu_target)
+        self.rate, self.cpu = of_volume(what, "page-cache")
 
     @property
     def figures(self) -> tuple[Figure, ...]:
@@ -420,8 +408,6 @@ class EndToEnd:
 
     mode: str
     a_second: int
-    p50_target: float | None = None
-    p99_target: float | None = None
     own_brokers: bool = False
     name: str = field(init=False)
     p50: Figure = field(init=False)
@@ -430,8 +416,8 @@ class EndToEnd:
     def __post_init__(self) -> None:
         self.name = f"end-to-end-{self.mode}"
         what = f"end to end at {self.a_second:,} records/s"
-        self.p50 = Figure(f"{what}: p50", "us", self.mode, target=self.p50_target)
-        self.p99 = Figure(f"{what}: p99", "us", self.mode, target=self.p99_target)
+        self.p50 = Figure(f"{what}: p50", "us", self.mode)
+        self.p99 = Figure(f"{what}: p99", "us", self.mode)
 
     @property
     def figures(self) -> tuple[Figure, ...]:
@@ -464,7 +450,6 @@ class EndToEnd:
 class Handshakes:
     """New connections under TLS, one after the other: a whole handshake and one small request each."""
 
-    cpu_target: float | None = None
     own_brokers: bool = False
     name: str = "handshakes"
     rate: Figure = field(init=False)
@@ -472,9 +457,7 @@ class Handshakes:
 
     def __post_init__(self) -> None:
         self.rate = Figure("new connections under TLS: rate", "handshakes/s", "page-cache", Better.HIGHER)
-        self.cpu = Figure(
-            "new connections under TLS: broker CPU per handshake", "us", "page-cache", target=self.cpu_target
-        )
+        self.cpu = Figure("new connections under TLS: broker CPU per handshake", "us", "page-cache")
 
     @property
     def figures(self) -> tuple[Figure, ...]:
@@ -505,34 +488,32 @@ def on_nodes(nodes: int, what: str, name: str) -> tuple[str, str]:
 
 
 def all_rows() -> list[Row]:
-    """Every row, in the order it runs. docs/internals/benchmarks.md describes the main ones."""
+    """Return this module's rows, in the order in which they run."""
     return [
         Start(),
-        SmallProduce(1, "page-cache", rate_target=1.5, p50_target=1.3),
-        SmallProduce(10, "page-cache", rate_target=1.5, cpu_target=0.7),
-        SmallProduce(100, "page-cache", rate_target=1.5, cpu_target=1.0),
-        SmallProduce(1, "synced", rate_target=1.3),
-        SmallProduce(10, "synced", rate_target=5.0),
-        SmallProduce(100, "synced", rate_target=10.0),
-        # The peer syncs partitions side by side: no targets, but worth knowing. With a hundred, ten times its rate
-        # would be twice what either broker achieves from the page cache.
+        SmallProduce(1, "page-cache"),
+        SmallProduce(10, "page-cache"),
+        SmallProduce(100, "page-cache"),
+        SmallProduce(1, "synced"),
+        SmallProduce(10, "synced"),
+        SmallProduce(100, "synced"),
+        # The peer syncs several partitions in parallel, so Moldau gains less here.
         SmallProduce(10, "synced", partitions=PARTITIONS),
         SmallProduce(100, "synced", partitions=PARTITIONS),
         SmallProduce(100, "synced", partitions=100),
-        SmallProduce(10, "synced", rate_target=10.0, partitions=100, at_once=True),
-        BulkProduce(1024, "page-cache", rate_target=1.5, cpu_target=0.6),
-        BulkProduce(100, "page-cache", rate_target=1.05),
-        # No targets of its own: it should match the row without idempotence.
+        SmallProduce(10, "synced", partitions=100, at_once=True),
+        BulkProduce(1024, "page-cache"),
+        BulkProduce(100, "page-cache"),
         BulkProduce(1024, "page-cache", idempotent=True),
         BulkProduce(1024, "synced"),
         BulkProduce(100, "synced"),
-        BulkConsume(rate_target=1.0, cpu_target=1.1),
-        FanOut(50, rate_target=1.0, cpu_target=1.0),
-        EndToEnd("page-cache", 2_000, p50_target=0.8, p99_target=0.8),
+        BulkConsume(),
+        FanOut(50),
+        EndToEnd("page-cache", 2_000),
         # The peer does not sync 2,000 times a second: a rate that both can keep.
         EndToEnd("synced", 500),
-        Handshakes(cpu_target=1.0),
-        FullRecords(cpu_target=0.7),
+        Handshakes(),
+        FullRecords(),
         *secured_rows("SSL"),
         *secured_rows("SASL_SSL"),
     ]
@@ -541,7 +522,7 @@ def all_rows() -> list[Row]:
 def secured_rows(protocol: str) -> list[Row]:
     """The most common client workloads, on a TLS listener."""
     return [
-        SmallProduce(10, "page-cache", rate_target=1.0, over=protocol),
-        BulkProduce(1024, "page-cache", rate_target=1.3, cpu_target=0.7, over=protocol),
-        BulkConsume(rate_target=0.9, cpu_target=1.3, over=protocol),
+        SmallProduce(10, "page-cache", over=protocol),
+        BulkProduce(1024, "page-cache", over=protocol),
+        BulkConsume(over=protocol),
     ]

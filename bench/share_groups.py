@@ -41,7 +41,7 @@ class ShareConsume:
         self.name = f"share-{self.at_once}-{self.mode}"
         what = f"{CONSUMERS} share consumers, {self.at_once} records per fetch"
         self.figures = (
-            Figure(f"{what}: rate", "records/s", self.mode, Better.HIGHER, 1.5),
+            Figure(f"{what}: rate", "records/s", self.mode, Better.HIGHER),
             Figure(f"{what}: broker CPU per fetch", "us", self.mode),
         )
 

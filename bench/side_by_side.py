@@ -29,7 +29,7 @@ class TwoBrokers:
     def __init__(self) -> None:
         what, peer = f"small produce, {CONNECTIONS} connections, two brokers side by side", "one Moldau broker"
         self.rate = Figure(f"{what}: rate", "requests/s", "page-cache", Better.HIGHER, against=peer)
-        self.cpu = Figure(f"{what}: broker CPU per request", "us", "page-cache", target=1.1, against=peer)
+        self.cpu = Figure(f"{what}: broker CPU per request", "us", "page-cache", against=peer)
 
     @property
     def figures(self) -> tuple[Figure, ...]:

@@ -82,7 +82,7 @@ class SqlDashboard:
     name = "sql-dashboard"
     own_brokers = True
     figures = (
-        Figure("grouped query over 100,000 changing rows: median", "ms", "page-cache", target=2.0, against=PEER),
+        Figure("grouped query over 100,000 changing rows: median", "ms", "page-cache", against=PEER),
         Figure("grouped query over 100,000 changing rows: p90", "ms", "page-cache", against=PEER),
     )
 

@@ -42,8 +42,8 @@ class SqlScan:
     name = "sql-scan"
     own_brokers = True
     figures = (
-        Figure("grouped count of JSON records: time", "s", "page-cache", target=2.0, against=PEER),
-        Figure("grouped count of JSON records: peak memory", "MB", "page-cache", against=PEER, limit=500),
+        Figure("grouped count of JSON records: time", "s", "page-cache", against=PEER),
+        Figure("grouped count of JSON records: peak memory", "MB", "page-cache", against=PEER),
     )
 
     def warm_up(self, side: Side, scale: Scale) -> None:

@@ -33,7 +33,7 @@ CONTINUED = 50_000
 PATIENCE_S = 600
 RETRIABLE = (ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.NOT_LEADER_OR_FOLLOWER)
 
-MEMORY = Figure("broker memory at its peak, 5 million streams", "MB", "synced", limit=300)
+MEMORY = Figure("broker memory at its peak, 5 million streams", "MB", "synced")
 RESTART = Figure("first append after kill -9, 5 million streams", "s", "synced")
 
 

@@ -32,7 +32,7 @@ class StreamsLatency(ViewCountRow):
         super().__init__()
         what = f"input to committed count at {PER_SECOND:,} records/s"
         self.p50 = Figure(f"{what}: p50", "ms", "synced", against=PEER)
-        self.p99 = Figure(f"{what}: p99", "ms", "synced", target=1.0, against=PEER)
+        self.p99 = Figure(f"{what}: p99", "ms", "synced", against=PEER)
         self.cpu = Figure(f"{what}: application CPU", "cores", "synced", against=PEER)
 
     @property

@@ -103,8 +103,8 @@ class Nexmark(PeerRow):
     def __init__(self) -> None:
         super().__init__()
         what, peer = "Nexmark over JSON, exactly once", f"Flink SQL {installation.FLINK_VERSION}"
-        self.rates = {query: Figure(f"{what}: {query}", UNIT, "synced", Better.HIGHER, 4.0, peer) for query in INPUTS}
-        self.mean = Figure(f"{what}: geometric mean", UNIT, "synced", Better.HIGHER, 7.0, peer)
+        self.rates = {query: Figure(f"{what}: {query}", UNIT, "synced", Better.HIGHER, peer) for query in INPUTS}
+        self.mean = Figure(f"{what}: geometric mean", UNIT, "synced", Better.HIGHER, peer)
         self._is_rising = False
         self._nearly_empty: MoldauBroker
         self._start_s: dict[tuple[str, str], float] = {}  # the CPU time of a job with one record per topic
@@ -171,8 +171,8 @@ class SqlNexmark(Nexmark):
     def __init__(self) -> None:
         super().__init__()
         what, peer = "Nexmark in SQL", "Moldau's DSL"
-        self.rates = {query: Figure(f"{what}: {query}", UNIT, "synced", Better.HIGHER, 0.9, peer) for query in INPUTS}
-        self.mean = Figure(f"{what}: geometric mean", UNIT, "synced", Better.HIGHER, 0.9, peer)
+        self.rates = {query: Figure(f"{what}: {query}", UNIT, "synced", Better.HIGHER, peer) for query in INPUTS}
+        self.mean = Figure(f"{what}: geometric mean", UNIT, "synced", Better.HIGHER, peer)
 
     def warm_up(self, side: Side, scale: Scale) -> None:
         super().warm_up(side, replace(scale, warm_jvm=False))
@@ -196,7 +196,7 @@ class Processor(PeerRow):
             "a Python processor with state over JSON, exactly once",
             f"Quix Streams {installation.QUIX_VERSION}",
         )
-        self.rate = Figure(f"{what}: bids", UNIT, "synced", Better.HIGHER, 5.0, peer)
+        self.rate = Figure(f"{what}: bids", UNIT, "synced", Better.HIGHER, peer)
 
     @property
     def figures(self) -> tuple[Figure, ...]:

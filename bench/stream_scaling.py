@@ -43,10 +43,8 @@ class TwoProcesses:
 
     def __init__(self) -> None:
         what, peer = "Nexmark with two processes", "one Moldau process"
-        self.rates = {
-            each: Figure(f"{what}: {each}", "events/s", "synced", Better.HIGHER, 1.6, peer) for each in INPUTS
-        }
-        self.mean = Figure(f"{what}: geometric mean", "events/s", "synced", Better.HIGHER, 1.6, peer)
+        self.rates = {each: Figure(f"{what}: {each}", "events/s", "synced", Better.HIGHER, peer) for each in INPUTS}
+        self.mean = Figure(f"{what}: geometric mean", "events/s", "synced", Better.HIGHER, peer)
         self._stack = ExitStack()
         self._expected: dict[str, pl.DataFrame] = {}
         self._events: dict[str, int] = {}

@@ -112,8 +112,8 @@ class StreamsCount(ViewCountRow):
     def __init__(self) -> None:
         super().__init__()
         what = "10 s windows counted over JSON, exactly once"
-        self.rate = Figure(f"{what}: rate", "records/s", "synced", Better.HIGHER, 2.5, PEER)
-        self.cpu = Figure(f"{what}: application CPU per million", "s", "synced", target=0.35, against=PEER)
+        self.rate = Figure(f"{what}: rate", "records/s", "synced", Better.HIGHER, PEER)
+        self.cpu = Figure(f"{what}: application CPU per million", "s", "synced", against=PEER)
 
     @property
     def figures(self) -> tuple[Figure, ...]:
@@ -136,7 +136,7 @@ class AvroCount:
 
     def __init__(self) -> None:
         what, peer = "10 s windows counted over Avro, exactly once", "the same Moldau program over JSON"
-        self.rate = Figure(f"{what}: rate", "records/s", "synced", Better.HIGHER, 0.5, peer)
+        self.rate = Figure(f"{what}: rate", "records/s", "synced", Better.HIGHER, peer)
         self.cpu = Figure(f"{what}: application CPU per million", "s", "synced", against=peer)
 
     @property

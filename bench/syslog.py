@@ -36,7 +36,7 @@ class SyslogToTopic:
 
     def __init__(self) -> None:
         peer = "rsyslog with imptcp and omkafka"
-        self.rate = Figure("syslog over TCP to topic: rate", "messages/s", "page-cache", Better.HIGHER, 1.0, peer)
+        self.rate = Figure("syslog over TCP to topic: rate", "messages/s", "page-cache", Better.HIGHER, peer)
         self.cpu = Figure("syslog over TCP to topic: CPU per million", "s", "page-cache", against=peer)
 
     @property

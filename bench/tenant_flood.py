@@ -231,7 +231,7 @@ class TenantFlood:
     def __post_init__(self) -> None:
         self.figures = (
             Figure("a tenant's produce p99, quiet", "ms", self.mode),
-            Figure("a tenant's produce p99 while another floods", "ms", self.mode, limit=FLOODED_P99_MAX_MS),
+            Figure("a tenant's produce p99 while another floods", "ms", self.mode),
         )
 
     def warm_up(self, side: Side, scale: Scale) -> None:

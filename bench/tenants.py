@@ -43,10 +43,8 @@ from tests.support.wire.simple_requests import Topic, fetch_request, new_topic, 
 
 WITHOUT_TENANTS = "Moldau without tenants"
 MODE = "page-cache"
-LEAST_RATE = 0.9
 CONNECTIONS = 10
 IDLE_TENANTS = 1000
-IDLE_MB_MAX = 50.0
 PASSWORD = "secret"
 TOPIC = "small"
 PARTITIONS = 4
@@ -123,7 +121,7 @@ class TenantProduce:
         self.name = f"tenant-produce-{self.batches}"
         what = "a tenant's small produce" + f", {self.batches} partitions at once" * (self.batches > 1)
         self.figures = (
-            Figure(f"{what}: rate", "requests/s", MODE, Better.HIGHER, LEAST_RATE, WITHOUT_TENANTS),
+            Figure(f"{what}: rate", "requests/s", MODE, Better.HIGHER, WITHOUT_TENANTS),
             Figure(f"{what}: broker CPU per request", "us", MODE, against=WITHOUT_TENANTS),
         )
 
@@ -168,7 +166,7 @@ class TenantRequests:
     def __post_init__(self) -> None:
         self.name = f"tenant-{self.api.lower()}"
         what = f"a tenant's small {self.api}: rate"
-        self.figures = (Figure(what, "requests/CPU s", MODE, Better.HIGHER, LEAST_RATE, WITHOUT_TENANTS),)
+        self.figures = (Figure(what, "requests/CPU s", MODE, Better.HIGHER, WITHOUT_TENANTS),)
 
     def warm_up(self, side: Side, scale: Scale) -> None:
         """Each round warms up its own broker."""
@@ -203,7 +201,7 @@ class IdleTenants:
     name: str = "tenant-idle"
     own_brokers: bool = True
     figures: tuple[Figure, ...] = (
-        Figure(f"{IDLE_TENANTS:,} idle tenants: memory", "MB", MODE, against=WITHOUT_TENANTS, limit=IDLE_MB_MAX),
+        Figure(f"{IDLE_TENANTS:,} idle tenants: memory", "MB", MODE, against=WITHOUT_TENANTS),
     )
 
     def warm_up(self, side: Side, scale: Scale) -> None:

@@ -44,8 +44,6 @@ class Transactions:
 
     producers: int
     mode: str
-    rate_target: float | None = None
-    cpu_target: float | None = None
     own_brokers: bool = False
     name: str = field(init=False)
     rate: Figure = field(init=False)
@@ -55,9 +53,9 @@ class Transactions:
     def __post_init__(self) -> None:
         self.name = f"transactions-{self.producers}-{self.mode}"
         what = f"transactions of {RECORDS} records, {self.producers} producer{'s' if self.producers > 1 else ''}"
-        self.rate = Figure(f"{what}: rate", "transactions/s", self.mode, Better.HIGHER, self.rate_target)
+        self.rate = Figure(f"{what}: rate", "transactions/s", self.mode, Better.HIGHER)
         self.p50 = Figure(f"{what}: p50", "us", self.mode)
-        self.cpu = Figure(f"{what}: broker CPU for each", "us", self.mode, target=self.cpu_target)
+        self.cpu = Figure(f"{what}: broker CPU for each", "us", self.mode)
 
     @property
     def figures(self) -> tuple[Figure, ...]:
@@ -92,8 +90,6 @@ class StableConsume:
     """Consumers with read_committed read at once what transactions left in one partition; it is in the page cache."""
 
     consumers: int
-    rate_target: float | None = None
-    cpu_target: float | None = None
     size: int = 1024
     own_brokers: bool = False
     name: str = field(init=False)
@@ -103,7 +99,7 @@ class StableConsume:
     def __post_init__(self) -> None:
         self.name = f"read-committed-{self.consumers}"
         what = f"read_committed, {self.consumers} consumers"
-        self.rate, self.cpu = of_volume(what, "page-cache", self.rate_target, self.cpu_target)
+        self.rate, self.cpu = of_volume(what, "page-cache")
 
     @property
     def figures(self) -> tuple[Figure, ...]:
@@ -135,8 +131,8 @@ def transactional_rows() -> list[Row]:
     """This module's rows, in the order they run."""
     return [
         Transactions(1, "page-cache"),
-        Transactions(10, "page-cache", rate_target=1.3, cpu_target=0.8),
+        Transactions(10, "page-cache"),
         Transactions(1, "synced"),
-        Transactions(10, "synced", rate_target=1.3, cpu_target=0.8),
-        StableConsume(10, rate_target=1.3, cpu_target=0.8),
+        Transactions(10, "synced"),
+        StableConsume(10),
     ]

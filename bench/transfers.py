@@ -21,7 +21,7 @@ ROOT = Path(__file__).parent.parent
 PEER = "eventsourcing on PostgreSQL"
 SERVER_SETTINGS = "fsync = on\nfull_page_writes = on\n"  # PostgreSQL's defaults, which the tests turn off
 
-RATE = Figure("transfers among 1,000 accounts, 32 writers", "transfers/s", "synced", Better.HIGHER, 5, PEER)
+RATE = Figure("transfers among 1,000 accounts, 32 writers", "transfers/s", "synced", Better.HIGHER, PEER)
 CLIENT_CPU = Figure("transfers: client CPU per transfer", "us", "synced", against=PEER)
 
 

@@ -44,7 +44,7 @@ class Transforms:
         self.name = name
         self._chain = chain
         against = "the same without transforms"
-        self.rate = Figure(f"parsed lines, {label}: rate", "lines/s", "page-cache", Better.HIGHER, 0.5, against)
+        self.rate = Figure(f"parsed lines, {label}: rate", "lines/s", "page-cache", Better.HIGHER, against)
 
     @property
     def figures(self) -> tuple[Figure, ...]:

@@ -47,8 +47,8 @@ class Verify:
         self.name = f"connect-verify-{target.lower()}"
         self._target = target
         self.figures = (
-            Figure(f"verify, copy in {target}: time for a million rows", "s", "page-cache", against=PEER, limit=30),
-            Figure(f"verify, copy in {target}: peak memory", "MB", "page-cache", against=PEER, limit=200),
+            Figure(f"verify, copy in {target}: time for a million rows", "s", "page-cache", against=PEER),
+            Figure(f"verify, copy in {target}: peak memory", "MB", "page-cache", against=PEER),
         )
         self._stack = ExitStack()
         self._commands: dict[str, list[list[str]]] = {}  # by side

@@ -48,15 +48,15 @@ class ViewRow:
 class BesidePathway(ViewRow):
     """Measures a view in each of Moldau's languages. One run of Pathway is the peer for all of them."""
 
-    def __init__(self, name: str, query: str, orders: int, target: float, memory_target: float | None = None) -> None:
+    def __init__(self, name: str, query: str, orders: int) -> None:
         super().__init__(name, query, orders)
         self._languages = ("SQL",) if query in TPCH else LANGUAGES
         self.figures: tuple[Figure, ...] = ()
         for language in self._languages:
             self.figures += (
-                Figure(f"{name}: {language} snapshot", "rows/CPU s", "synced", Better.HIGHER, target, PEER),
-                Figure(f"{name}: {language} changes", "rows/CPU s", "synced", Better.HIGHER, target, PEER),
-                Figure(f"{name}: {language} peak memory", "MB", "synced", Better.LOWER, memory_target, PEER),
+                Figure(f"{name}: {language} snapshot", "rows/CPU s", "synced", Better.HIGHER, PEER),
+                Figure(f"{name}: {language} changes", "rows/CPU s", "synced", Better.HIGHER, PEER),
+                Figure(f"{name}: {language} peak memory", "MB", "synced", Better.LOWER, PEER),
             )
 
     def warm_up(self, side: Side, scale: Scale) -> None:
@@ -75,7 +75,7 @@ class Growth(ViewRow):
     def __init__(self, language: str) -> None:
         super().__init__(f"view-growth-{language.lower()}", "orders", 1_000_000)
         self._program, peer = command("moldau", language), "the same view with a tenth of the rows"
-        self.figures = (Figure(f"{self.name}: CPU per change", "us", "synced", target=1.3, against=peer),)
+        self.figures = (Figure(f"{self.name}: CPU per change", "us", "synced", against=peer),)
 
     def warm_up(self, side: Side, scale: Scale) -> None:
         orders = self._orders(scale) // (10 if side.name == "peer" else 1)
@@ -114,12 +114,8 @@ class Trickle(ViewRow):
 
 def view_rows() -> list[Row]:
     return [
-        BesidePathway("views-orders", "orders", 1_000_000, target=2.0, memory_target=1.0),
-        BesidePathway("views-wide", "wide", 150_000, target=1.5),
-        *(BesidePathway(f"views-tpch-{query}", query, 15_000, target=1.0) for query in TPCH),
+        BesidePathway("views-orders", "orders", 1_000_000),
+        BesidePathway("views-wide", "wide", 150_000),
+        *(BesidePathway(f"views-tpch-{query}", query, 15_000) for query in TPCH),
+        *(row(language) for row in (Growth, Trickle) for language in LANGUAGES),
     ]
-
-
-def optional_view_rows() -> list[Row]:
-    """Return the rows that run only if the command line names them."""
-    return [row(language) for row in (Growth, Trickle) for language in LANGUAGES]

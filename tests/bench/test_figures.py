@@ -12,8 +12,9 @@ from bench.figures import Better, Figure, Rounds, rounded, table, write_results
 from bench.rows import all_rows
 from bench.transactional import transactional_rows
 
-RATE = Figure("rate", "requests/s", "synced", Better.HIGHER, 1.5)
-LATENCY = Figure("p50", "us", "page-cache", Better.LOWER, 0.8)
+RATE = Figure("rate", "requests/s", "synced", Better.HIGHER)
+LATENCY = Figure("p50", "us", "page-cache")
+TARGETS = {RATE: 1.5, LATENCY: 0.8}
 
 
 @pytest.mark.parametrize(
@@ -29,27 +30,26 @@ LATENCY = Figure("p50", "us", "page-cache", Better.LOWER, 0.8)
 def test_a_target_bounds_the_ratio_of_the_medians(
     figure: Figure, moldau: list[float], peer: list[float], met: bool | None
 ) -> None:
-    assert Rounds(figure, moldau, peer).met is met
+    assert Rounds(figure, moldau, peer, target=TARGETS.get(figure)).met is met
 
 
 @pytest.mark.parametrize(
     ("moldau", "peer", "met"), [([0.9], [9.0], True), ([1.0], [9.0], False), ([0.9], [], True), ([], [9.0], None)]
 )
 def test_a_limit_bounds_our_own_value(moldau: list[float], peer: list[float], met: bool | None) -> None:
-    row = Rounds(Figure("gap", "s", "page-cache", limit=1.0), moldau, peer)
+    row = Rounds(Figure("gap", "s", "page-cache"), moldau, peer, limit=1.0)
     assert row.met is met
     assert "< 1.0 s" in table([row])
 
 
 def test_target_and_limit_have_to_be_kept_both() -> None:
-    figure = Figure("gap", "s", "page-cache", target=0.5, limit=1.0)
-    assert Rounds(figure, [0.9], [9.0]).met is True
-    assert Rounds(figure, [0.9], [1.0]).met is False
-    assert Rounds(figure, [1.1], [9.0]).met is False
+    assert Rounds(LATENCY, [0.9], [9.0], target=0.5, limit=1.0).met is True
+    assert Rounds(LATENCY, [0.9], [1.0], target=0.5, limit=1.0).met is False
+    assert Rounds(LATENCY, [1.1], [9.0], target=0.5, limit=1.0).met is False
 
 
 def test_without_a_peer_there_is_neither_a_ratio_nor_a_verdict() -> None:
-    row = Rounds(RATE, [100.0])
+    row = Rounds(RATE, [100.0], target=1.5)
     assert (row.ratio, row.met) == (None, None)
 
 
@@ -73,8 +73,8 @@ def test_results_are_a_list_of_objects_with_the_agreed_names(tmp_path: Path) -> 
 
 
 def test_the_table_names_a_miss() -> None:
-    assert "MISS" in table([Rounds(LATENCY, [100.0], [100.0])])
-    assert "MISS" not in table([Rounds(LATENCY, [10.0], [100.0])])
+    assert "MISS" in table([Rounds(LATENCY, [100.0], [100.0], target=0.8)])
+    assert "MISS" not in table([Rounds(LATENCY, [10.0], [100.0], target=0.8)])
 
 
 def test_figures_are_given_to_four_digits() -> None:

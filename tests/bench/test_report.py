@@ -9,9 +9,11 @@ from bench import report
 from bench.figures import Better, Figure, Rounds
 
 
-def result(row, moldau, peer, **figure):
+def result(row, moldau, peer, target=None, limit=None, **figure):
     figure = Figure(f"{row}: rate", "MB/s", "synced", Better.HIGHER, **figure)
-    return Rounds(figure, [moldau], [peer], row=row, jit_cores=0.02, commit="0a1b2c3d").as_result()
+    return Rounds(
+        figure, [moldau], [peer], row=row, target=target, limit=limit, jit_cores=0.02, commit="0a1b2c3d"
+    ).as_result()
 
 
 def test_a_missed_target_is_shown_and_counted():

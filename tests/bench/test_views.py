@@ -8,7 +8,7 @@ import pytest
 
 from bench.rows import Scale
 from bench.sides import Side
-from bench.views.rows import optional_view_rows, view_rows
+from bench.views.rows import view_rows
 from bench.views.running import Result
 from bench.views.workload import generate
 

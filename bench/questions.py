@@ -1,0 +1,73 @@
+"""The questions that `make bench` answers, and their targets.
+
+The rows that they name are the main rows. All other rows run only by name, and have no targets or stored figures.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import NamedTuple
+
+from bench.figures import Figure, Rounds
+
+
+class Question(NamedTuple):
+    """One line of the benchmark page.
+
+    `figures` is a regular expression for the end of a figure's name. If it matches several figures of the row, all have
+    to meet the target, and the page shows the worst. `target` bounds the ratio to the peer, and `limit` Moldau's value.
+    """
+
+    text: str
+    row: str
+    figures: str
+    target: float | None = None
+    limit: float | None = None
+    in_readme: bool = False
+
+    def is_answered_by(self, row: str, figure_name: str) -> bool:
+        return row == self.row and re.search(f"({self.figures})$", figure_name) is not None
+
+
+QUESTIONS = (
+    Question("Broker start to first record", "start", "acknowledged record", 0.25, in_readme=True),
+    Question("Idle broker's memory", "start", "idle memory", 0.15, in_readme=True),
+    Question("Single records, 1 connection", "small-1-page-cache", "rate", 1.5),
+    Question("Single records, 10 connections", "small-10-page-cache", "rate", 1.5, in_readme=True),
+    Question("Single records, 100 connections", "small-100-page-cache", "rate", 1.5),
+    Question("Single records, synced to disk", "small-10-synced", "rate", 5.0, in_readme=True),
+    Question("Bulk produce, CPU per GB", "bulk-produce-1024-page-cache", "CPU per GB", 0.6),
+    Question("Bulk produce over TLS, CPU per GB", "bulk-produce-1024-page-cache-ssl", "CPU per GB", 0.7),
+    Question("Bulk consume in Python, CPU per GB", "bulk-consume-python", "CPU per GB", 1.1),
+    Question("Work queue", "share-500-page-cache", "rate", 1.5),
+    Question("Pause when a leader is killed", "leader-killed-nodes-3", "acknowledgements", limit=1.0),
+    Question("A tenant's Fetch", "tenant-fetch", "rate", 0.9),
+    Question("A tenant's p99 while another floods", "tenant-flood", "floods", limit=10.0),
+    Question("Cold read of a tiered topic", "tiered-read-0-ms", "rate", 0.7),
+    Question("Produce p99 during uploads", "tiered-produce-page-cache", "over that without tiering", limit=1.5),
+    Question("Mirroring", "mirror", ": rate, (uncompressed|lz4)", 3.0),
+    Question("Parsing nginx logs, per core", "connect-nginx", "rate per CPU second", 4.0, in_readme=True),
+    Question("PostgreSQL capture", "capture-postgresql", "rate", 2.0, in_readme=True),
+    Question("SQL sink", "connect-sql", "rate", 0.85),
+    Question("Copying captured changes, per core", "connect-changes", "rate per CPU second", 3.0),
+    Question("Windowed count", "streams-count", "rate", 2.5, in_readme=True),
+    Question("Input to committed count, p99", "streams-latency", "p99", 1.0),
+    Question("Nexmark, mean of five queries", "streams-nexmark", "geometric mean", 7.0, in_readme=True),
+    Question("Nexmark, worst query", "streams-nexmark", r"q\d+", 4.0),
+    Question("Nexmark with two processes", "streams-scaling", "geometric mean", 1.6),
+    Question("A Python function with state", "streams-process", "bids", 5.0, in_readme=True),
+    Question("A view over captured tables", "views-orders", "snapshot|changes", 2.0, in_readme=True),
+    Question("A dashboard's query", "sql-dashboard", "median", 2.0),
+    Question("Appending events, 1 writer", "events-append-1", "1 client", 1.3, in_readme=True),
+    Question("Appending events, 32 writers", "events-append-32", "32 clients", 5.0, in_readme=True),
+    Question("A projection of events", "projection-postgresql-event", "per event", 5.0),
+)
+MAIN_ROWS = frozenset(question.row for question in QUESTIONS)
+
+
+def empty_rounds(row: str, figure: Figure) -> Rounds:
+    """Return an object that collects a figure's values. It has a target if the figure answers a question."""
+    for question in QUESTIONS:
+        if question.is_answered_by(row, figure.name):
+            return Rounds(figure, row=row, target=question.target, limit=question.limit)
+    return Rounds(figure, row=row)
