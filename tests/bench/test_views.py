@@ -12,7 +12,7 @@ from bench.views.rows import view_rows
 from bench.views.running import Result
 from bench.views.workload import generate
 
-ROWS = {row.name: row for row in (*view_rows(), *optional_view_rows())}
+ROWS = {row.name: row for row in view_rows()}
 
 
 def test_a_result_of_moldau_is_wrong_with_an_extra_row_or_a_missing_cent():
