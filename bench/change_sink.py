@@ -1,6 +1,6 @@
 """The row of the SQL sink for change events: a captured table into PostgreSQL, beside a plain Python loop.
 
-Moldau's capture fills the topic once, with its default settings: a snapshot of a million orders, then 300,000 changes.
+Moldau's capture fills the topic once, with its default settings: a snapshot of 300,000 orders, then 90,000 changes.
 Of these, 60 % are updates, 30 % inserts and 10 % deletes. The first tenth of the topic is not measured. After each run,
 the copy must equal the source table.
 """
@@ -28,7 +28,7 @@ from tests.support.brokers.ports import free_port
 from tests.support.wire.topic_admin import make_topic
 
 PEER = "a loop with confluent-kafka and psycopg's executemany"
-_ORDERS = 1_000_000
+_ORDERS = 300_000
 _TOPIC = "db.public.orders"
 _TABLE = "CREATE TABLE orders (id bigint PRIMARY KEY, customer_id int, cents bigint, status text, note text)"
 _INSERT = "INSERT INTO orders SELECT n, n % 100000, n % 9973, 'new', md5(n::text)"

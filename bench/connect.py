@@ -137,7 +137,7 @@ class NginxToTopic:
         if not path.exists():
             path.parent.mkdir(parents=True, exist_ok=True)
             with path.open("w") as file:
-                file.writelines(_lines(_lines_of(scale) // 2))
+                file.writelines(_lines(_lines_of(scale) // 5))
 
     def measure(self, side: Side, scale: Scale, round_number: int) -> Measured:
         place, topic = _place(side), f"nginx-{side.name}-{round_number}"
@@ -154,7 +154,7 @@ class NginxToTopic:
             with program as process, closing(confluent_kafka.Consumer(settings)) as consumer:
                 first = TopicPartition(topic, 0, 0)
                 lines, used = steady(
-                    process, lambda: consumer.get_watermark_offsets(first, 30)[1], _lines_of(scale) // 2
+                    process, lambda: consumer.get_watermark_offsets(first, 30)[1], _lines_of(scale) // 5
                 )
                 consumer.assign([first])
                 record = consumer.poll(PATIENCE_S)

@@ -46,7 +46,7 @@ INPUTS = {
 SQL = installation.HERE / "flink_sql"
 RISING_FROM = 1.05  # a JVM is warm once its last rates are below this multiple of its best one before them
 STEADY_RUNS = 2  # a single slow run may be noise
-WARM_UP_S = 1800.0  # no further pass over the queries begins after this time
+WARM_UP_S = 600.0  # no further pass over the queries begins after this time
 CLOSING_ID = 0  # of the last event of a topic, which closes the windows before it
 
 

@@ -194,7 +194,7 @@ def _registry(broker: MoldauBroker, name: str) -> RegistryProcess:
 
 
 def _records(scale: Scale) -> int:
-    return scale.bulk_bytes // (2 * RECORD_BYTES)
+    return scale.bulk_bytes * 3 // (10 * RECORD_BYTES)
 
 
 def _broker(side: Side) -> MoldauBroker:

@@ -114,7 +114,8 @@ class Trickle(ViewRow):
 
 def view_rows() -> list[Row]:
     return [
-        BesidePathway("views-orders", "orders", 1_000_000),
+        BesidePathway("views-orders", "orders", 300_000),
+        BesidePathway("views-million-orders", "orders", 1_000_000),
         BesidePathway("views-wide", "wide", 150_000),
         *(BesidePathway(f"views-tpch-{query}", query, 15_000) for query in TPCH),
         *(row(language) for row in (Growth, Trickle) for language in LANGUAGES),
