@@ -102,7 +102,10 @@ CLIENTS: dict[str, Foreign] = {
             *("java-exactly-once", "java_exactly_once", JDK),
             (_resolve(), _compile("Transactions.java", "Sums.java", "ViewCounts.java")),
             _class("Transactions"),
-            others={"sums": _class("Sums"), "view-counts": ("java", "-Xmx1G", "-cp", "classes:libs/*", "ViewCounts")},
+            others={
+                "sums": _class("Sums"),
+                "view-counts": ("java", "-Xmx1G", "-XX:+UseParallelGC", "-cp", "classes:libs/*", "ViewCounts"),
+            },
         ),
         Foreign("avro", "avro", JDK, (_resolve(), _compile("Resolution.java")), _class("Resolution")),
         Foreign("pgjdbc", "pgjdbc", JDK, (_resolve(), _compile("Metadata.java")), _class("Metadata")),
