@@ -1,6 +1,6 @@
 """Writes the figures of bench/results.json into the docs: `python -m bench.report`.
 
-The figures that have a target go to docs/internals/benchmarks.md and a few to the README, each between two marker
+The answers to `bench.questions` go to docs/internals/benchmarks.md and a few to the README, each between two marker
 lines. With `--all`, the command prints every figure instead.
 """
 
@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import argparse
 import json
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from bench.chart import Mark, chart
-from bench.figures import APACHE_KAFKA
+from bench.chart import Bar, chart
+from bench.questions import MAIN_ROWS, QUESTIONS, Question
 
 ROOT = Path(__file__).parent.parent
 RESULTS = ROOT / "bench" / "results.json"
@@ -22,119 +22,94 @@ CHART = ROOT / "docs" / "images" / "benchmarks.svg"
 BEGIN, END = "<!-- figures: python -m bench.report -->", "<!-- end of figures -->"
 
 Result = Mapping[str, Any]
-
-# (row, figure) -> its label in the README
-HEADLINES = {
-    ("start", "start to first acknowledged record"): "Broker: start to first record",
-    ("start", "idle memory"): "Broker: idle memory",
-    ("small-10-page-cache", "rate"): "Broker: single records, page cache",
-    ("small-10-synced", "rate"): "Broker: single records, synced to disk",
-    ("connect-nginx", "rate per CPU second"): "Connectors: parsing nginx logs, per core",
-    ("capture-postgresql", "rate"): "Connectors: PostgreSQL capture",
-    ("streams-count", "rate"): "Streams: windowed count",
-    ("streams-process", "bids"): "Streams: a Python function with state",
-    ("events-append-1", "events appended one at a time, 1 client"): "Event store: appends, 1 writer",
-    ("events-append-32", "events appended one at a time, 32 clients"): "Event store: appends, 32 writers",
-}
+Answers = Mapping[Question, Result]
 
 
-def key_of(result: Result) -> tuple[str, str]:
-    return result["row"], result["name"].rpartition(": ")[2]
+def advantage(result: Result) -> float:
+    """Return how many times better Moldau is. Figures without a peer are ratios to Moldau's own quiet value."""
+    ratio = float(result["moldau"] if result["ratio"] is None else result["ratio"])
+    return ratio if result["better"] == "higher" else 1 / ratio
 
 
-def section(result: Result) -> str:
-    if result["peer"] is None:
-        return "none"
-    if result["against"] != APACHE_KAFKA:
-        return str(result["against"])
-    return f"{APACHE_KAFKA}, {'three nodes' if 'nodes-3' in result['row'] else 'one node'}"
+def answers(results: Sequence[Result]) -> Answers:
+    """Return the worst figure for each question. A question without a stored figure is left out."""
+    worst = {}
+    for question in QUESTIONS:
+        if figures := [result for result in results if question.is_answered_by(result["row"], result["name"])]:
+            worst[question] = min(figures, key=advantage)
+    return worst
 
 
-def ratio_chart(results: Sequence[Result]) -> str:
-    """Every ratio; inverted where less is better."""
-    lanes: dict[str, list[Mark]] = {}
-    for result in results:
-        if ratio := result["ratio"]:
-            advantage = ratio if result["better"] == "higher" else 1 / ratio
-            mark = Mark(", ".join(key_of(result)), advantage, result["met"] is False)
-            lanes.setdefault(section(result), []).append(mark)
-    return chart(dict(sorted(lanes.items(), key=lambda lane: lane[0].lower())))
+def ratio_chart(answered: Answers) -> str:
+    return chart([Bar(question.text, advantage(result), not result["met"]) for question, result in answered.items()])
 
 
-def page_figures(results: Sequence[Result]) -> str:
-    """Return the chart of all ratios, and compact tables of the figures that have a target."""
-    targeted = [result for result in results if result["target"] is not None or result["limit"] is not None]
-    head = ("figure", "Moldau", "ratio (spread)", "target")
-    image = f"![All ratios, by peer, including figures without a target.](../images/{CHART.name})"
-    return "\n\n".join([image, "## Targets", tables_by_peer(targeted, head, compact_cells)])
+def page_figures(answered: Answers) -> str:
+    """Return the generated part of the benchmark page: the chart, the count of met targets and the table."""
+    met = sum(bool(result["met"]) for result in answered.values())
+    commits = ", ".join(sorted({result["commit"] for result in answered.values()}))
+    rows = [
+        (
+            f"{question.text}<br>`{question.row}`",
+            value(result, "moldau"),
+            peer_name(result),
+            ratio(result),
+            target(result),
+        )
+        for question, result in answered.items()
+    ]
+    return (
+        f"![The ratios of the table below, as bars.](../images/{CHART.name})\n\n"
+        f"{met} of {len(answered)} targets are met, measured at {commits}.\n\n"
+    ) + table(("Question and row", "Moldau", "Peer", "Ratio (spread)", "Target"), rows)
+
+
+def headlines(answered: Answers) -> str:
+    """Return the README's table."""
+    rows = [
+        (question.text, value(result, "moldau"), value(result, "peer"), peer_name(result), f"`{question.row}`")
+        for question, result in answered.items()
+        if question.in_readme
+    ]
+    return table(("", "Moldau", "Peer", "Which peer", "Row"), rows)
 
 
 def all_figures(results: Sequence[Result]) -> str:
-    """Return tables of all figures, with the conditions under which they were measured."""
-    head = ("row", "figure", "Moldau", "peer", "ratio", "target", "met", "spread", "JIT", "rounds", "commit", "limit")
-    return tables_by_peer(results, head, cells)
+    """Return a table of all figures, with the conditions under which they were measured."""
+    rows = [
+        (
+            f"`{result['row']}`",
+            result["name"].rpartition(": ")[2],
+            value(result, "moldau"),
+            value(result, "peer"),
+            ratio(result),
+            target(result),
+            "" if result["jit_cores"] is None else f"{result['jit_cores']:.0%}",
+            str(result["rounds"]),
+            f"{value(result, 'ceiling')}: {result['ceiling_of']}" if result["ceiling"] else "",
+        )
+        for result in results
+    ]
+    return table(("row", "figure", "Moldau", "peer", "ratio (spread)", "target", "JIT", "rounds", "limit"), rows)
 
 
-def tables_by_peer(results: Sequence[Result], head: Sequence[str], cells_of: Callable[[Result], Sequence[str]]) -> str:
-    """Return a count of the targets that were met, then one table for each peer."""
-    verdicts = [result["met"] for result in results if result["met"] is not None]
-    parts = [f"{sum(verdicts)} of {len(verdicts)} targets are met."]
-    for title in dict.fromkeys(map(section, results)):
-        rows = [cells_of(result) for result in results if section(result) == title]
-        parts += [f"### Peer: {title}", table(head, rows)]
-    return "\n\n".join(parts)
+def peer_name(result: Result) -> str:
+    return "Moldau without that load" if result["peer"] is None else str(result["against"])
 
 
-def verdict(result: Result) -> tuple[str, str, str]:
-    """The ratio, the target, and whether it is met."""
+def ratio(result: Result) -> str:
+    """Return the ratio to the peer, if there is one, and the spread of the rounds."""
+    return ("" if result["ratio"] is None else f"{result['ratio']:.2f} ") + f"({result['spread']:.0%})"
+
+
+def target(result: Result) -> str:
+    """Return the figure's bounds as text, with a mark if it misses them."""
     bounds = []
     if result["target"] is not None:
-        bounds.append(f"{'≥' if result['better'] == 'higher' else '≤'} {result['target']}")
+        bounds.append(f"{'≥' if result['better'] == 'higher' else '≤'} {result['target']:g}")
     if result["limit"] is not None:
-        bounds.append(f"Moldau < {result['limit']} {result['unit']}")
-    ratio = "" if result["ratio"] is None else f"{result['ratio']:.2f}"
-    met = {True: "yes", False: "**no**", None: ""}[result["met"]]
-    return ratio, ", ".join(bounds), met
-
-
-def ceiling(result: Result) -> str:
-    return f"{value(result, 'ceiling')}: {result['ceiling_of']}" if result.get("ceiling") else ""
-
-
-def cells(result: Result) -> tuple[str, ...]:
-    return (
-        f"`{result['row']}`",
-        key_of(result)[1],
-        value(result, "moldau"),
-        value(result, "peer"),
-        *verdict(result),
-        f"{result['spread']:.0%}",
-        "" if result["jit_cores"] is None else f"{result['jit_cores']:.0%}",
-        str(result["rounds"]),
-        result["commit"],
-        ceiling(result),
-    )
-
-
-def compact_cells(result: Result) -> tuple[str, ...]:
-    row, figure = key_of(result)
-    ratio, target, _ = verdict(result)
-    return (
-        f"`{row}`: {figure}",
-        value(result, "moldau"),
-        f"{ratio} ({result['spread']:.0%})".lstrip(),
-        f"{target} **missed**" if result["met"] is False else target,
-    )
-
-
-def headlines(results: Sequence[Result]) -> str:
-    by_key = {key_of(result): result for result in results}
-    chosen = [(label, by_key[key]) for key, label in HEADLINES.items()]
-    rows = [
-        (label, value(result, "moldau"), value(result, "peer"), result["against"], f"`{result['row']}`")
-        for label, result in chosen
-    ]
-    return table(("", "Moldau", "Peer", "Which peer", "Row"), rows)
+        bounds.append(f"< {result['limit']:g} {result['unit']}")
+    return ", ".join(bounds) + (" **missed**" if result["met"] is False else "")
 
 
 def value(result: Result, side: str) -> str:
@@ -161,10 +136,10 @@ def with_figures(page: str, figures: str) -> str:
 
 def pages() -> dict[Path, str]:
     """The pages as they should be for the stored results."""
-    results = json.loads(RESULTS.read_text())
+    answered = answers(json.loads(RESULTS.read_text()))
     figures = {PAGE: page_figures, ROOT / "README.md": headlines}
-    texts = {path: with_figures(path.read_text(), render(results)) for path, render in figures.items()}
-    return {**texts, CHART: ratio_chart(results)}
+    texts = {path: with_figures(path.read_text(), render(answered)) for path, render in figures.items()}
+    return {**texts, CHART: ratio_chart(answered)}
 
 
 def merged(stored: Sequence[Result], measured: Sequence[Result]) -> list[Result]:
@@ -180,8 +155,9 @@ def rows_at(commit: str | None) -> set[str]:
 
 
 def save(measured: Sequence[Result]) -> None:
-    """Store these figures, keep the others, and update the pages."""
-    RESULTS.write_text(json.dumps(merged(json.loads(RESULTS.read_text()), measured), indent=2) + "\n")
+    """Store these figures, keep those of the other main rows, and update the pages."""
+    results = [result for result in merged(json.loads(RESULTS.read_text()), measured) if result["row"] in MAIN_ROWS]
+    RESULTS.write_text(json.dumps(results, indent=2) + "\n")
     for path, text in pages().items():
         path.write_text(text)
 

@@ -1,11 +1,13 @@
 """The figures in the docs are those of bench/results.json, with their targets."""
 
 import json
+from dataclasses import replace
 from xml.etree import ElementTree
 
 import pytest
 
-from bench import report
+from bench import questions, report
+from bench.__main__ import rows_by_start
 from bench.figures import Better, Figure, Rounds
 
 
@@ -16,29 +18,40 @@ def result(row, moldau, peer, target=None, limit=None, **figure):
     ).as_result()
 
 
-def test_a_missed_target_is_shown_and_counted():
-    text = report.all_figures([result("a", 1234, 1000, target=1.5), result("b", 3, 1, target=2), result("c", 1, 1)])
-    assert text.startswith("1 of 2 targets are met.")
-    assert "| `a` | rate | 1,230 MB/s | 1,000 MB/s | 1.23 | ≥ 1.5 | **no** | 0% | 2% | 1 |" in text
-    assert "| `c` | rate | 1 MB/s | 1 MB/s | 1.00 |  |  |" in text
+def nexmark(name, moldau):
+    rounds = questions.empty_rounds("streams-nexmark", Figure(f"x: {name}", "MB/s", "synced", Better.HIGHER, "Flink"))
+    return replace(rounds, moldau=[moldau], peer=[1], commit="0a1b2c3d").as_result()
 
 
-def test_the_page_shows_only_figures_with_a_target_and_marks_misses():
-    text = report.page_figures([result("a", 1, 2, target=1.5), result("b", 3, 1, limit=4), result("c", 1, 1)])
-    assert "| `a`: rate | 1 MB/s | 0.50 (0%) | ≥ 1.5 **missed** |" in text
-    assert "| `b`: rate | 3 MB/s | 3.00 (0%) | Moldau < 4 MB/s |" in text
-    assert "`c`" not in text
+def test_the_list_of_all_figures_shows_a_missed_target():
+    text = report.all_figures([result("a", 1234, 1000, target=1.5), result("b", 3, 1, limit=4), result("c", 1, 1)])
+    assert "| `a` | rate | 1,230 MB/s | 1,000 MB/s | 1.23 (0%) | ≥ 1.5 **missed** | 2% | 1 |" in text
+    assert "| 3.00 (0%) | < 4 MB/s |" in text
+    assert "| `c` | rate | 1 MB/s | 1 MB/s | 1.00 (0%) |  |" in text
+
+
+def test_the_page_shows_the_worst_figure_of_each_question():
+    results = [nexmark("q3", 9), nexmark("q5", 3), nexmark("q7", 5), nexmark("geometric mean", 8), nexmark("other", 1)]
+    text = report.page_figures(report.answers(results))
+    assert "1 of 2 targets are met, measured at 0a1b2c3d." in text
+    assert "worst query<br>`streams-nexmark` | 3 MB/s | Flink | 3.00 (0%) | ≥ 4 **missed** |" in text
+    assert "| 8.00 (0%) | ≥ 7 |" in text
+
+
+def test_at_most_35_questions_each_have_a_row_that_measures_them():
+    figures = [(row.name, figure.name) for rows in rows_by_start().values() for row in rows for figure in row.figures]
+    assert len(questions.QUESTIONS) <= 35
+    for question in questions.QUESTIONS:
+        assert any(question.is_answered_by(*figure) for figure in figures), question
+
+
+def test_the_page_has_at_most_2500_words():
+    assert len(report.PAGE.read_text().split()) <= 2500
 
 
 def test_the_command_prints_every_stored_figure(capsys):
     report.main(["--all"])
     assert capsys.readouterr().out.count("\n| `") == len(json.loads(report.RESULTS.read_text()))
-
-
-def test_each_peer_has_its_table():
-    text = report.all_figures([result("a", 2, 1), result("b", 2, 1, against="psql"), result("c-nodes-3", 2, 1)])
-    titles = [line for line in text.splitlines() if line.startswith("#")]
-    assert titles == ["### Peer: Apache Kafka, one node", "### Peer: psql", "### Peer: Apache Kafka, three nodes"]
 
 
 def test_a_partial_run_replaces_only_its_figures():
@@ -62,7 +75,7 @@ def test_a_renamed_figure_does_not_outlive_its_row():
 
 
 def test_the_chart_shows_half_the_time_like_twice_the_rate():
-    results = [result("a", 2, 1), {**result("b", 1, 2), "better": "lower"}, result("c", 1, 2, against="<x> & y")]
-    circles = ElementTree.fromstring(report.ratio_chart(results)).findall("{*}circle")
-    x = {circle.findtext("{*}title"): int(circle.get("cx")) for circle in circles}
-    assert x["a, rate: 2.00"] == x["b, rate: 2.00"] > x["c, rate: 0.50"]
+    results = [result("a", 2, 1), {**result("b", 1, 2), "better": "lower"}, result("<x> & y", 1, 2)]
+    chart = report.ratio_chart({questions.Question(figure["row"], "", ""): figure for figure in results})
+    *_, rate, time, slower = (int(bar.get("x2")) for bar in ElementTree.fromstring(chart).findall("{*}line"))
+    assert rate == time > slower
