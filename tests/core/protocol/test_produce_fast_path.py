@@ -19,12 +19,11 @@ from moldau.core.protocol.messages.produce import (
     TopicProduceData,
     TopicProduceResponse,
 )
-from moldau.core.protocol.produce_fast_path import IDS_SINCE, SINCE, SingleBatchProduce, encode_response
+from moldau.core.protocol.produce_fast_path import FLEXIBLE_SINCE, IDS_SINCE, SingleBatchProduce, encode_response
 from tests.support.scale import examples, slow_after_first
 from tests.support.wire import message_values
 
 VERSIONS = range(3, 14)
-FLEXIBLE = range(SINCE, 14)
 ID = bytes(range(16))
 
 
@@ -49,7 +48,7 @@ def same(version: int, data: bytes, start: int = 0) -> bool:
     return bool(read(ours, data, start) == read(theirs, data, start))
 
 
-@pytest.mark.parametrize("version", FLEXIBLE)
+@pytest.mark.parametrize("version", VERSIONS)
 @given(
     name=st.text(min_size=1, max_size=20),
     size=st.one_of(st.integers(0, 300), st.integers(16_370, 16_400)),
@@ -62,12 +61,13 @@ def test_one_batch_is_read_as_the_codec_reads_it(version: int, name: str, size: 
     data = codec.encoder(ProduceRequest, version)(request)
     assert same(version, data, start=7)
     made, _ = produce_fast_path.decoder(ProduceRequest, version)(memoryview(data), 0, len(data))
+    smallest = 0 if version >= FLEXIBLE_SINCE else 23  # up to the byte that names the codec
     assert isinstance(made, SingleBatchProduce) == (
-        0 <= size <= 16_382 and (version >= IDS_SINCE or len(name.encode()) < 63)
+        smallest <= size <= 16_382 and (version >= IDS_SINCE or len(name.encode()) < 63)
     )
 
 
-@pytest.mark.parametrize("version", slow_after_first(FLEXIBLE))
+@pytest.mark.parametrize("version", slow_after_first(VERSIONS))
 @given(seed=st.integers(0, 1 << 32))
 @settings(max_examples=examples(50), deadline=None)
 def test_malformed_bytes_mean_what_they_mean_to_the_codec(version: int, seed: int) -> None:
@@ -86,24 +86,24 @@ def test_other_requests_are_decoded_as_by_the_general_codec(version: int) -> Non
     whole = request_of(version, "t", None)
     others = [
         whole,
-        request_of(version, "t", b"abc", transactional_id="mine"),
-        request_of(version, "t", b"abc", topic_data=[]),
-        request_of(version, "t", b"abc", topic_data=[TopicProduceData("", ID, two)]),
-        request_of(version, "t", b"abc", topic_data=whole.topic_data * 2),
+        request_of(version, "t", b"abc" * 30, transactional_id="mine"),
+        request_of(version, "t", b"abc" * 30, topic_data=[]),
+        request_of(version, "t", b"abc" * 30, topic_data=[TopicProduceData("", ID, two)]),
+        request_of(version, "t", b"abc" * 30, topic_data=whole.topic_data * 2),
         *(message_values.arbitrary(ProduceRequest, version, Random(seed)) for seed in range(50)),
     ]
     for request in others:
         assert same(version, codec.encoder(ProduceRequest, version)(request))
 
 
-@pytest.mark.parametrize("version", FLEXIBLE)
+@pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize("name", ["t", "a-topic.of_more", "ž" * 20])
 def test_the_response_bytes_equal_those_of_the_general_codec(version: int, name: str) -> None:
-    data = codec.encoder(ProduceRequest, version)(request_of(version, name, b"abc", index=7))
+    data = codec.encoder(ProduceRequest, version)(request_of(version, name, b"abc" * 30, index=7))
     made, _ = produce_fast_path.decoder(ProduceRequest, version)(memoryview(data), 0, len(data))
     assert isinstance(made, SingleBatchProduce)
     part = PartitionProduceResponse(7, 0, 1 << 40, 1_700_000_000_000, 12)
     by_id = version >= IDS_SINCE
     topic = TopicProduceResponse("" if by_id else name, ID if by_id else bytes(16), [part])
     encoded = codec.encoder(ProduceResponse, version)(ProduceResponse([topic]))
-    assert encode_response(made, 1 << 40, 1_700_000_000_000, 12) == encoded
+    assert encode_response(made, version, 1 << 40, 1_700_000_000_000, 12) == encoded

@@ -29,6 +29,7 @@ from moldau.core.base.ids import ZERO_UUID
 from moldau.core.log.producer_state.state_manager import DuplicateBatch
 from moldau.core.log.validation.batch_validator import single_batch_size
 from moldau.core.protocol import produce_fast_path
+from moldau.core.protocol.batch import CODEC_MASK
 from moldau.core.protocol.messages.produce import (
     BatchIndexAndErrorMessage,
     LeaderIdAndEpoch,
@@ -40,7 +41,15 @@ from moldau.core.protocol.messages.produce import (
     TopicProduceData,
     TopicProduceResponse,
 )
-from moldau.core.protocol.produce_fast_path import SingleBatchProduce, encode_response
+from moldau.core.protocol.produce_fast_path import (
+    ATTRIBUTES_LOW_BYTE,
+    IDS_SINCE,
+    RECORD_ERRORS_SINCE,
+    ZSTD,
+    ZSTD_SINCE,
+    SingleBatchProduce,
+    encode_response,
+)
 from moldau.core.replication.append.conditional_log import ConditionalLog
 from moldau.core.replication.delayed_operations import (
     SHORTEST_MS,
@@ -59,14 +68,8 @@ from moldau.core.server.transactions.partition_verification import (
     VerificationFailure,
 )
 
-ATTRIBUTES_LOW_BYTE = 22  # the position of the byte in a batch header that holds the compression codec
 WEIGHT_EACH = 200  # bytes of memory for one partition's part of a response
-CODEC_MASK = 0x07
-ZSTD = 4
-ZSTD_SINCE = 7
-RECORD_ERRORS_SINCE = 8
 LEADER_HINTS_SINCE = 10
-TOPIC_IDS_SINCE = 13
 
 # The response includes the log start offset with these errors, which come from validating or appending a batch.
 _WITH_LOG_START = frozenset(
@@ -108,22 +111,15 @@ def _produce_single(ctx: RequestContext, single: SingleBatchProduce, version: in
         if claimed is None or not isinstance(appends := partition.appends, ConditionalLog):
             return _produce(ctx, single.whole(), version)
         result = appends.append(claimed, partition.leader_epoch, may_block=False)
-        # Nothing was appended. The general path will build the error or wait for the disk.
-        if isinstance(result, Refusal):
-            return _produce(ctx, single.whole(), version)
     if type(result) is int:
         end_offset = log.end_offset
-        answer = encode_response(single, result, log.append_time, log.earliest_offset)
+        answer = encode_response(single, version, result, log.append_time, log.earliest_offset)
     elif isinstance(result, DuplicateBatch):
         end_offset = result.end_offset
-        answer = encode_response(single, result.base_offset, result.timestamp, log.earliest_offset)
+        answer = encode_response(single, version, result.base_offset, result.timestamp, log.earliest_offset)
     else:
-        assert isinstance(result, Refusal)
-        result = _original_error(partition, result, single.records)
-        _note_refusal(ctx, single.topic or single.key, index, single.records, result.code, partition)
-        response = _response_of(single)
-        _refuse_batch(partition, result, response.responses[0].partition_responses[0], single.records)
-        return response
+        # Nothing was appended. The general path will build the error or wait for the disk.
+        return _produce(ctx, single.whole(), version)
     if end_offset <= (partition.high_watermark if acks < 0 else log.written_offset):
         return answer
     timeout_ms = single.timeout_ms
@@ -136,13 +132,6 @@ def _produce_single(ctx: RequestContext, single: SingleBatchProduce, version: in
     return pending
 
 
-def _response_of(single: SingleBatchProduce) -> ProduceResponse:
-    """Create an empty Produce response for the partition of a single-batch request."""
-    topic = TopicProduceResponse(single.topic, ZERO_UUID if single.topic else single.key)
-    topic.partition_responses.append(PartitionProduceResponse(single.index))
-    return ProduceResponse([topic])
-
-
 def _produce(ctx: RequestContext, request: ProduceRequest, version: int) -> Any:
     """Append all batches of a request, and return the response or a Pending that waits for the acks."""
     acks = request.acks
@@ -152,7 +141,7 @@ def _produce(ctx: RequestContext, request: ProduceRequest, version: int) -> Any:
     kind = DelayedProduce if version >= RECORD_ERRORS_SINCE else LegacyDelayedProduce
     pending = kind(response, replicas.now_ms + (timeout_ms if timeout_ms > SHORTEST_MS else SHORTEST_MS))
     pending.remaining = 1  # keeps the response from completing before this call has handled all partitions
-    by_id = version >= TOPIC_IDS_SINCE
+    by_id = version >= IDS_SINCE
     name = request.transactional_id
     admission = None if name is None else TransactionalAppend(ctx.services.admissions, name, version)
     usual = -1 <= acks <= 1 and version >= ZSTD_SINCE

@@ -18,9 +18,12 @@ from typing import Any
 from moldau.core.base.errors import ErrorCode
 from moldau.core.log.partition_log import DirectoryWriter
 from moldau.core.log.write_path.inline_sync import RequestCounter
+from moldau.core.protocol.batch import CODEC_MASK
 from moldau.core.protocol.produce_fast_path import (
-    RESPONSE_BODY_AT,
-    TAGS,
+    NO_TAGS,
+    RECORDS_MAX,
+    ZSTD,
+    ZSTD_SINCE,
     SingleBatchProduce,
     read_tags,
     repeated_layout,
@@ -33,8 +36,6 @@ from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.network.response_queue import ResponseQueue
 from moldau.core.server.quotas.throttling import apply_quotas
 from moldau.core.server.tenant_limits.account import SMALL_BYTES
-
-_NO_TAGS = (TAGS,)
 
 
 class RepeatedProduce(DelayedSingleProduce):
@@ -92,7 +93,7 @@ class RepeatedProduce(DelayedSingleProduce):
         self._endpoint, self._handle = endpoint, endpoint.handle
         self._authorizer, self._principal, self._client_id = services.authorizer, ctx.principal, ctx.client_id
         self._request = request.without_records()
-        self._layout = repeated_layout(header, request)
+        self._layout = repeated_layout(header, request, endpoint.version)
         self._frame_max = services.config.socket_request_max_bytes
         self._topics: dict[Any, list[LedPartition]] = (
             services.replicas.by_name if request.topic else services.replicas.by_id
@@ -107,25 +108,31 @@ class RepeatedProduce(DelayedSingleProduce):
 
         The range must hold exactly one request, with its size prefix. The response queue must be empty.
         """
-        ctx, endpoint, stop = self._ctx, self._endpoint, end - 3
+        ctx, endpoint = self._ctx, self._endpoint
         account = ctx.account
         # Measure the handling time that is charged to the tenant. An estimate would be too high, because estimates come
         # from the slower general path.
         began_ns = 0 if account is None else perf_counter_ns()
-        read, template, at, pack_response, response_size, response_head = self._layout
+        read, at, template, pack_response, response_size, head, tail = self._layout
         frame_size, api, correlation, common, index, size, more = read(view)
-        if size > 127:
-            size += (more - 1) << 7
-            at += 1
+        if endpoint.request_flexible:
+            if size > 127:
+                size += (more - 1) << 7
+                at += 1
+            stop = at + size - 1
+            usual = more < 128 and stop + 3 == end and read_tags(view, stop) == NO_TAGS
+        else:
+            stop = at + size
+            usual = (
+                stop == end and size <= RECORDS_MAX and (endpoint.version >= ZSTD_SINCE or more & CODEC_MASK != ZSTD)
+            )
         services = ctx.services
         partitions = self._topics.get(self._topic)
         if (
             common != template
             or frame_size != end - 4
-            or at + size != stop
-            or more > 127
+            or not usual
             or frame_size > self._frame_max
-            or read_tags(view, stop) != _NO_TAGS
             or table.ready.get(api) is not endpoint
             or endpoint.handle is not self._handle
             or services.authorizer is not self._authorizer
@@ -140,7 +147,7 @@ class RepeatedProduce(DelayedSingleProduce):
         replicas, shared, quotas = services.replicas, endpoint.shared, services.quotas
         if partition.guarded or replicas.refused or shared.sampling or (quotas is not None and quotas.timing):
             return False
-        records = view[at + 1 : stop]
+        records = view[at:stop]
         if account is not None and not (account.untimed and frame_size <= SMALL_BYTES and account.admits(records)):
             return False
         log = partition.log
@@ -151,7 +158,7 @@ class RepeatedProduce(DelayedSingleProduce):
         self.request_number = self._counter.requests = self._counter.requests + 1
         self._writer = log.writer
         self._frame = pack_response(
-            response_size, correlation, response_head, index, offset, log.append_time, log.earliest_offset, 1
+            response_size, correlation, head, index, offset, log.append_time, log.earliest_offset, tail
         )
         self.deadline_ms = replicas.now_ms + self._timeout_ms
         if account is not None:
@@ -185,6 +192,7 @@ class RepeatedProduce(DelayedSingleProduce):
 
     def _ordinary_response(self) -> DelayedSingleProduce:
         """Return the pending response that the general path would have created for the current request."""
-        pending = DelayedSingleProduce(self._frame[RESPONSE_BODY_AT:], self.deadline_ms)
+        body_at = 9 if self._endpoint.response_flexible else 8  # after the size, the correlation id and any tags
+        pending = DelayedSingleProduce(self._frame[body_at:], self.deadline_ms)
         pending.remaining = 1
         return pending

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from itertools import count
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -16,6 +17,7 @@ from moldau.client.admin.quotas import alter_quotas
 from moldau.client.config import Connection
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.produce import ProduceResponse
+from moldau.core.server.handlers import produce as produce_handler
 from moldau.core.server.network import repeated_produce, session
 from moldau.core.server.network.repeated_produce import RepeatedProduce
 from moldau.core.server.tenant_limits.account import UNTIMED
@@ -73,7 +75,7 @@ def topic(wire: Wire, taken: list[bool]) -> Topic:
 def random_requests(rng: random.Random, topics: list[Topic]) -> Iterator[bytes]:
     sequences = dict.fromkeys((Place(topic, index) for topic in topics for index in range(-1, 3)), 0)
     for _ in range(40):
-        topic, version, acks = rng.choice(topics), rng.randint(8, 13), rng.choice([1, -1])
+        topic, version, acks = rng.choice(topics), rng.randint(3, 13), rng.choice([1, -1])
         client_id, producer_id = rng.choice(["", "a", "b", "c" * 200]), rng.choice([-1, -1, 7])
         for _ in range(rng.randint(1, 30)):
             place = Place(topic, rng.choice([0, 1] * 20 + ([-1, 2] if producer_id < 0 else [])))
@@ -123,7 +125,27 @@ def test_responses_and_logs_equal_those_of_the_general_path(
     fast = responses_and_logs(tmp_path / "fast", seed)
     assert sum(taken) > 100
     monkeypatch.setattr(RepeatedProduce, "take", lambda *_: False)
+    monkeypatch.setattr(
+        produce_handler, "_produce_single", lambda ctx, single, v: produce_handler._produce(ctx, single.whole(), v)
+    )
     assert fast == responses_and_logs(tmp_path / "general", seed)
+
+
+@pytest.mark.parametrize("version", range(3, 14))
+def test_every_version_has_a_template_and_keeps_its_errors(
+    server: SessionServer, wire: Wire, topic: Topic, taken: list[bool], version: int
+) -> None:
+    def send(batch: bytes) -> tuple[int, int]:
+        part = wire.call(produce_request(topic, batch), ProduceResponse, version).responses[0].partition_responses[0]
+        return part.error_code, part.base_offset
+
+    assert [send(BATCH) for _ in range(3)] == [(0, 2), (0, 3), (0, 4)]
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(server.files, "writev", Mock(side_effect=OSError(errno.ENOMEM, "no memory")))
+        assert send(BATCH) == (ErrorCode.KAFKA_STORAGE_ERROR, -1)
+    assert taken[-2:] == [True, True]
+    zstd = batches.seal(b"\0\4" + BATCH[23:])
+    assert send(zstd) == ((0, 5) if version >= 7 else (ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, -1))
 
 
 def send_unsynced(server: SessionServer, wire: Wire, topic: Topic, taken: list[bool]) -> int:
