@@ -107,7 +107,7 @@ int main(int argc, char **argv) {
             } else if (fd == producer.fd) {
                 take(&producer);
                 for (; (answer = whole(&producer)); drop(&producer)) {
-                    if ((error = produce_error(answer, 1))) errors++;
+                    if ((error = produce_error(9, answer, 1))) errors++;
                     if (error && !first_error) first_error = error;
                 }
             } else {

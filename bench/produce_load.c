@@ -36,6 +36,7 @@ typedef struct {
 static Buffer *frames;
 static int targets, step; /* how many frames there are, and how far a connection goes on among them with each request */
 static int each;          /* how many partitions a request is for */
+static int version;
 
 static void ask(Connection *c) {
     Buffer *frame = &frames[c->partition];
@@ -74,7 +75,7 @@ static int acknowledged(const char *host, int port) {
             if (n <= 0) break;
             got += (size_t)n;
         }
-        done = got > 4 && produce_error(answer + 4, each) == 0;
+        done = got > 4 && produce_error(version, answer + 4, each) == 0;
     }
     close(fd);
     return done;
@@ -102,12 +103,12 @@ int main(int argc, char **argv) {
     int acks = atoi(option(argc, argv, "acks", "-1"));
     double seconds = atof(option(argc, argv, "seconds", "5"));
     double warmup = atof(option(argc, argv, "warmup", "1"));
-    int version = atoi(option(argc, argv, "version", "9"));
+    version = atoi(option(argc, argv, "version", "9"));
     int topics = atoi(option(argc, argv, "topics", "1"));
     each = atoi(option(argc, argv, "each", "1"));
-    if (version < 9 || version > 12 || acks == 0 || connections < 1 || partitions < 1 || topics < 1 || each < 1 ||
+    if (version < 7 || version > 12 || acks == 0 || connections < 1 || partitions < 1 || topics < 1 || each < 1 ||
         partitions % each) {
-        fprintf(stderr, "versions 9 to 12, acks 1 or -1, at least one connection, all partitions in equal parts\n");
+        fprintf(stderr, "versions 7 to 12, acks 1 or -1, at least one connection, all partitions in equal parts\n");
         return 2;
     }
 
@@ -156,7 +157,7 @@ int main(int argc, char **argv) {
                 errno = 0;
                 die("an answer to another request");
             }
-            int error = produce_error(c->answer + 4, each);
+            int error = produce_error(version, c->answer + 4, each);
             if (error) {
                 errors++;
                 if (!first_error) first_error = error;

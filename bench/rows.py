@@ -14,6 +14,7 @@ from bench.figures import Better, Ceiling, Figure
 from bench.sides import PARTITIONS, PLAINTEXT, Side, Usage, librdkafka, produce_bulk, run_program
 
 GB = 1e9
+PRODUCE_VERSION = 9
 WARM_UPS = 1  # unmeasured rounds of bulk produce on each side; a JVM gets more (`bench.jit`)
 BATCH_BYTES = 1_000_000  # one record per batch; the librdkafka rows measure batches of many records
 
@@ -138,6 +139,7 @@ class SmallProduce:
     partitions: int = 1
     at_once: bool = False
     topics: int = 1
+    version: int = PRODUCE_VERSION
     over: str = PLAINTEXT
     nodes: int = 1
     own_brokers: bool = False
@@ -157,6 +159,9 @@ class SmallProduce:
         if self.topics > 1:
             what += f", {self.topics:,} topics"
             self.name += f"-topics-{self.topics}"
+        if self.version != PRODUCE_VERSION:
+            what += f", version {self.version}"
+            self.name += f"-v{self.version}"
         what, self.name = on_nodes(self.nodes, *over(self.over, what, self.name))
         self.rate = Figure(f"{what}: rate", "requests/s", self.mode, Better.HIGHER)
         self.p50 = Figure(f"{what}: p50", "us", self.mode)
@@ -203,6 +208,7 @@ class SmallProduce:
             partitions=self.partitions,
             each=self.partitions if self.at_once else 1,
             topics=self.topics,
+            version=self.version,
             connections=self.connections,
             seconds=seconds,
             warmup=0,
@@ -494,6 +500,7 @@ def all_rows() -> list[Row]:
         SmallProduce(1, "page-cache"),
         SmallProduce(10, "page-cache"),
         SmallProduce(100, "page-cache"),
+        SmallProduce(100, "page-cache", version=7),  # as aiokafka and Faust send it
         SmallProduce(1, "synced"),
         SmallProduce(10, "synced"),
         SmallProduce(100, "synced"),

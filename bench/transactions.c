@@ -145,7 +145,7 @@ static int passes(int error) { return error == 14 || error == 15 || error == 16 
 /* Goes on with what was answered. 1: a transaction is over, and the next one begun; -1: asked again. */
 static int go_on(Producer *p) {
     const uint8_t *body = p->answer + 4 + 4 + 1 + 4; /* size, correlation id, tags, throttle time */
-    int error = p->asked == PRODUCE ? produce_error(p->answer + 4, 1) : (int)get_int(body, 2);
+    int error = p->asked == PRODUCE ? produce_error(9, p->answer + 4, 1) : (int)get_int(body, 2);
     if (error && !passes(error)) {
         fprintf(stderr, "error %d in an answer to request %d\n", error, p->asked);
         exit(2);

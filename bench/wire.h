@@ -189,7 +189,19 @@ static inline size_t batch_size(size_t value_size) {
     return b.size;
 }
 
-/* A whole Produce frame (version 9 to 12): a batch for each of `count` partitions from `partition` on. The correlation
+/* The length of a string, an array or records; -1 for null. `width` is its size in a version that is not flexible. */
+static inline void put_length(Buffer *b, int flexible, int64_t length, int width) {
+    if (flexible) put_uvarint(b, (uint64_t)(length + 1));
+    else put_int(b, length, width);
+}
+
+static inline int64_t get_length(const uint8_t **at, int flexible, int width) {
+    if (flexible) return (int64_t)get_uvarint(at) - 1;
+    *at += width;
+    return get_int(*at - width, width);
+}
+
+/* A whole Produce frame (version 7 to 12): a batch for each of `count` partitions from `partition` on. The correlation
  * id is at byte 8. *batch_at and *value_at tell where the last batch and its record's value start. */
 static inline Buffer produce_frame(int version, const char *topic, int partition, int count, int acks, size_t value_size,
                                    size_t *batch_at, size_t *value_at) {
@@ -200,37 +212,40 @@ static inline Buffer produce_frame(int version, const char *topic, int partition
     put_int(&b, 0, 4); /* correlation id */
     put_int(&b, 5, 2);
     put(&b, "bench", 5);
-    put_uvarint(&b, 0); /* header tags */
-    put_uvarint(&b, 0); /* null transactional id */
+    int flexible = version >= 9;
+    if (flexible) put_uvarint(&b, 0); /* header tags */
+    put_length(&b, flexible, -1, 2);  /* null transactional id */
     put_int(&b, acks, 2);
     put_int(&b, 30000, 4);
-    put_uvarint(&b, 2);
-    put_compact(&b, topic);
-    put_uvarint(&b, (uint64_t)count + 1);
+    put_length(&b, flexible, 1, 4);
+    put_length(&b, flexible, (int64_t)strlen(topic), 2);
+    put(&b, topic, strlen(topic));
+    put_length(&b, flexible, count, 4);
     for (int i = 0; i < count; i++) {
         put_int(&b, partition + i, 4);
-        put_uvarint(&b, batch_size(value_size) + 1);
+        put_length(&b, flexible, (int64_t)batch_size(value_size), 4);
         if (batch_at) *batch_at = b.size;
         put_batch(&b, value_size, value_at);
-        put_uvarint(&b, 0); /* tags of the partition */
+        if (flexible) put_uvarint(&b, 0); /* tags of the partition */
     }
-    put_uvarint(&b, 0); /* tags of the topic and of the request */
-    put_uvarint(&b, 0);
+    if (flexible) put_int(&b, 0, 2); /* tags of the topic and of the request */
     patch_int(b.at, (int64_t)(b.size - 4), 4);
     return b;
 }
 
-/* The first error code in a Produce answer for `count` partitions (versions 9 to 12), frame size left out. */
-static inline int produce_error(const uint8_t *answer, int count) {
-    const uint8_t *at = answer + 4; /* correlation id */
-    get_uvarint(&at);               /* header tags */
-    if (get_uvarint(&at) != 2) return -2;
-    at += get_uvarint(&at) - 1;
-    if (get_uvarint(&at) != (uint64_t)count + 1) return -2;
+/* The first error code in a Produce answer for `count` partitions (versions 7 to 12), frame size left out. */
+static inline int produce_error(int version, const uint8_t *answer, int count) {
+    int flexible = version >= 9;
+    const uint8_t *at = answer + 4 + flexible; /* correlation id, header tags */
+    if (get_length(&at, flexible, 4) != 1) return -2;
+    int64_t name_size = get_length(&at, flexible, 2);
+    at += name_size;
+    if (get_length(&at, flexible, 4) != count) return -2;
     for (int i = 0; i < count; i++) {
         int error = (int)get_int(at + 4, 2);
         if (error) return error;
-        at += 33; /* index, error, offsets and time; no record errors, no message, no tags */
+        at += 30;                                 /* index, error, offsets and time */
+        if (version >= 8) at += flexible ? 3 : 6; /* no record errors, no message, no tags */
     }
     return 0;
 }
