@@ -223,7 +223,7 @@ def _keeps_rows(select: exp.Select) -> bool:
 
 
 def _call(table: StoredTable, form: Form) -> str:
-    """Return the SQL call of the internal table function that reads a declared table in this form."""
+    """Return a SQL call of the internal function that reads a declared table. `form` selects what it returns."""
     return f"{TABLE_FUNCTION}({literal(table.name)}, {literal(form)})"
 
 

@@ -69,8 +69,8 @@ class DeclaredSchema:
         """Apply a declaration or rewrite a query, and yield any SQL that DuckDB must run for it."""
         if not isinstance(statement, CreateTable | CreateView | CreateFunction):
             yield self._query(statement)
-        # A locked database rejects declarations, because a declared table bypasses masking and a function can run any
-        # code.
+        # Reject declarations if only read-only queries are allowed (`is_locked`). A declared table would bypass
+        # masking, and a function could run any code.
         elif self._database.limits.is_locked:
             raise QueryError("only a single query is allowed here, such as SELECT, DESCRIBE or SHOW TABLES")
         elif isinstance(statement, CreateFunction):
@@ -109,7 +109,8 @@ class DeclaredSchema:
         for function in self._functions.items():
             scalars.add_function(*function)
         table = self._tables[name] = StoredTable(statement, scalars, self._schemas)
-        if not table.declared.computed.fields:  # A computed column is evaluated on this connection.
+        # Keep the DuckDB connection of `scalars` open only if it is needed to evaluate computed columns.
+        if not table.declared.computed.fields:
             scalars.connection.close()
         self._database.add_table(statement.name, table.open)
 

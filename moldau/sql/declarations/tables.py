@@ -69,7 +69,7 @@ class StoredTable:
         app = App("query")
         self.name = statement.name
         self.declared = table = DeclaredTable(statement, app, scalars, schemas)
-        # This sink never runs. It is needed because a plan omits sources that have no sink.
+        # Add a dummy sink, which never runs. Without a sink, the plan would leave out the table's source.
         table.stream(table.time_column).to("rows")
         self._plan = app.plan()
         self._schemas = schemas

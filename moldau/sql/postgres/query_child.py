@@ -20,7 +20,8 @@ from moldau.sql.postgres.values.parameters import parameter_value
 from moldau.sql.postgres.values.rows import data_rows, open_converter
 from moldau.sql.service.child import is_fatal
 
-# pgJDBC sends a date in this form, without a type. DuckDB cannot cast it, so the type is inferred first.
+# Matches a date with a UTC offset, which pgJDBC sends as an untyped parameter. DuckDB cannot cast this text, so the
+# parameter's type must be inferred before the value is decoded.
 _DATE_WITH_OFFSET = re.compile(rb"\d+-\d+-\d+ [+-][\d:]+")
 
 

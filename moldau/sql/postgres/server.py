@@ -73,7 +73,11 @@ class PostgresServer:
         self._stopped.set()
 
     def _start(self, channel: Channel) -> None:
-        """Start a new client's thread. Logins have their own limit, so that a full server still accepts a cancel."""
+        """Start a thread for a new client, or reject the client if too many others are logging in.
+
+        Clients that have already logged in do not count here. A cancel request arrives on a new connection, and must be
+        accepted even if the server is full.
+        """
         with self._lock:
             if len(self._threads) - len(self._logged_in) < self._limits.connections_max:
                 self._threads[channel] = Thread(target=self._run, args=(channel,), name="sql client", daemon=True)

@@ -46,7 +46,7 @@ class TablePages:
     def __iter__(self) -> Iterator[list[Row]]:
         """Yield pages with the rows of all windows that the program keeps. Raise QueryError on failure."""
         for window in self._get({"first": 0}).windows if self._table.window_ms else [""]:
-            # With text order, the program can read a page of keys from an index.
+            # Ask the program to compare keys as text, because it can then read each page from an index.
             yield from self._pages({"window": window, "first": PAGE_ROWS, "compare": "text"})
 
     def sample(self) -> list[Row]:

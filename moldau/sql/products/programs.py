@@ -27,7 +27,7 @@ from moldau.streams.dsl.values.field_types import DECIMAL_DIGITS
 
 
 class ProgramTable(NamedTuple):
-    """A table, and the URL of a process that serves it. `mask` replaces the hidden parts of a row with text."""
+    """A stream program's table, and the URL of a process that serves it. `mask` applies masking rules to a row."""
 
     program: str
     url: str

@@ -46,7 +46,8 @@ def open_database(login: ProcessLogin, limits: SqlLimits, masking: MaskingRules,
     rules = masking.also_by(lambda topic: other_name(topic, login.tenant, lambda: login.tenants))
     connection = Connection(login.bootstrap, login.settings, login.timeout_s)
 
-    @lru_cache(1000)  # The cache of views compares masks by identity.
+    # Return the same object for the same topic, because the cache of views compares masks by identity.
+    @lru_cache(1000)
     def cached_mask(topic: str, is_view: bool) -> RecordMask | None:
         return record_mask(rules.of(topic).for_view() if is_view else rules.of(topic))
 
@@ -113,7 +114,7 @@ def serve(new_handler: Callable[[Callable[..., Database], str], Handler]) -> Non
 
 
 def _lower_limit(kind: int, most: int) -> None:
-    """Lower this process's resource limit `kind` to `most`, unless it is already lower."""
+    """Lower one of this process's resource limits to the given value, unless it is already lower."""
     current, _ = resource.getrlimit(kind)
     if current == resource.RLIM_INFINITY or most < current:
         resource.setrlimit(kind, (most, most))

@@ -25,7 +25,10 @@ _FILES_MAX = 1000  # bounds the search in a directory that an untrusted process 
 
 
 class KernelCacheCopy:
-    """Copies the shared cache to `directory`. Create it before the directory's process gets its first job."""
+    """A query process's private copy of Numba's shared cache of compiled code.
+
+    The constructor copies the cache to `directory`. Call it before the process gets its first job.
+    """
 
     def __init__(self, directory: Path) -> None:
         base = os.environ.get("NUMBA_CACHE_DIR") or os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")

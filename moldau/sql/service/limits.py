@@ -10,8 +10,8 @@ class SqlLimits:
     """The limits on the SQL queries of a server's users.
 
     `memory_bytes` covers a query's whole process, except for its libraries. `queries_max` queries can run at a time,
-    and 0 disables SQL. `sandbox` is "auto", "required" or "off". `flag_prefix` starts the names of the flags that
-    messages mention.
+    and 0 disables SQL. `sandbox` is "auto", "required" or "off". Error messages use `flag_prefix` to name command-line
+    flags, such as `--sql-memory`.
     """
 
     timeout_s: float = 60.0

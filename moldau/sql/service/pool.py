@@ -20,7 +20,9 @@ from moldau.sql.service.process import WATCH_S, QueryProcess
 
 IDLE_S = 300.0
 PROCESS_BYTES_MIN = 64 << 20  # assumed for a process whose memory cannot be measured
-WARM_WAIT_S = 1.0  # a query waits this long for its login's busy process, before it takes a process without a cache
+# If all processes of a login are busy, a new query waits this long for one of them, to benefit from its caches. After
+# that, the query may take a fresh process.
+WARM_WAIT_S = 1.0
 
 
 @dataclass(eq=False)
@@ -134,7 +136,10 @@ class ProcessPool:
         return process
 
     def _evict(self) -> None:
-        """End the least recently used idle processes, until the others fit their memory. The newest always stays."""
+        """End the least recently used idle processes, until the rest fit into `idle_bytes_max`.
+
+        The most recently used process is always kept.
+        """
         used = [process for process in reversed(self._idle) if process.login]
         totals = accumulate(max(process.idle_bytes, PROCESS_BYTES_MIN) for process in used)
         kept = max(1, sum(total <= self._idle_bytes_max for total in totals))

@@ -35,7 +35,7 @@ _INHERITED = ("PYTHON", "LD_LIBRARY_PATH", "LC_", "NUMBA_", "SSL_CERT_", "OPENSS
 
 
 class QueryProcess:
-    """A child process that runs queries, and its temporary directory. With `access` None, it has no sandbox.
+    """A child process that runs queries, and its temporary directory. If `access` is None, it has no sandbox.
 
     `is_reusable` is false from the start of a job until the process has ended that job in good order.
     """
@@ -75,7 +75,9 @@ class QueryProcess:
         limit. Raise OSError or msgspec.DecodeError if the process fails.
         """
         self.is_reusable = False
-        if self._kernels is None:  # a spare process copies the cache only now, because it may have been filled since
+        # Copy Numba's shared cache at the first job, and not at startup. The cache may have been filled while this
+        # process was waiting for a job.
+        if self._kernels is None:
             self._kernels = KernelCacheCopy(self._kernel_directory)
         self._socket.settimeout(limits.timeout_s)
         self._socket.sendall(request)
@@ -102,7 +104,9 @@ class QueryProcess:
                     kill_s = min(kill_s, now_s + INTERRUPT_S)
                     self._socket.sendall(frame(Kind.CANCEL))  # repeated, because the query may not have begun yet
             if now_s - reported_s >= _PROGRESS_EVERY_S:
-                reported_s = math.inf  # ask only once, because requests that a busy child does not read fill the socket
+                # Send no further progress request until this one gets a response. Otherwise unread requests could fill
+                # the socket while the child is busy.
+                reported_s = math.inf
                 self._socket.sendall(frame(Kind.PROGRESS))
                 self._kernels.fill_shared_if_needed()
             elif kind == Kind.PROGRESS:
@@ -111,7 +115,10 @@ class QueryProcess:
             raise QueryCancelled(reason)
 
     def _receive(self) -> tuple[int | None, bytearray]:
-        """Return the kind and payload of the next frame. Without a whole frame, read once and return the kind None."""
+        """Return the kind and payload of the next buffered frame.
+
+        If no complete frame is buffered, read from the socket once, and return None as the kind.
+        """
         if len(self._received) >= HEADER.size:
             kind, length = HEADER.unpack_from(self._received)
             if length > PAYLOAD_BYTES_MAX:

@@ -102,7 +102,11 @@ class QueryService:
         self._pool.close()
 
     def _collect(self, pieces: Iterable[bytearray]) -> memoryview:
-        """Join the output of a job. A large output is mapped from a temporary file, so slow clients pin no memory."""
+        """Concatenate the pieces of a job's output.
+
+        A large output goes into a memory-mapped temporary file, so that it need not stay in memory while a slow client
+        reads it.
+        """
         with SpooledTemporaryFile(_IN_MEMORY_BYTES) as file:
             size = 0
             for piece in pieces:

@@ -106,7 +106,10 @@ def _library_paths() -> list[str]:
 
 
 def _filter_system_calls() -> None:
-    """Deny what Landlock does not fully cover: running programs, listening, chmod, and sockets but TCP and UDP."""
+    """Install a seccomp filter for the actions that Landlock does not fully restrict.
+
+    The filter denies running programs, listening, chmod, and all sockets other than TCP and UDP.
+    """
     architecture, socket_call, denied_calls = _PROCESSORS[platform.machine()]
 
     def require(offset: int, *values: int) -> list[tuple[int, int, int, int]]:

@@ -85,7 +85,8 @@ class TopicLog:
     def is_compacted(self) -> bool | None:
         """Return whether the topic is compacted, or None if the user may not describe its configs.
 
-        The request also names `moldau.view`, because a Moldau broker then requires only DESCRIBE on the topic.
+        The request also asks for the config `moldau.view`, although its value is not used. For such a request, a Moldau
+        broker requires only DESCRIBE on the topic.
         """
         with BrokerPool(self.connection) as brokers:
             [topic] = describe_configs(brokers.any, TOPIC_RESOURCE, [self.name], [VIEW_CONFIG, "cleanup.policy"])
@@ -107,7 +108,8 @@ class TopicLog:
         self, ranges: dict[int, range], on_fetch: Callable[[FetchedPartition], None] | None = None
     ) -> Chunks:
         """Yield all records in some offset ranges, which must be within the query's ranges."""
-        # The first read of a long topic has loaded the kernels, so the later, short reads can use them at no cost.
+        # In a large topic, use the compiled decoder even for short ranges. The query's first read of the topic has
+        # already paid for loading it.
         decode = columns if self.offset_count >= _LONG_SCAN_RECORDS else columns_without_kernels
         yield from replace(self, has_limit=False, on_fetch=on_fetch)._fetch(ranges, decode)
         self._warn_of_open_transactions(ranges)
@@ -214,7 +216,7 @@ class TopicLog:
                 yield chunk
 
     def _parts(self, left: dict[int, range], fetch_bytes: int, progress: ScanReport) -> Iterator[FetchedPartition]:
-        """Fetch and yield the batches in the offset ranges `left`, and shrink the ranges along the way."""
+        """Fetch and yield the batches in the given offset ranges. Update `left` to the ranges that remain unread."""
         ends = {(self.name, partition): offsets.stop for partition, offsets in left.items()}
         with BulkReader(
             self.connection, max_bytes=2 * fetch_bytes, partition_max_bytes=fetch_bytes, max_wait_ms=50

@@ -138,7 +138,8 @@ class _Partitions:
         while left:
             self._report.check()
             sent_s = time.monotonic()
-            # "Ongoing" may describe the producer's next transaction. This fetch then returns the previous marker.
+            # Fetch again even if the coordinator has reported "Ongoing". That state may belong to the producer's next
+            # transaction. In that case, this fetch returns the marker that ended the previous transaction.
             responses = dict(self._fetch(left, 0 if set(states.values()) == {_ONGOING} else _WAIT_MS))
             for key, response in responses.items():
                 for batch in read_batches(response.records or b"", cut_tail=True):
@@ -155,7 +156,8 @@ class _Partitions:
             yield
             if set(states.values()) != {_UNKNOWN} or sent_s >= silent_at_s:
                 states = self._states(left)
-            # A commit is acknowledged before its markers are written, and a query that starts then must include it.
+            # Skip transactions only if none is known to be ending. A commit is acknowledged before its markers are
+            # written, and a query that starts after the acknowledgement must see the committed records.
             if set(states.values()) <= {_ONGOING, _UNKNOWN}:
                 TransactionTail.skip_shared_transactions(tails.values())
             left = {key: tail for key, tail in left.items() if not tail.is_decided}

@@ -35,10 +35,12 @@ class NotCacheable(Exception):
 class CachedRows:
     """The masked rows of a view at one snapshot.
 
-    Removing a row would copy all the others, so a refresh only appends. The first part of `index` and of `tables` has
-    the result of the last compaction, and the second part has what was appended since. For each row of `tables`, `ids`
-    has the record id, and `are_current` says whether the row still belongs to the view. `last_records` identifies the
-    record before each partition's end offset.
+    Removing a row would copy all the others, so a refresh only appends. Outdated rows are removed later, by
+    `compacted`. `index` and `tables` each have two parts: the result of the last such compaction, and the data that was
+    appended since.
+
+    For each row of `tables`, `ids` has the record id, and `are_current` says whether the row still belongs to the view.
+    `last_records` identifies the record before each partition's end offset.
     """
 
     snapshot: TopicSnapshot = field(default_factory=lambda: TopicSnapshot(b"", 0, 0))

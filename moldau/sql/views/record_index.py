@@ -1,8 +1,10 @@
 """Finds out which records of a view are its current rows, without decoding their values.
 
-An index is a matrix of integers: `index[ID]` has the id of each record, `index[PARTITION]` its partition, and so on.
-It has hashes instead of keys and values, so it holds no field that a mask hides. The rules must give the same rows as
-those in `tables.py`. They use NumPy, because polars needs too long for each step over a few records.
+An index is a matrix of integers: `index[ID]` has the id of each record, `index[PARTITION]` its partition, and so on. It
+has hashes instead of keys and values, so it holds no field that a mask hides.
+
+This module must select the same rows as `tables.py`. It uses NumPy, because the overhead of a polars call is too high
+for a few records.
 """
 
 from __future__ import annotations

@@ -79,7 +79,9 @@ class ViewRows:
             columns = _json_projection(self._rows, tuple(needed))(batch.records)
         if columns is None:
             batch, columns = self._decode_singly(batch, needed)
-        if self._view.kind is not ViewKind.UPDATING:  # A rebuild replaces the old rows of an updating view.
+        # Old records may lack a column that was added to the view later. An updating view needs no such check, because
+        # rebuilding the view replaces its old rows.
+        if self._view.kind is not ViewKind.UPDATING:
             self._check_nulls(batch, {self._columns[name]: columns[field] for name, field in fields.items()})
         return pa.table(
             {name: to_arrow(columns[fields[name]]) if name in fields else batch.fixed(name) for name in names}
@@ -88,7 +90,8 @@ class ViewRows:
     def _check_nulls(self, batch: TopicBatch, columns: Mapping[str, pl.Series]) -> None:
         """Warn of the columns that are NULL because a record has no such field.
 
-        Only each column's first NULL is checked, because the records from before an edit come first.
+        This happens to records that were written before the column was added to the view. Those records come first, so
+        only each column's first NULL is checked.
         """
         for name, column in columns.items():
             if column.has_nulls():
@@ -106,7 +109,11 @@ class ViewRows:
             )
 
     def warn_of_masked_columns(self) -> None:
-        """Warn if the query uses a masked column, as `decode` does. A query of cached rows may decode no record."""
+        """Warn if the query uses a masked column.
+
+        Normally, decoding a record triggers this warning. A query of cached rows may decode no record, so this method
+        decodes an example row.
+        """
         if self._mask is not None:
             self._decoders[1].value(exact_json.dumps(example_row(column_types(self._view, None))), [])
 

@@ -61,7 +61,8 @@ def _unretracted(reader: TopicReader, scan: Scan) -> Iterator[TopicBatch]:
     retracted: Counter[tuple[bytes | None, bytes | None]] = Counter()
     for batch in reader.batches(Scan(())):
         retracted.update(batch.only(batch.are_retractions()).records.pairs())
-    # If a filter skipped the retracted record, the retraction would remove an equal record instead.
+    # If there are retractions, ignore the scan's filter. The filter could skip a retracted record, and the retraction
+    # would then remove another record with the same key and value.
     for batch in reader.batches(Scan(()) if retracted else scan):
         are_rows = ~batch.are_retractions() & np.array([value is not None for value in batch.records.values])
         for index, pair in enumerate(batch.records.pairs() if retracted else ()):

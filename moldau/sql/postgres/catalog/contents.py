@@ -50,7 +50,8 @@ class CatalogContents:
             for value, names in _CONSTANT_FUNCTIONS.items()
             for name in names.split()
         )
-        # The file has unqualified names. A second connection keeps the schema out of the users' search path.
+        # `definitions.sql` does not qualify its names with a schema, so it must run after `USE`. Run it on a separate
+        # connection, so that `USE` does not change how names are resolved in users' queries.
         with database.duckdb.cursor() as engine:
             engine.execute(f"BEGIN; CREATE SCHEMA {SCHEMA}; USE {SCHEMA}; {macros} {_DEFINITIONS} COMMIT")
         types = [
@@ -66,7 +67,8 @@ class CatalogContents:
         tables: list[tuple[Any, ...]] = []
         for name, oid in self._oids.items():
             if view := self._views.get(name):
-                key = view.key if set(view.key) <= set(view.columns) else ()  # any writer can forge a declaration
+                # Ignore a key with unknown columns. Anyone who may write the view's topic can forge its declaration.
+                key = view.key if set(view.key) <= set(view.columns) else ()
                 numbers = [list(view.columns).index(column) + 1 for column in key]
                 tables.append((oid, name, f"view of the program {view.program}", key, numbers))
             else:

@@ -29,13 +29,14 @@ def type_probes(engine: duckdb.DuckDBPyConnection, text: str, numbers: Collectio
 
 
 def _typed_operands(query: Node) -> Iterator[tuple[list[Node], Node]]:
-    """Yield groups of operands, each with an expression that has the type that those operands need."""
+    """Yield (operands, expression) pairs. A parameter among the operands should get the type of the expression."""
     for node in walk(query, into_subqueries=False):
         match node:
             case {"class": "CAST", "child": operand}:
                 yield [operand], node
             case {"function_name": "+" | "-" | "*" | "/" | "//" | "%", "arguments": [left, right]}:
-                # abs() accepts only numbers. Next to a date or an interval, the parameter's type stays unknown.
+                # In arithmetic, a parameter gets the other operand's type only if that is a number. Wrapping the other
+                # operand in abs() ensures this, because abs() rejects dates and intervals.
                 yield [left["expression"]], call("abs", right["expression"])
                 yield [right["expression"]], call("abs", left["expression"])
             case {"function_name": "@>" | "<@" | "&&", "arguments": [left, right]}:

@@ -142,7 +142,11 @@ class PostgresQueries:
         return _Translation(text, is_select, parameter_numbers(text), arrays, is_about_catalog, selections)
 
     def _selected(self, selection: str, values: Mapping[str, Any]) -> list[str]:
-        """Run a query for table names. Return all names if its conditions are invalid outside their original query."""
+        """Run a query that lists table names, and return the names.
+
+        The query's conditions were copied from a client's query, and may be invalid on their own. In that case, return
+        the names of all tables.
+        """
         values = _used(values, parameter_numbers(selection))
         with _ignoring_invalid_query(), self._database.query(selection, values) as result:
             return result.to_arrow()[0][0].as_py() or []

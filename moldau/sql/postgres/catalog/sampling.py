@@ -16,7 +16,8 @@ from moldau.sql.postgres.catalog.contents import SCHEMA
 from moldau.sql.postgres.catalog.syntax import Node, parse, unparse, walk
 
 _COLUMN_TABLES = ("pg_attribute", "columns")
-# These tables have rows only for views, whose columns are declared. An inner join with them needs no samples.
+# These catalog tables describe only views, whose columns are declared. A query with an inner join to one of them
+# therefore needs no topic to be sampled.
 _WITHOUT_TOPICS = ("pg_constraint", "pg_index", "pg_publication_rel")
 _IDENTITY_COLUMNS = {"oid", "attrelid", "relname", "table_name", "table_schema"}
 
@@ -29,7 +30,8 @@ def table_selections(engine: duckdb.DuckDBPyConnection, tree: Node) -> Iterator[
         if not readers:
             continue
         selection = parse(engine, f"SELECT list(relname) FROM {SCHEMA}.table_identities WHERE true AND true")
-        # If two lists of columns are joined, a condition on one side says nothing about the other side.
+        # Use the WHERE conditions only if the query reads column metadata once. If it joins two such catalog tables, a
+        # condition on one of them does not limit which tables the other describes.
         if len(readers) == 1:
             for condition in _conjuncts(copy.deepcopy(select["where_clause"] or {})):
                 columns = [node for node in walk(condition, into_subqueries=False) if "column_names" in node]
@@ -41,7 +43,10 @@ def table_selections(engine: duckdb.DuckDBPyConnection, tree: Node) -> Iterator[
 
 
 def _selects_over_topics(tree: Node) -> Iterator[Node]:
-    """Yield the SELECTs of a query, except those that cannot return a row about a topic, and their subqueries."""
+    """Yield the SELECTs in a catalog query that may return rows about topics.
+
+    If a SELECT cannot return such rows, its subqueries are skipped too.
+    """
     skipped: set[int] = set()
     for select in walk(tree):
         if "from_table" in select and id(select) not in skipped:

@@ -28,7 +28,7 @@ class Channel:
         self._tcp = self._stream = accepted
         self._unsent = bytearray()
         self._hangups = select.poll()
-        self._hangups.register(accepted, getattr(select, "POLLRDHUP", select.POLLHUP))  # macOS lacks the first
+        self._hangups.register(accepted, getattr(select, "POLLRDHUP", select.POLLHUP))  # macOS lacks POLLRDHUP
         accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         accepted.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
 
@@ -37,7 +37,8 @@ class Channel:
         return self._stream is not self._tcp
 
     def start_tls(self, context: ssl.SSLContext) -> None:
-        # TLS takes over a duplicate, so that `interrupt` can use the original during the handshake.
+        # `wrap_socket` takes ownership of its socket, so give it a duplicate. `interrupt` can then still use the
+        # original socket during the handshake.
         self._stream = context.wrap_socket(self._tcp.dup(), server_side=True)
 
     def receive(self, size: int) -> bytes:

@@ -106,7 +106,10 @@ class Connection:
         self._send(b"2")  # BindComplete
 
     def _describe(self, target: bytes, name: str) -> None:
-        """Send the columns of a statement or portal. A portal's query runs now, because records decide its types."""
+        """Send the result columns of a prepared statement or a portal.
+
+        For a portal, the query runs now, because the column types depend on the records that it reads.
+        """
         if target == _OF_STATEMENT:
             portal = Portal(self._session.statements[name])
             self._session.statements.check_room(name)

@@ -29,7 +29,8 @@ class Statement:
 
     def check_columns(self, rows: Rows) -> None:
         """Raise ResultTypeChanged if the client would misread these rows, because it expects other columns."""
-        # A column that is computed from a parameter has no stable name. It has no type if the parameter is NULL.
+        # Tolerate two differences in a column that is computed from a parameter such as `$1`. The column's name may
+        # vary, and the column has no type if the parameter is NULL.
         is_unchanged = len(rows.columns) == len(self.described) and all(
             (name == old_name or "$" in name)
             and (kind == '"NULL"' or postgres_type(kind).oid == postgres_type(old).oid)
@@ -70,7 +71,7 @@ Entry = TypeVar("Entry", Statement, Portal)
 
 
 class Named(dict[str, Entry]):
-    """A session's statements or portals by name. The entry with the empty name can always be replaced."""
+    """A session's prepared statements or portals, by name. Only the unnamed entry ("") may be overwritten."""
 
     def __init__(self, noun: str, limits: PortLimits, if_missing: SqlState, if_duplicate: SqlState) -> None:
         self._noun = noun

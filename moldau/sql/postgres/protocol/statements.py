@@ -10,7 +10,8 @@ from itertools import islice
 
 from moldau.sql.postgres.protocol.errors import PostgresError, SqlState
 
-# An unclosed string extends to the end of the text. So no part of the text is scanned twice.
+# Matches one token. A string without a closing quote matches up to the end of the text, so that the rest of the text is
+# not scanned again.
 _TOKEN = re.compile(
     r"""--[^\r\n]* | /\* | [eE]'(?:[^'\\]+|\\.|'')*'? | '(?:[^']+|'')*'? | "(?:[^"]+|"")*"?
     | (\$(?!\d)\w*\$) .*? (?:\1|\Z) | -?\w[\w$.]* | \S""",

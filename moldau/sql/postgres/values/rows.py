@@ -65,7 +65,7 @@ def data_rows(engine: duckdb.DuckDBPyConnection, result: Result, binary: Sequenc
     """
     names = [f"c{index}" for index in range(len(binary))]
     expressions = ", ".join(map(_column_expression, names, result.types, binary))
-    # A DuckDB query takes milliseconds even for one row, so it is skipped if Arrow can write all columns.
+    # Convert with Arrow alone if it can format all columns. Converting in DuckDB takes milliseconds, even for one row.
     is_plain = not any(binary) and all(map(_has_plain_text, result.schema.types))
     for batch in result.batches():
         if is_plain:
