@@ -68,7 +68,8 @@ class TopicMask:
     def for_view(self) -> TopicMask:
         """Return the mask for a view's topic. It hides the whole record key if any rule applies to the value.
 
-        A view's key repeats columns without their names, and may contain columns that the view does not select.
+        The key cannot be masked by field, because it holds column values without their names. It may also contain
+        columns that the view does not select.
         """
         hidden = [FieldMask(whole=True, text=rule.text) for rule in self.value]
         return TopicMask([*self.key, *hidden], self.value, self.headers)

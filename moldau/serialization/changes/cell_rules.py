@@ -1,4 +1,7 @@
-"""Describes which values of a captured column a compiled kernel may convert, with the results of `column_values`."""
+"""Defines which column values of a database change event can be converted by compiled code (a Numba kernel).
+
+For these values, the kernel must give the same results as the Python code in `column_values`.
+"""
 
 from __future__ import annotations
 
@@ -25,11 +28,13 @@ _KINDS |= {mi.DecimalType: DECIMAL, mi.AnyType: BOOL | INT | FLOAT | TEXT}
 
 
 class CellRule(NamedTuple):
-    """Says which kinds of values the kernel accepts in a column, and how it writes them.
+    """Says which kinds of JSON values the compiled converter accepts in a column, and how it writes them.
 
-    `low` and `high` limit a number without its decimal point. `scale` is the scale of a written decimal, or -1 to keep
-    its own. `base64_scale` is -1 unless strings are decimals in Base64. `is_proof` means that every accepted value is
-    valid for its field.
+    `low` and `high` are the limits for a number. For a decimal, they apply to the unscaled value, such as 150 for 1.50.
+    `scale` is the number of decimal places to write, or -1 to keep those of the input.
+
+    `base64_scale` is the scale of decimals that arrive in Base64, or -1 if the column has none. If `is_proof` is true,
+    an accepted value needs no further validation.
     """
 
     accepts: int
@@ -42,7 +47,11 @@ class CellRule(NamedTuple):
 
 
 class Output(NamedTuple):
-    """Says how to write the value at `path`. If the rule rejects the value, `encode` returns its JSON or raises."""
+    """Says how to convert the value at `path` in an input record to JSON.
+
+    Compiled code converts the values that `rule` accepts. Any other value is passed to the function `encode`, which
+    returns its JSON or raises an exception.
+    """
 
     path: tuple[str, ...]
     rule: CellRule

@@ -29,9 +29,10 @@ def is_missing_date(text: str, wanted: mi.Type) -> bool:
 
 
 def text_value(text: str, wanted: mi.Type) -> Any:
-    """Parse a database's text for a field of the type `wanted`.
+    """Parse a value from the text that a database prints for it. Raise ValueError if the text does not fit.
 
-    The result's JSON can be decoded as that type. Raise ValueError if the text does not fit.
+    `wanted` is the type of the target field. The result need not have that type yet: the caller can encode it as JSON,
+    and then decode the JSON as that type.
     """
     for kind in shapes.alternatives(wanted)[0]:
         with suppress(ArithmeticError, LookupError, ValueError):

@@ -202,8 +202,8 @@ def _time_conversion(name: str, wanted: mi.Type) -> Conversion:
         # A time can be read as a timedelta, because MySQL's TIME can be up to 838 hours.
         is_span = kind is time and isinstance(wanted, mi.TimeDeltaType)
         return partial(temporal, timedelta if is_span else kind, unit_ns)
-    # A number does not show its unit, and Moldau takes every integer time as milliseconds. Timestamp has that unit, and
-    # is the only type that may be read as a number.
+    # The target field is a number. Moldau interprets a numeric time as milliseconds, so accept only the type Timestamp,
+    # which has that unit.
     if name == "Timestamp":
         return lambda value: shapes.epoch_milliseconds(value) if isinstance(value, datetime) else value
     return partial(_reject, f"its type is {name}, and a number has no unit; declare the field as a {kind.__name__}")

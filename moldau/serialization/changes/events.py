@@ -96,7 +96,8 @@ class ChangeEventReader:
     on_layout: LayoutListener | None = None
 
     def __post_init__(self) -> None:
-        self.count_renames = partial(bisect_right, [time for _, _, time in self.renames])  # up to a given time
+        # A function that returns how many of the declared renames had happened by a given time.
+        self.count_renames = partial(bisect_right, [time for _, _, time in self.renames])
         self.conversions = lru_cache(CACHED_SCHEMAS)(self._new_conversions)
 
     def event(self, data: bytes | None, headers: RowHeaders, time: int) -> ChangeEvent:

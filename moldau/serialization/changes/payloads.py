@@ -89,7 +89,10 @@ def _resolving_reader(writer: CachedSchema, reader: CachedSchema) -> tuple[Typed
 
 
 def _with_units(wanted: ColumnType, written: ColumnType) -> ColumnType:
-    """Return `wanted` with the time units and scales of `written`, which Avro does not convert."""
+    """Return the reader's column type, with the time units and decimal scales of the writer's type.
+
+    This is needed because Avro's schema resolution does not convert values to the reader's unit or scale.
+    """
     if written.name == "Decimal" or written.name in TIME_UNITS:
         return written
     fields = {name: _with_units(column, written.of(name)) for name, column in wanted.fields.items()}

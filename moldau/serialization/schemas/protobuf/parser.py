@@ -274,7 +274,7 @@ class _ProtoParser:
         tokens.expect(";")
 
     def _ranges(self, ranges: Any, most: int, beyond: int) -> None:
-        """Parse a list of numbers and ranges up to `most`, and add them to `ranges`.
+        """Parse a list of numbers and ranges, and add them to `ranges`. `most` is the highest valid number.
 
         `beyond` is added to the end of each range. It is 1 for a message, which stores exclusive ends, and 0 for an
         enum.
