@@ -242,7 +242,9 @@ class Admin:
             self._with_retries(lambda: self._admin.delete_topics([name], **self._limits())[name])
 
     def purge_topic(self, name: str) -> bool:
-        """Delete a topic, and delete the remote objects of all topics that have had its name without the usual delay.
+        """Delete a topic, and remove its data from remote storage without the usual delay.
+
+        The remote data of earlier topics with the same name is removed too.
 
         Return False if there was nothing to delete.
         """
@@ -266,7 +268,10 @@ class Admin:
             return ""
 
     def mirrored_topics(self, topics: Collection[str]) -> set[str]:
-        """Return the topics that a mirror writes. A login that only librdkafka supports needs DescribeConfigs."""
+        """Return those of the given topics that a mirror copies from another cluster.
+
+        If only librdkafka supports the login mechanism, the user needs DESCRIBE_CONFIGS on the topics.
+        """
         if topics and can_log_in(self._connection.settings):
             with suppress(MoldauError), BrokerPool(self._connection) as brokers:
                 return mirrored_among(brokers, topics)

@@ -90,8 +90,8 @@ def mirror_config_values(
 ) -> dict[str, str]:
     """Return the config `moldau.mirror` or `moldau.mirror.forced.epoch` of each existing topic, or "" if it is unset.
 
-    Moldau needs only the right Describe for a request that names just one of these configs. Apache Kafka and earlier
-    releases may deny the request, but they have no mirrors. So denied topics are left out by default.
+    On Moldau, reading just one of these configs requires only DESCRIBE on the topic. Apache Kafka and earlier Moldau
+    releases may deny the request. They have no mirrors, so denied topics are left out by default.
     """
     skipped = {ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.INVALID_TOPIC_EXCEPTION}
     if skip_denied:

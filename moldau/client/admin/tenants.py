@@ -150,7 +150,10 @@ def create_tenant(
 
 
 def _exists_at_a_source(brokers: BrokerPool, name: str) -> bool:
-    """Return whether a mirror's source has this tenant. The groups with the tenant's prefix are then its own."""
+    """Return whether a tenant with this name exists in a cluster that is mirrored to this cluster.
+
+    If so, existing groups with the tenant's prefix count as that tenant's groups, and do not prevent its creation.
+    """
     with suppress(KafkaError, UnsupportedApi):  # an earlier release has no mirrors
         results = describe_configs(brokers.any, MIRROR_RESOURCE, mirror_names(brokers), [SOURCE_TENANTS])
         return any(name in (row.value or "").split(",") for result in results for row in result.configs)

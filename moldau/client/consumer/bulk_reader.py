@@ -153,9 +153,12 @@ class BulkReader:
         self._retry_at = 0.0
         self._failure: MoldauError | None = None  # an error to raise after the received data has been returned
         self.finds_gaps = False
-        # Nothing is prefetched from these offsets on. A connection with an unneeded fetch in flight cannot be reused.
+        # Stop prefetching at these offsets. An unneeded fetch would stay in flight, and prevent the reuse of its
+        # connection.
         self.prefetch_ends: Mapping[PartitionKey, int] = {}
-        self.stops_at_new_history = False  # whether `read` raises KafkaError after a restore or a promotion
+        # If true, `read` raises KafkaError after a topic was restored from a backup, or after a mirrored topic was made
+        # writable (promoted).
+        self.stops_at_new_history = False
         self._epochs: dict[PartitionKey, int] = {}  # the leader epoch of each partition's first fetch
         self.problem = ""
         # Counts lost connections and lost leaders. After such a loss, the broker's log may no longer match the records

@@ -1,6 +1,6 @@
 """Computes fingerprints of records, to check that a stored offset still refers to the same record.
 
-`position_check` uses them where leader epochs cannot show a loss.
+`position_check` uses them if leader epochs cannot reveal whether the log has lost records.
 """
 
 from __future__ import annotations

@@ -1,10 +1,11 @@
 """Checks whether a stored offset still refers to the same record.
 
-A recreated topic has another id. After a restore, a promotion or an unclean election, new records have a higher leader
-epoch, and the leader reports where the reader's epoch ends (KIP-320).
+A recreated topic is detected by its new id. Lost records are detected by leader epochs (KIP-320). After a restore from
+a backup, a failover to a mirror or an unclean election, new records have a higher epoch. The leader then reports where
+the reader's epoch ends.
 
-The record itself is the fallback. Its fingerprint shows what epochs cannot show: a disk snapshot that repeats epochs, a
-transaction that a restore has aborted, or a loss under a position that has no epoch.
+Epochs are not enough in three cases: a restored disk snapshot reuses epochs, a restore has aborted a transaction, or
+the reader has stored no epoch. For these cases, the check compares a hash (fingerprint) of the last record read.
 """
 
 from __future__ import annotations
@@ -87,7 +88,8 @@ def compare_position(position: ReaderPosition, log: LogFacts) -> PositionCheck:
     if log.end_offset < position.offset:
         return PositionCheck(PositionState.DIVERGED)
     if log.record is None:
-        # A log that lacks the reader's epoch has not always lost it. Compaction can remove all records of an epoch.
+        # If the log lacks the reader's epoch, the position is only unconfirmed. Nothing need be lost, because
+        # compaction can remove all records of an epoch.
         has_epoch = log.epoch_end is not None and log.epoch_end[0] == position.epoch
         return PositionCheck(PositionState.SAME, is_confirmed=has_epoch)
     is_same = position.epoch in (NO_EPOCH, log.record.epoch) and position.fingerprint in ("", log.record.fingerprint)
@@ -118,7 +120,10 @@ def fetch_log_facts(
 
 
 def forced_epochs(connection: Connection, topics: Collection[str]) -> dict[str, int]:
-    """Return the first leader epoch after each topic's latest forced promotion. Topics without one are omitted."""
+    """Return the first leader epoch after each topic's latest forced promotion. Topics without one are omitted.
+
+    A forced promotion makes a mirrored topic writable without waiting for a complete copy.
+    """
     with BrokerPool(connection) as brokers:
         values = mirror_config_values(brokers, topics, FORCED_EPOCH)
     return {topic: epoch for topic, text in values.items() if (epoch := int(text or 0))}

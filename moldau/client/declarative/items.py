@@ -118,7 +118,7 @@ class DeclaredState:
         self.empty: list[str] = []  # files without any content
 
     def limit_replicas(self, most: int) -> None:
-        """Limit all topics to `most` replicas.
+        """Cap the replication factor of all topics. The argument `most` is the highest allowed factor.
 
         Also cap min.insync.replicas at `most` - 1, but not below 1. With two or more replicas, writes then succeed
         while one broker is down.

@@ -83,10 +83,11 @@ class Ledger:
             return dedicated
         writable = [topic for topic in (dedicated, NAME) if self._is_allowed(topic, "write,create")]
         if len(writable) == 1:
-            # Use the only topic that the user may write. ACLs from an earlier release allow only the shared topic.
+            # Use the only topic that the user may write. ACLs from an earlier release allow only the default ledger
+            # topic.
             return writable[0]
         if not self._is_allowed(dedicated, "describe") and self._is_allowed(NAME, "describe"):
-            return NAME  # a read-only user who can see only the shared topic
+            return NAME  # a read-only user who can see only the default ledger topic
         if not self._is_visible(NAME) or not self._is_allowed(NAME, "read"):
             return dedicated
         self._read(NAME)
@@ -133,7 +134,10 @@ class Ledger:
                 self._take(record.key, record.value)
 
     def _take(self, key: bytes | None, value: bytes | None) -> None:
-        """Apply one ledger record to `made`. Ignore records of other sets and records in another format."""
+        """Update the list of created items from one record of the ledger topic.
+
+        Ignore a record that belongs to another set of files, or that has an unknown format.
+        """
         try:
             set_name, kind, name, part = msgspec.json.decode(key or b"", type=tuple[str, str, str, str])
             content = None if value is None else msgspec.json.decode(value, type=dict[str, str] | None)

@@ -18,9 +18,10 @@ def _active_mirrors(items: Mapping[ItemKey, ItemValue]) -> dict[str, MirrorItem]
 def held_by_mirrors(
     wanted: Mapping[ItemKey, ItemValue], current: Mapping[ItemKey, ItemValue], made: Collection[ItemKey]
 ) -> dict[ItemKey, str]:
-    """Return the items that must be neither changed nor pruned until a promotion, with the name of their mirror.
+    """Return the items that `moldau apply` must leave alone while a mirror is active, each with the mirror's name.
 
-    These are the mirrored topics and their copied configs. A mirror and its tenant are only protected from pruning.
+    Mirrored topics and their copied configs must be neither changed nor pruned. The mirror itself and its tenant may be
+    changed, but not pruned.
     """
     held = {}
     for name, mirror in _active_mirrors(current).items():
@@ -36,8 +37,8 @@ def held_by_mirrors(
 def conflict_notes(wanted: Mapping[ItemKey, ItemValue], current: Mapping[ItemKey, ItemValue]) -> list[str]:
     """Return a note for each mirror that conflicts with the plan.
 
-    A mirror conflicts if it selects a topic that is about to be created in this cluster, or if it is declared
-    but already promoted.
+    A mirror conflicts if it selects a topic that is about to be created in this cluster, or if the files still declare
+    it although its topics were already made writable (promoted).
     """
     notes = [
         f"{key} is promoted, and copies nothing; {restart_advice(key.name)}"

@@ -1,4 +1,4 @@
-"""Tells the balancer's unfinished copies apart from replicas that have fallen out of sync."""
+"""Distinguishes new replicas that the partition balancer is still copying from replicas that fell out of sync."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Reads mirrors for health checks and the console. Apache Kafka and users without the permission have none."""
+"""Reads the status of mirrors for health checks and the console.
+
+No mirrors are reported if the cluster runs Apache Kafka, or if the user may not list them.
+"""
 
 from __future__ import annotations
 

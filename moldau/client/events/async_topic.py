@@ -166,7 +166,7 @@ class AsyncTopic:
             self._responsive = self._other_broker(self._responsive)
 
     def _other_broker(self, than: Address | None) -> Address | None:
-        """Return a broker other than `than`, if there is one.
+        """Return a broker other than the given broker, if there is one.
 
         The other brokers take turns, because any one broker may be cut off and have stale metadata.
         """
@@ -227,7 +227,10 @@ class AsyncTopic:
         raise problem or Unreachable("no bootstrap server is configured")
 
     async def _link(self, address: Address, waiting: int = SHARED) -> AsyncBrokerConnection:
-        """Return the broker connection whose id is `waiting`. Concurrent callers share one attempt to open it."""
+        """Return a connection to a broker, and open it if necessary. Concurrent callers share one attempt.
+
+        There can be several connections to one broker. The argument `waiting` is the id that selects one of them.
+        """
         key = address, waiting
         link = self._links.get(key)
         if link is not None and not link.closed:

@@ -79,7 +79,8 @@ class ClusterMirrorControl:
         self._troubled_s = self._troubled_s + seconds if self._troubles else 0.0
         if self._troubled_s > self._patience_s:
             raise MirrorTimeout(f"mirror {self.name} cannot continue", self._troubles)
-        # Keep the reasons for the longest pause for the timeout error. They name the topics that are still written.
+        # Remember the reasons for the longest pause, so that a timeout error can report them. They name the topics that
+        # still receive records in the source cluster.
         if seconds >= self._longest_pause[0]:
             self._longest_pause = seconds, reasons
         if time.monotonic() >= self._deadline:

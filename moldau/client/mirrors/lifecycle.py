@@ -93,14 +93,16 @@ def conflict_reasons(status: MirrorStatus) -> dict[str, str]:
 
 
 def delete_conflicts(control: ClusterMirrorControl, topics: Collection[str]) -> dict[str, dict[str, str]]:
-    """Delete conflicting topics, so that the mirror copies them again. Return the configs that it does not copy.
+    """Delete local topics that conflict with the source cluster, so that the mirror copies them again.
 
-    Raise MoldauError and delete nothing unless the source confirms now that it has each topic.
+    Return each topic's local configs, which the mirror will not restore. First confirm that the source still has all
+    these topics. If that fails, delete nothing and raise MoldauError.
     """
     config, cluster = mirror_config(mirror_settings(control.brokers, control.name)), Admin(control.connection)
     if excluded := [topic for topic in topics if not selects(config, topic)]:
         raise MoldauError(f"nothing was deleted: the mirror's patterns no longer select {some_of(excluded)}")
-    # A conflict in a fresh status is based on a new response of the source about that topic.
+    # `fresh_status` makes the brokers ask the source again. If a topic still has a conflict afterwards, the source must
+    # still have that topic.
     if unconfirmed := sorted(set(topics).difference(fresh_status(control).conflicts)):
         raise MoldauError(f"nothing was deleted: the source is unreachable, or no longer has {some_of(unconfirmed)}")
     local_configs = {}
@@ -115,7 +117,10 @@ def delete_conflicts(control: ClusterMirrorControl, topics: Collection[str]) -> 
 
 
 def wait_for_copies(control: ClusterMirrorControl, local_configs: Mapping[str, Mapping[str, str]]) -> None:
-    """Give new copies their local configs, by topic, and wait until they have reached the source's current ends."""
+    """Wait until a mirror has recreated deleted topics, and has copied them up to the source's current end offsets.
+
+    `local_configs` maps each of these topics to the configs to set on its new copy.
+    """
     fresh_status(control)  # afterwards, no broker reports on the deleted topics
     goals: dict[tuple[str, int], int] = {}
 

@@ -42,7 +42,10 @@ def with_login(settings: Mapping[str, str], login_file: str | None) -> dict[str,
 
 
 def mirror_names(brokers: BrokerPool) -> list[str]:
-    """Return the names of all mirrors, including the promoted ones. Raise UnsupportedApi if there can be none."""
+    """Return the names of all mirrors, including those whose topics were made writable (promoted).
+
+    Raise UnsupportedApi if the cluster does not support mirrors.
+    """
     return resource_names(brokers.any, MIRROR_RESOURCE, UnsupportedApi(_UNSUPPORTED))
 
 

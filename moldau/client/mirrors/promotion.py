@@ -1,4 +1,6 @@
-"""Leads a mirror through its promotion. All I/O is behind `MirrorControl`, so that the simulation can run this too.
+"""Promotes a mirror: stops copying from the source cluster, and makes the copied topics writable.
+
+All I/O goes through `MirrorControl`, so that this code can also run in a simulation.
 
 A mirror cannot stop the source's producers, because it has only a reader's rights there. So a promotion without
 `force` waits until the copy is complete and the source has stopped changing. The progress is stored in the mirror's
@@ -54,7 +56,8 @@ def promote(control: MirrorControl, *, force: bool, quiet_s: float = QUIET_S) ->
     status = control.status()
     forced = {"forced": "true"} if force else {}
     if status.state == MIRRORING:
-        # Store the offsets together with the stop, so that a repeated promotion makes the same comparison.
+        # Store a hash of the complete copy's end offsets in the request that stops the mirror. If the promotion is
+        # interrupted, the next attempt can still check whether more records arrived before the stop.
         settings = forced or {"complete.digest": _digest(_wait_for_quiet_source(control, quiet_s))}
         control.alter({"state": STOPPING, **settings})
     status = wait_for_status(control, _unsealed)
@@ -117,7 +120,7 @@ def _unsealed(status: MirrorStatus) -> list[str]:
 
 
 def wait_for_status(control: MirrorControl, obstacles: Callable[[MirrorStatus], list[str]]) -> MirrorStatus:
-    """Poll the mirror's status until `obstacles` finds none, and return that status."""
+    """Poll the mirror's status until the function `obstacles` returns no reason to wait. Return that status."""
     while reasons := obstacles(status := control.status()):
         control.wait(POLL_S, reasons)
     return status

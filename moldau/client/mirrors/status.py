@@ -59,7 +59,7 @@ class MirrorStatus:
     state: str
     partitions: list[PartitionReport]
     jobs: list[SyncReport]
-    complete_digest: str = ""  # the mirror's setting
+    complete_digest: str = ""  # the setting `complete.digest`: a hash of the end offsets of the complete copy
     silent_brokers: tuple[int, ...] = ()  # the live brokers that gave no report
     active_groups: tuple[str, ...] = ()  # the copied groups that had members at the source at the last contact
 
@@ -80,7 +80,7 @@ class MirrorStatus:
 
     @property
     def notes(self) -> list[str]:
-        """The distinct messages for the operator. They leave the mirror healthy."""
+        """Informational messages for the operator, without duplicates. They do not make the mirror unhealthy."""
         return list(dict.fromkeys(problem.text for job in self.jobs for problem in job.problems if problem.is_note))
 
     @property
@@ -91,7 +91,7 @@ class MirrorStatus:
 
     @property
     def copied_offsets(self) -> dict[tuple[str, int], int]:
-        """The end of the source's records in each partition, by topic and partition."""
+        """The offset up to which each partition has been copied from the source cluster."""
         return {(partition.topic, partition.partition): partition.copied_offset for partition in self.partitions}
 
     @property
@@ -101,7 +101,11 @@ class MirrorStatus:
         return {**{problem.text: [] for problem in self.problems}, **of_partitions}
 
     def missing(self, check: str) -> list[str]:
-        """Return the reasons why the copy may lack something that the source had when `check` was set."""
+        """Return the reasons why the mirror's copy may be incomplete.
+
+        Changing the mirror's setting `check` makes the brokers query the source again. Pass that setting's new value.
+        The copy is complete if it has everything that the source had at the time of the change.
+        """
         reasons = [problem.text for problem in self.problems]
         reasons += (note for note in self.notes if note.startswith((OUTDATED_GROUPS, PENDING_OFFSETS)))
         general = set(reasons)
@@ -153,7 +157,8 @@ def status_document(name: str, config: MirrorConfig, status: MirrorStatus) -> di
     """Return everything that `mirror status` and the console report."""
     problems = problem_rows(name, status)
     if status.is_source_unreachable:
-        # A partition notices a silent source only when its fetch times out. Its lag is unknown already.
+        # Show copying partitions as waiting, because their lag is now unknown. The partitions themselves report the
+        # outage only after their fetches have timed out.
         waiting = [replace(part, state=WAITING) if part.state == COPYING else part for part in status.partitions]
         status = replace(status, partitions=waiting)
     return {

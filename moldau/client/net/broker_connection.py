@@ -21,7 +21,8 @@ R = TypeVar("R")
 # OpenSSL reports one of these reasons if the peer does not use TLS.
 _NO_TLS = frozenset({"WRONG_VERSION_NUMBER", "UNEXPECTED_EOF_WHILE_READING", "RECORD_LAYER_FAILURE"})
 
-# An older connection is not reused. A changed password then takes effect, and no firewall has dropped the connection.
+# Connections are reused only up to this age. The limit lets a password change take effect, and avoids connections that
+# a firewall has dropped.
 _REUSE_S = 60.0
 
 # Large responses are read into uninitialized memory. `bytearray(size)` would fill the buffer with zeros first, which

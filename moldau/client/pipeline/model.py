@@ -97,7 +97,7 @@ class PartProgress:
     rejections: Mapping[tuple[str, str], int] = field(default_factory=dict)
     """Counts of rejected records, keyed by (reason, unique name). The reason is shown when its count rises."""
     set_aside: str = ""
-    """Describes input that the node has set aside for later, such as parked events."""
+    """Describes input that the node has set aside for later, such as failed (parked) events."""
     unmeasured: str = ""
     """Why the node's progress cannot be measured, or an empty string."""
     missing_topics: tuple[str, ...] = ()

@@ -222,7 +222,8 @@ class ProjectionReport(msgspec.Struct, frozen=True):
 
     `position` has the next offset of each partition, first for `topic` and then for `other_topics`. It is empty until
     the checkpoint is read. `lag` counts the events after `position`, and is an upper bound if `is_lag_exact` is False.
-    `rate` is in events per second. `parked` includes the events that wait behind a parked event.
+    `rate` is in events per second. `parked` counts the failed events that were set aside, and the later events that
+    wait for them.
     """
 
     name: str = ""
@@ -266,7 +267,10 @@ class PartitionReport(msgspec.Struct, frozen=True):
 
 
 class SubscriptionReport(msgspec.Struct, frozen=True):
-    """The status of one process of a subscription. `lag` and `parked` cover only the partitions that it owns."""
+    """The status of one process of a subscription.
+
+    `lag` and `parked` cover only the partitions that the process owns. Parked events were set aside after a failure.
+    """
 
     name: str
     topic: str

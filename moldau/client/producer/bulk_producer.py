@@ -202,7 +202,7 @@ class BulkProducer:
         self._used_s = time.monotonic()
 
     def _await_responses(self, address: Address, most: int) -> None:
-        """Wait until at most `most` requests to a broker are in flight."""
+        """Wait for a broker's responses. `most` is the number of requests that may remain in flight."""
         sent = self._sent.get(address)
         while sent and len(sent) > most:
             answer = self._leaders.link(address).receive(sent[0], ProduceResponse)

@@ -10,7 +10,7 @@ from moldau.core.base.decoding import prepared
 
 
 class ViewKind(StrEnum):
-    """Says how the rows of a view change. WINDOWED covers every result that only a delayed record can correct."""
+    """Says how the rows of a view change. In a WINDOWED view, a row changes only if a delayed record corrects it."""
 
     UPDATING = "updating"
     WINDOWED = "windowed"

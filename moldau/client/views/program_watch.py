@@ -66,7 +66,7 @@ class ProgramWatch:
         state = replace(state, topics=tuple(topic for topic in state.topics if topic.name in inputs))
         offsets = {key: offset for key, offset in group.committed.items() if key in state.leaders}
         extents, now_ms = ExtentReader().read(brokers, state, offsets.items()), int(self._clock() * 1000)
-        # A transaction marker may be much older than the record after it.
+        # Use the first unread data record. The committed offset may point to a much older transaction marker.
         firsts = {key: scan.first or scan.start for (key, _), scan in extents.scans.items()}
         times = record_times(partial(list_offsets, brokers, state.leaders), firsts, now_ms)
         overdue = {key: extents.unread(key, offsets[key]) for key in times if now_ms - times[key] > HEALTH_TIMEOUT_MS}
