@@ -8,7 +8,8 @@ A stored row has one or more cells for each column, which are identified by thei
 
 A cell never moves, and a position is never reused. Older rows in changelogs and repartition topics therefore stay
 valid: they only lack the last cells, which count as empty. No row is converted, so a crash cannot interrupt a
-conversion. The manifest stores the layout before any task uses it. A rebuild starts with a new layout.
+conversion. The layout is saved in the program's stored description (its manifest) before any task uses it. A rebuild
+starts with a new layout.
 
 This module does not import polars.
 """

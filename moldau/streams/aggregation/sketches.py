@@ -1,7 +1,9 @@
 """Implements approximate aggregates. Their states are stored, so the hash and the buckets must never change.
 
-HyperLogLog     sorted little-endian uint32 `register << 8 | rank`; one byte per register if 4096 or more are set
-DDSketch        msgpack {bucket: count}
+A HyperLogLog state is a sorted array of little-endian uint32 values, each computed as `register << 8 | rank`. Once 4096
+or more registers are set, the state has one byte per register instead.
+
+A DDSketch state is a msgpack map from each bucket to its count.
 """
 
 from __future__ import annotations

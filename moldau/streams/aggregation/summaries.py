@@ -1,7 +1,7 @@
 """Implements the aggregates whose state is one mergeable value per group, stored as bytes.
 
-first, last, top, bottom, collect, count_distinct, quantile     msgpack {element: count}, in order
-accumulate                                                      the user's state, as JSON
+For first, last, top, bottom, collect, count_distinct and quantile, the state is a sorted msgpack map from each encoded
+value to its count. For `accumulate`, it is the state of the user's accumulator, as JSON.
 """
 
 from __future__ import annotations

@@ -3,14 +3,18 @@
 A tally has a small state in its group's row, and a `Multiset` in the store. An update reads only as much of the
 multiset as the result needs. The retraction of an unknown value is ignored. These are the states:
 
-    count                       the count
-    sum, mean                   the exact sum as [count, mantissa, exponent, NaN count, +inf count, -inf count]
-    count_distinct              the number of entries
-    quantile                    [count, the entry at the quantile, the count before it, the result]
-    min, max, first, top, ...   [the best of the final elements, the best of all]
-    collect                     none: its result is the multiset
-    reduce                      the encoded value
-    the others                  the state of their `Summary`
+    Function                     State
+    count                        The number of values.
+    sum, mean                    The exact sum, as the list [count, mantissa, exponent, NaN count, +inf count, -inf
+                                 count].
+    count_distinct               The number of entries in the multiset.
+    quantile                     A list of the total count, the entry at the quantile, the count of values before that
+                                 entry, and the result.
+    min, max, first, top, etc.   Two rankings: the top values that can no longer be retracted, and the top values
+                                 overall.
+    collect                      No state. The result is read from the multiset.
+    reduce                       The encoded result of the user's function.
+    all others                   The state that the function's `Summary` class defines.
 """
 
 from __future__ import annotations

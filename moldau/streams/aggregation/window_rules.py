@@ -194,7 +194,7 @@ class WindowRules:
         return progress._replace(shown=self.result_time(final), closing=self.result_time(before))
 
     def _close(self, before: int, final: int, now_ms: int) -> Sequence[int]:
-        """Close the windows that start earlier than `before`.
+        """Close the windows that start earlier than the cutoff time (`before`).
 
         Return the windows that could not be closed within this commit's time budget.
         """
@@ -210,7 +210,7 @@ class WindowRules:
     def _close_some(self, ended: deque[int], final: int, now_ms: int, most_rows: int) -> int:
         """Emit about `most_rows` results, and remove the completed windows from `ended`. Return the rows handled.
 
-        The results of windows that start at or after `final` can still be corrected later.
+        The results of windows that start at or after the time `final` can still be corrected later.
         """
         closings, starts = self._closings, list(islice(ended, _WINDOWS_AT_ONCE))
         after = b"" if closings.cursor is None else closings.cursor.last_group

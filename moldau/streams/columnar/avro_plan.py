@@ -198,10 +198,13 @@ class AvroPlans:
 
 
 class PathPlan(AvroPlans):
-    """Compiles one schema without a reader's type. `kinds` has the path and the type of each column.
+    """Compiles instructions that decode an Avro schema into columns, without a target Python type.
 
-    The records at the paths `opened` have a column for each field, and a boolean column that is null if the record is.
-    The values at the paths `skipped` are only validated. The kernel gives up at any other complex value.
+    `kinds` maps each column's field path to its type.
+
+    `opened` lists the paths of the records to expand. Such a record gets a column for each field, and a boolean column
+    that is null where the record is null. `skipped` lists the paths of values that are validated but not stored. The
+    compiled decoder gives up if it meets any other complex value.
     """
 
     def __init__(self, writer: AvroType, opened: Container[Path], skipped: Container[Path]) -> None:
@@ -218,7 +221,8 @@ class PathPlan(AvroPlans):
                 for field in part.fields:
                     add(field.type, (*path, field.name))
             else:
-                # The maximum depth compiles to GIVE_UP.
+                # Complex types are not supported here. Passing MAX_DEPTH for them makes `_value` emit the instruction
+                # GIVE_UP.
                 self._value(part, None, len(self.kinds), 0 if type(part) in (AvroType, AvroFixed) else MAX_DEPTH)
                 self.kinds[path] = next(iter(_readings(part)))
 

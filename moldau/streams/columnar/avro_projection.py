@@ -146,7 +146,8 @@ def avro_as_json(writer: AvroType, records: ValueSpans, opened: Paths, skipped: 
         raise ValueError("the records cannot be converted by column")
     parts = zip(plan.kinds.items(), *outputs, strict=True)
     columns = {path: _column(kernels, data, kind, data, *arrays) for (path, kind), *arrays in parts}
-    listed = cache(lambda path: columns[path].to_list() if path not in opened else [])  # Records cannot be looked up.
+    # Only scalar fields can be looked up. The paths in `opened` are Avro records, so they get no values.
+    listed = cache(lambda path: columns[path].to_list() if path not in opened else [])
     texts = lines_of(pl.select(_json_value(columns, ()).struct.json_encode().cast(pl.Binary)).to_series())
     return texts._replace(sizes=texts.sizes * has_data), lambda path, index: listed(path)[index]
 

@@ -51,7 +51,8 @@ class LazyValues:
     """The values of a batch, decoded on demand, so that filtered-out records are never decoded.
 
     `decode` returns the values at the given indexes. `json`, if set, returns their original JSON. `cells`, if set,
-    returns one field of all values, as described in `json_cells`. Both return None if the values must be decoded.
+    returns one field of all values, as described in `json_cells`. `json` and `cells` return None if the values must be
+    decoded.
     """
 
     decode: Callable[[Sequence[int]], list[Any]]
@@ -69,7 +70,10 @@ def deferred_values(
     cells: Callable[[str], pl.Series | None] | None = None,
     json: Callable[[Any], pl.Series | None] | None = None,
 ) -> LazyValues:
-    """Return values that `build` creates when the first one is needed. Values and cells are computed only once."""
+    """Return a batch's values in lazy form. The function `build` creates all of them on first use.
+
+    The results of the functions `build` and `cells` are cached.
+    """
     values: list[Any] = []
 
     def decode(at: Sequence[int]) -> list[Any]:
@@ -123,7 +127,10 @@ class ColumnBatch:
         return None
 
     def cells(self, name: str) -> pl.Series | None:
-        """Return a field of each record as JSON cells. Return None if the field must be read from Python objects."""
+        """Return one field of all records as a column, in the form that the values have in JSON (see `json_cells`).
+
+        Return None if the field must be read from Python objects.
+        """
         if self.has_rows or (kind := self.value.schema.get(name)) is None or cell_class(kind) is None:
             return None
         if kind.is_exact and name in self.frame.columns and self.frame[name].dtype == DTYPES[kind]:

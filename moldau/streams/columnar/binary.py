@@ -79,7 +79,7 @@ def first_indexes(*columns: pl.Series | Numbers) -> Numbers:
 
 
 def numbered(*columns: pl.Series | Numbers) -> tuple[Numbers, Numbers]:
-    """Number the distinct rows of the columns. Return the index of each number's first row, and each row's number."""
+    """Group equal rows, and number the groups. Return each group's first row index, and each row's group number."""
     firsts = first_indexes(*columns)
     is_first = firsts == np.arange(len(firsts))
     return is_first.nonzero()[0], is_first.cumsum()[firsts] - 1

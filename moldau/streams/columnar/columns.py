@@ -24,7 +24,8 @@ _EXACT = Context(prec=DECIMAL_DIGITS, traps=[Inexact, InvalidOperation])
 _MICROSECOND = timedelta(microseconds=1)
 _CLASSES = {"int": int, "float": (int, float), "str": str, "bool": bool, "bytes": bytes, "uuid": UUID}
 _CLASSES |= {"datetime": datetime, "date": date, "decimal": (Decimal, int), "list": (list, tuple, set, frozenset)}
-# Many values of these classes are converted faster through their text. A datetime's text has a rounded offset.
+# For these classes, a large column is built faster from the values' texts. Datetimes are not listed, because the UTC
+# offset in their text is rounded.
 _FROM_TEXT = {"decimal": Decimal, "date": date, "uuid": UUID}
 
 

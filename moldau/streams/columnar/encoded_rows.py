@@ -55,7 +55,8 @@ class EncodedRows:
             return None if column is None else canonical_cells(column(name), kinds[name], self._hints[name])
 
         def json(at: Any) -> pl.Series | None:
-            # The parser accepts only rows that have every field, so the receiver cannot apply other defaults.
+            # Pass the stored JSON on only if the compiled parser accepts it, which proves that no field is missing. A
+            # later step might fill a missing field with a different default.
             is_safe = all(map(cell_class, kinds.values())) and parsed() is not None
             return take_columns([rows], at)[0] if is_safe else None
 
@@ -69,7 +70,7 @@ class EncodedRows:
 
     @cached_property
     def _projection(self) -> JsonProjection | None:
-        """The parser for the fields that have JSON cells, or None if the rows must be decoded as objects."""
+        """The compiled parser that reads scalar fields as columns, or None if the rows must be decoded as objects."""
         value = self._value
         if not value.is_json_object or len(value.schema) > MAX_FIELDS or not (kernels := load_kernels("json_kernels")):
             return None

@@ -1,7 +1,9 @@
 """Rewrites batches of similar JSON records without a Python object for each record. Needs Numba.
 
-One record is the sample. Its values are called cells. Another record matches if it differs from the sample only in its
-cells. Nothing here reports an invalid record: the caller passes it to a reader of single records.
+One record serves as a template, called the sample. Its field values are called cells. Another record matches if its
+text equals the sample's text everywhere except in the cells.
+
+This module does not report invalid records. The caller must decode the unmatched and invalid records one by one.
 """
 
 from __future__ import annotations
@@ -29,11 +31,15 @@ _members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
 class Matches:
-    """The records that match the first non-empty one of `records`. `at` has their indexes.
+    """Finds the JSON records that have the same layout as the first non-empty record. `at` has their indexes.
 
-    The objects at the paths `opened` have a cell for each member. The values at the paths `fixed` are not cells.
-    If `decode` is set, it replaces the JSON decoder for the cells that Python converts. It receives the cell's path,
-    the record's index and the cell's JSON. JsonConverter's wrapper is then not removed.
+    Matching records may differ only in their field values, called cells. A nested object is normally one cell. If its
+    path is listed in `opened`, each of its members is a cell instead. `fixed` lists the paths of values that must be
+    the same in all matching records.
+
+    Cells that the compiled code cannot convert are decoded in Python. The optional function `decode` replaces the JSON
+    decoder for them. It receives the cell's path, the record's index and the cell's JSON. If `decode` is given, Kafka
+    Connect's wrapper of `schema` and `payload` is not removed.
     """
 
     def __init__(
@@ -59,7 +65,10 @@ class Matches:
         return taken(column_of(results), np.where(self._is_match, self._is_match.cumsum() - 1, -1))
 
     def integers(self, *path: str) -> Numbers:
-        """Return a cell of the matching records. A null or missing value gives 0, and any other non-integer -1."""
+        """Return the integer at `path` in each matching record.
+
+        A null or missing value gives 0. Any other value that is not an integer gives -1.
+        """
         numbers = np.zeros(len(self.at), np.int64)
         if path in self.cells:
             self._kernels.integers(self._data, self.spans(self.cells[path]).begins, numbers)
@@ -70,12 +79,15 @@ class Matches:
         return self._write([b"[", *[b","] * (len(outputs) - 1), b"]"], outputs)[0]
 
     def objects(self, outputs: Mapping[str, Output | None]) -> tuple[ValueSpans, bool]:
-        """Write JSON objects like `arrays`. Also return whether the rules have proved that all values are valid."""
+        """Write a JSON object for each matching record, or null if one of its values is invalid.
+
+        Return the objects, and a flag that is true if their values need no further validation.
+        """
         members = (dump_json(name) + (b":\0" if output else b":null") for name, output in outputs.items())
         return self._write((b"{%s}" % b",".join(members)).split(b"\0"), list(filter(None, outputs.values())))
 
     def _write(self, texts: list[bytes], outputs: Sequence[Output]) -> tuple[ValueSpans, bool]:
-        """Write the texts for each matching record, with one output between each two."""
+        """Build the JSON for each matching record, by alternating the constant `texts` with converted field values."""
         cells, count = [self.cells[output.path] for output in outputs], len(self.at)
         parts = zip(texts, [*cells, -1], [*(output.rule for output in outputs), CellRule(0)], strict=True)
         steps = np.array([(len(text), cell, self._skips[cell], *rule) for text, cell, rule in parts], _STEP)
@@ -102,9 +114,10 @@ class Matches:
 
 
 def _cells(data: bytes, start: int, path: Path, opened: Sequence[Path], may_wrap: bool = False) -> Iterator[Any]:
-    """Yield the path and the span of each cell of a JSON object. Raise one of `UNREADABLE` if a name is repeated.
+    """Yield the path and byte range of each field value in a JSON object.
 
-    With `may_wrap`, the object may consist of a schema and a payload. Only the payload has cells then.
+    Raise one of the exceptions in `UNREADABLE` if a name is repeated. If `may_wrap` is true and the object is Kafka
+    Connect's wrapper of `schema` and `payload`, yield only the payload's fields.
     """
     members, end = _members(data), 0
     for name, raw in members.items():

@@ -1,4 +1,4 @@
-"""Numba kernels that split JSON records like a sample, and write their values into new JSON. See `json_templates`.
+"""Numba kernels that match JSON records against a template, and rewrite their values. See `json_templates`.
 
 A line feed must follow each record. A function that writes returns the next position in `out`, or -1 if it gives up.
 """
@@ -40,9 +40,10 @@ def _are_equal(data: Any, at: int, other: int, size: int) -> bool:
 
 @scanner
 def split(data: Any, begins: Any, sizes: Any, text_begins: Any, text_sizes: Any, bounds: Any, matches: Any) -> None:
-    """Set `matches` for each record that consists of the given texts, with a valid JSON value between each two.
+    """Match each record against a template, and set its flag in `matches` if it fits.
 
-    The texts are in `data` too. `bounds[record, index]` receives the position of a text in the record.
+    The template is a list of constant texts, which are also stored in `data`. In a matching record, these texts
+    alternate with valid JSON values. `bounds[record, index]` receives the position of each text.
     """
     for record in range(len(begins)):
         at, end = begins[record], begins[record] + sizes[record]
@@ -145,7 +146,8 @@ def _put_cell(data: Any, at: int, end: int, rule: Any, out: Any, to: int) -> int
             number, scale = _base64(data, at + 1, end - 1, rule.base64_scale)
         else:
             number, scale = _decimal(data, at + is_text, end - is_text)
-            scale -= is_text and not scale  # A text without a decimal point might be Base64.
+            # Reject a string without a decimal point, because it might be Base64. The scale -1 marks it as rejected.
+            scale -= is_text and not scale
         return _put_decimal(out, to, number, scale, scale if rule.scale < 0 else rule.scale, rule.high)
     elif first != _QUOTE:
         notation, number, stop = number_at(data, at)
@@ -173,9 +175,10 @@ def _put_cell(data: Any, at: int, end: int, rule: Any, out: Any, to: int) -> int
 
 @scanner
 def write(data: Any, bounds: Any, steps: Any, texts: Any, out: Any, ends: Any, gaps: Any) -> int:
-    """Write a row for each record, and store the rows' boundaries in `ends`. Each step writes a text and a value.
+    """Write a JSON row for each record, and store the rows' boundaries in `ends`.
 
-    If a step does not accept its value, the record, the step and the position go into `gaps`. Return their count.
+    Each item of `steps` writes a constant text and then a value. A value that cannot be converted is left out, and
+    (record, step, output position) is added to `gaps`. Return the number of values that were left out.
     """
     count = to = ends[0]
     for record in range(len(bounds)):

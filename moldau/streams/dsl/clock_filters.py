@@ -35,7 +35,7 @@ class ClockFilterNode(OperatorNode):
 
     @property
     def expires(self) -> bool:
-        """Whether rows leave the result when the bound reaches them. Otherwise, they enter it at that moment."""
+        """Whether rows leave the result as time passes, as with `time > now()`. Otherwise they enter the result."""
         return self.operator.startswith(">")
 
     @property

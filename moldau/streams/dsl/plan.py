@@ -120,7 +120,8 @@ class ExecutionPlan:
         self.views: Sequence[ViewDeclaration] = ()  # the materialized views, without their program and topic ids
         self.sql_texts: dict[str, list[str]] = {}  # by stage name: the `Translation.texts` of its SQL query
         self.reordered_queries: dict[str, list[str]] = {}  # the texts of SQL queries with rearranged joins, by name
-        # Returns a plan in which the named queries join in the order of FROM. This plan cannot be used afterwards.
+        # A function that returns a new plan, in which the named SQL queries join their tables in the order of FROM.
+        # Calling it invalidates the current plan.
         self.with_written_order: Callable[[Sequence[str]], ExecutionPlan] = lambda _names: self
         # The partitions of these output topics should stay in time order, even if some tasks are ahead of others. So
         # each task writes to its own partition. This applies only if the topic has as many partitions as there are

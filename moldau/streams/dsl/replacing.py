@@ -8,7 +8,10 @@ from moldau.streams.dsl.topology import Step, next_step_number, steps
 
 
 def move_step(step: Step, place: Step) -> None:
-    """Put a stateless step, with all steps after it, in the place of the equivalent last step `place`."""
+    """Move a stateless step, with all steps after it, to another position in the topology.
+
+    The argument `place` is the step to replace. It must be equivalent to the moved step, and have no steps after it.
+    """
     assert step.previous is not None
     assert place.previous is not None
     step.previous.next.remove(step)

@@ -307,7 +307,8 @@ class _Builder:
         return {
             "backdating": backdating,
             "timed_inputs": [index for index, rows in enumerate(inputs) if rows.is_timed],
-            # Out-of-order versions need the default history, even if the lookup asks for less.
+            # Keep at least the default amount of history, even if the lookup asks for less. It is needed to handle row
+            # versions that arrive out of order.
             "history_ms": max(self._history[0], milliseconds(HISTORY, "history")),
             "history_rows": max(self._history[1], HISTORY_ROWS),
             "is_exact": self.is_exact,

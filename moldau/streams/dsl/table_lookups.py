@@ -203,7 +203,7 @@ def add_current_lookup(stream: Step, table: Step, options: JoinOptions, register
 
 
 def reports_offsets(step: Step) -> bool:
-    """Return whether a lookup can learn how far the topics behind `step` have been read."""
+    """Return whether `step` can report how far its source topics have been read. Table lookups wait for that."""
     earlier = [source.step for source in step.inputs] or list(filter(None, [step.previous]))
     return not isinstance(step.what, AggregationNode | JoinNode) and all(map(reports_offsets, earlier))
 

@@ -362,7 +362,8 @@ class OperatorNode(ABC):
     name: str
 
     takes_row_keys = False  # whether input records keep the column ROW_KEY, which has a row's original key
-    # Names the stored format, if it has changed. It is stored after the shape, so that older versions reject the state.
+    # The name of the operator's storage format, or "" for its original format. The name is appended to the stored
+    # `shape`, so that older Moldau releases reject state that they cannot read.
     state_format = ""
 
     @property

@@ -86,7 +86,7 @@ class Comparison:
         saved: The manifest as it was read from the storage, or None.
         stored: A copy of `saved` with the new names of renamed steps. Without `saved`, it is inferred from the topics.
         renamed: The old name of each renamed step, by its new name.
-        is_torn: Whether a forced promotion may have left the state, the outputs and the offsets at different moments.
+        is_torn: Whether a forced failover to a mirror may have left the state, outputs and offsets inconsistent.
     """
 
     def __init__(self, prints: ProgramFingerprints, storage: ProgramStorage) -> None:
@@ -244,7 +244,8 @@ class Comparison:
     def unfilled_streams(self) -> set[str]:
         """The stream outputs that a rebuild must fill. They may lack results of any age.
 
-        These are the new or deleted topics with `create=True`, and all stream outputs after a forced promotion.
+        Normally, these are the new or deleted topics with `create=True`. After a forced failover to a mirror, all
+        stream outputs are included.
         """
         if self.is_torn:
             return {topic for topic in self.graph.sinks if not self.graph.table_sinks(topic)}
@@ -328,7 +329,9 @@ class Comparison:
             return False
         ranges = (held for topic in self.graph.input_topics for held in self._storage.extent(topic).partitions)
         if self.is_torn and not any(held.start for held in ranges):
-            return False  # The mirror has not copied the offsets, but a rebuild can start from the first record.
+            # The offsets were lost in a failover to a mirror. The inputs still start at offset 0, so a rebuild can
+            # process them again.
+            return False
         # Fetch the offsets again, because another process may have made the first commit meanwhile.
         return self._has_state() and not self._storage.progress(stable=True)
 

@@ -41,7 +41,7 @@ class ProgramChanged(StateMismatch):
 
 
 class TornByPromotion(ProgramChanged):
-    """The program cannot start, because a forced promotion may have lost parts of its transactions."""
+    """The program cannot start, because a forced failover to a mirror may have lost parts of its transactions."""
 
     def __init__(self, app: str, obstacle: HistoryMissing | None) -> None:
         text = f"after a forced promotion, the state, outputs and offsets of {app} may be from different moments"

@@ -30,8 +30,11 @@ def incomplete_until(
     The pairs cover the given step and all rebuilt steps after it. Results are incomplete if retention has deleted some
     of their input records. If a pair has the time FUTURE, even the step's current state would be incomplete.
 
-    The argument `time` is that time for the given step. The argument `closed` is the time up to which the program has
-    closed its windows. The pairs end at a condition on now() that would reject all deleted records at `now_ms`.
+    The given step's own results are incomplete up to `time`. The argument `closed` is the time up to which the program
+    has closed its windows.
+
+    A filter on now() may reject all the deleted records anyway, because they are too old at `now_ms`. Such a filter and
+    the steps after it are left out.
     """
     yield step, time
     graph = scope.graph

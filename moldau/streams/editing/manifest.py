@@ -121,7 +121,8 @@ class Manifest(msgspec.Struct):
     sent: list[str] = []  # the changelogs that store emitted results, so that these can be retracted
     # These changelogs in `sent` were added to an existing program, so they lack its older results.
     partly_sent: list[str] = []
-    forced_epoch: int = 0  # the leader epoch of the latest forced promotion that needs no more repair
+    # The leader epoch of the latest forced failover to a mirror from which the program has recovered.
+    forced_epoch: int = 0
     version: int = FINGERPRINT_VERSION
 
     def stored_name(self, name: str) -> str:

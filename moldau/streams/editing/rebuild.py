@@ -206,7 +206,8 @@ class Rebuild:
         steps = [(step in scope.running, step in scope.replaced) for step in scope.graph.inputs]
         topics = list(map(storage.topic_id, scope.graph.input_topics)), storage.partition_counts(scope.topics)
         filled = sorted(filled_outputs(self._comparison, scope))
-        # A mirror keeps the checkpoint that a finished rebuild has deleted, and a later rebuild must not resume it.
+        # Include the number of rebuilds and the epoch of the last forced failover. A mirrored cluster may still have
+        # the checkpoint of a finished rebuild, and a later rebuild must not resume from it.
         stored = self._comparison.stored
         occasion = stored.rebuilds - (stored.unfinished is not None), self._comparison.forced_epoch
         parts = [__version__, logic, current.stages, current.outputs, steps, topics, filled, occasion]

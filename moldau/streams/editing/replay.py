@@ -147,8 +147,7 @@ class Replay:
         `written` has, for each step, the time up to which the old program had emitted results. Before the replay ends,
         each step emits its results up to that time.
 
-        `since` has a start time for each output. Of the results that are emitted now, those before that time are
-        discarded.
+        `since` has a start time for each output. Earlier results are discarded instead of being written to that output.
         """
         engine, sources = self.engine, self._history.tables | self._history.streams
         # Save no more checkpoints. They would be wrong if the old version of the program ran again.

@@ -2,17 +2,18 @@
 
 If an output topic holds a table, it needs the changed rows and tombstones for the removed keys. If an output topic
 holds a stream, its existing records stay. A replayed result is added only if no existing record has the same key and
-timestamp. After a forced promotion, the value must be the same too.
+timestamp. After a forced failover to a mirror, the value must be the same too.
 
 Everything is kept in the `ReplayStore`. Each key there starts with its kind and a topic:
 
-    "t" + key                    a table's last records, and the number of their commit
-    "o" + key                    the key's last values in the output topic
-    "p" + partition + key        whether this program wrote the key's last record in that output partition
-    "r" + number                 a stream's result
-    "i" + checksum + number      no value; an index through which a retraction finds its result
-    "n" + timestamp + key        how many such results the output topic already has
-    "l" + key                    the key's last result if it must be written again; empty if it was just written
+    Key                       Value
+    "t" + key                 a table's last records, and the number of their commit
+    "o" + key                 the key's last values in the output topic
+    "p" + partition + key     whether this program wrote the key's last record in that output partition
+    "r" + number              a stream's result
+    "i" + checksum + number   no value; an index through which a retraction finds its result
+    "n" + timestamp + key     how many results with this timestamp and key the output topic already has
+    "l" + key                 the key's last result if it must be written again; empty if it was just written
 """
 
 from __future__ import annotations

@@ -2,9 +2,10 @@
 
 Each key starts with a letter for its kind, and a topic name. The topic is omitted in this list of keys and values:
 
-    "s" + partition + key        a changelog's last value
-    "d" + partition + key        the number of the last replay run that saw a stored row, and then that row
-    "m" + key                    the partition and the timestamp of a key's last record, for `moved_keys`
+    Key                     Value
+    "s" + partition + key   a changelog's last value
+    "d" + partition + key   the number of the last replay run that saw a stored row, and then that row
+    "m" + key               the partition and the timestamp of a key's last record, for `moved_keys`
 
 The module `replay_results` defines further kinds of keys.
 """

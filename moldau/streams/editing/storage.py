@@ -67,10 +67,13 @@ class ProgramStorage(Protocol):
         """
 
     def forced_epoch(self) -> int:
-        """Return the leader epoch of the latest forced promotion, or 0. Only topics written by the program count."""
+        """Return the leader epoch of the latest forced failover to a mirror, or 0.
+
+        Only the topics that the program writes are checked.
+        """
 
     def is_consistent_after(self, forced_epoch: int) -> bool:
-        """Return whether the program's topics and offsets are known to fit together after a forced promotion."""
+        """Return whether the program's topics and offsets are known to be consistent after a forced mirror failover."""
 
     def topic_id(self, topic: str) -> str:
         """Return a topic's id, or "" if the topic does not exist."""

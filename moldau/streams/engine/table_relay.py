@@ -50,7 +50,7 @@ class TableRelay:
                 self._context.in_pieces(partial(self._send_piece, name))
 
     def _send_piece(self, name: str, most: int) -> int:
-        """Send up to `most` stored rows to an operator, and return their number."""
+        """Send the next batch of stored rows to an operator, and return their number. `most` limits the batch size."""
         if (position := self.positions[name]) is None:
             return 0
         rows = list(islice(self._context.store.range(position), most))

@@ -397,7 +397,10 @@ def _converter(flow: Subtopology, partition: int) -> RecordConverter:
 def _with_computed_times(
     computed: ComputedField, rows: list[Any], places: list[int], rejections: DroppedRecords
 ) -> tuple[list[Any], list[int], list[int]]:
-    """Compute the times of rows, and report the rows that fail. Return the other rows, their places and their times."""
+    """Compute each row's event time, and report the rows for which that fails.
+
+    Return the remaining rows, their indexes in the input batch, and their times.
+    """
     times = {}
     for index, time in enumerate(computed.of_rows(rows)):
         try:

@@ -139,7 +139,7 @@ class Evaluator:
             return [{**old, **dict(zip(fields, row, strict=True))} for old, row in zip(values, added, strict=True)]
 
         def cells(name: str) -> pl.Series | None:
-            """Return an output field of a `select` step as JSON cells, or None if the input has no such cells."""
+            """Return an output field of a `select` as a column of JSON-ready values, or None if it is unavailable."""
             kind = value.schema[name]
             if name in compiled:
                 return cells_of(kind.from_cells(frame[name].to_list()), kind)

@@ -151,7 +151,10 @@ class AsyncOperator(QueryableOperator):
         return frame[:whole] if whole or count < min(most, self._most, len(self._queue)) else frame
 
     def _emit(self, most: int) -> int:
-        """Emit the results of about `most` finished calls, report failures, and return the number of calls."""
+        """Emit the results of a batch of finished async calls, and report the calls that failed.
+
+        Return the number of calls handled. `most` is the approximate batch size.
+        """
         frame = self._finished_rows(most)
         if not frame.height:
             return 0

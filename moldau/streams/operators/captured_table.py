@@ -117,7 +117,10 @@ class CapturedTable(StoredTable):
         self._headers = None
 
     def _replace(self, events: pl.DataFrame) -> pl.DataFrame:
-        """Apply by column the events of the keys that have only ordinary events. Return the remaining events."""
+        """Apply change events in bulk where possible, and return the events that must be applied one by one.
+
+        If one event of a key needs special handling, all events of that key are returned.
+        """
         values, firsts = spans_of(events[VALUE]), first_indexes(events[GROUP_KEY])
         is_left = np.isin(firsts, firsts[msgpack_indexes(values)])
         frame = take_rows(events, at := (~is_left).nonzero()[0])

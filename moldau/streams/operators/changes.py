@@ -86,9 +86,10 @@ class RowChanges:
             self._context.emit(frame, encoded.lazy(taken(rows, at)))
 
     def _records(self, columns: list[pl.Series], is_present: Flags) -> tuple[pl.DataFrame, Numbers]:
-        """Return a record for the old and for the new row of each change, and the index of each record's row.
+        """Turn changes into records: one for a change's old row, and one for its new row.
 
-        `is_present` says which rows exist. Like the indexes, it has all old rows first, and then all new rows.
+        `is_present` says which of these rows exist. It lists all old rows first, and then all new rows. Return the
+        records, and each record's index in `is_present`.
         """
         size = len(is_present) // 2
         at, is_new = is_present.reshape(2, -1).T.nonzero()

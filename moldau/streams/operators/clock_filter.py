@@ -1,14 +1,17 @@
 """The operator of a filter that compares rows with the wall clock.
 
-The `RowIndex` "A" holds the rows that the filter's bound has not reached yet. Its key is a row's time in eight bytes
-that sort in time order. Input that is not processed yet waits in a `RowQueue`.
+With a condition such as `time > now()`, a row is emitted at once and retracted later. With `time <= now()`, a row waits
+and is emitted later. In both cases, the row is stored until that later moment, when it is *due*.
 
-A stored row becomes due at a time only after all input that existed at that time has arrived. A filter of waiting rows
-stores that time under the key "T", in decimal milliseconds. Without it, an update after a restart would make a row wait
-again.
+The rows are stored in a `RowIndex` with the prefix "A". Its key is a row's time in eight bytes that sort in time order.
+Input that is not processed yet waits in a `RowQueue`.
 
-Only the index decides whether a retraction is passed on. Therefore, a clock that goes back cannot make the operator
-emit or retract a row twice.
+Stored rows are compared with a clock time only after all input that existed at that time has arrived. A filter that
+makes rows wait saves this time under the key "T", in decimal milliseconds. Otherwise, an emitted row would have to wait
+again if it were updated after a restart.
+
+Whether a retraction is passed on depends only on whether its row is stored. Therefore, a clock that goes back cannot
+make the operator emit or retract a row twice.
 """
 
 from __future__ import annotations
@@ -36,7 +39,7 @@ _DUE_KEY = b"T"
 
 
 class ClockFilter:
-    """Stores rows until a bound that follows the clock reaches them, and then retracts or emits them."""
+    """Applies a condition on now(). It stores each row until the time comes to emit or retract that row."""
 
     def __init__(self, node: ClockFilterNode, context: OperatorContext) -> None:
         self._node = node
@@ -47,7 +50,7 @@ class ClockFilter:
         self._queue = RowQueue(context.store, b"")
         self._start = b""  # No stored key is lower. A scan starts here, to skip the deleted keys.
         self._now_ms = 0
-        self._finished_ms = UNKNOWN  # No stored row is due at this time.
+        self._finished_ms = UNKNOWN  # the clock time for which all due rows have been handled
         self._due_ms = int(context.store.get(_DUE_KEY) or UNKNOWN)  # the time that stored rows were last compared with
 
     def add(self, _sender: Sender, frame: pl.DataFrame) -> None:
@@ -60,8 +63,9 @@ class ClockFilter:
         if not len(self._queue) and read_ms == self._finished_ms:
             return TimeProgress(idle=True)
         self._finished_ms = UNKNOWN
-        # A new row that is too old for the wall clock is dropped, so that a long backlog is not stored. A waiting row
-        # is compared with the previous time, because the rest of the queue may still retract it.
+        # If rows expire, compare new rows with the current time, so that the expired rows of a backlog are never
+        # stored. If rows wait to be emitted, use the time of the previous check instead. A row that has become due
+        # since then may still have a retraction in the queue.
         stop = self._first_key_not_due(now_ms if self._node.expires else self._due_ms)
         self._start = min(self._start, stop)
         if context.in_pieces(partial(self._apply_queued, stop)) and read_ms != UNKNOWN:
@@ -72,14 +76,20 @@ class ClockFilter:
         return TimeProgress(idle=True)
 
     def _first_key_not_due(self, time_ms: int) -> bytes:
-        """Return the lowest key that the bound has not reached at a time. At an unknown time, no row is due."""
+        """Return the store key that separates the rows that are due at `time_ms` from later rows.
+
+        Rows with lower keys are due to be emitted or retracted. If the time is UNKNOWN, no row is due.
+        """
         if time_ms == UNKNOWN:
             return b""
         key: bytes = _sort_keys(_bound_at(self._bound, min(time_ms, self._now_ms)))[0]
         return key + b"\0" if self._node.operator in (">", "<=") else key
 
     def _remove_due(self, stop: bytes, most: int) -> int:
-        """Remove up to `most` stored rows with keys below `stop`, and retract or emit them. Return their number."""
+        """Remove a batch of stored rows with keys below `stop`, and retract or emit them. Return their number.
+
+        `most` limits the batch size.
+        """
         if not len(keys := self._rows.first_keys(self._start, stop, most)):
             self._start = stop
             return 0
@@ -92,7 +102,10 @@ class ClockFilter:
         return int(counts.sum())
 
     def _apply_queued(self, stop: bytes, most: int) -> int:
-        """Filter up to `most` queued rows, and return their number. A row with a key below `stop` is not stored."""
+        """Filter a batch of queued rows, and return their number.
+
+        `most` limits the batch size. A row with a key below `stop` is already due, so it is not stored.
+        """
         if not len(self._queue):
             return 0
         frame, node = self._queue.take(most), self._node
@@ -117,7 +130,10 @@ class ClockFilter:
 
 
 def has_expired(node: ClockFilterNode, event_ms: int, now_ms: int) -> bool:
-    """Return whether a filter now rejects all records that precede a record with the event time `event_ms`."""
+    """Return whether all records before a given record are too old to pass a filter on now().
+
+    `event_ms` is the event time of the given record.
+    """
     if not node.expires or node.time_lead_ms is None:
         return False
     bound = _bound_at(to_polars(node.bound, CLOCK.schema), now_ms)

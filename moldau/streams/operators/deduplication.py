@@ -1,7 +1,8 @@
 """Keeps the first record of each id, and remembers the id for a while.
 
-"i" + id                     the stream time of the record that was kept (8 bytes)
-"e" + time + the last id     a msgpack list of ids seen by `time`, used to delete them when they expire
+Key                        Value
+"i" + id                   the stream time of the record that was kept (8 bytes)
+"e" + time + the last id   a msgpack list of ids seen by `time`, used to delete them when they expire
 """
 
 from __future__ import annotations
@@ -38,7 +39,10 @@ class DeduplicationOperator:
         return self._buffer.save(progress)
 
     def _work(self, progress: InputProgress, most: int) -> int:
-        """Forget expired ids, and deduplicate up to `most` records. Return 0 if there was nothing to do."""
+        """Forget expired ids, and deduplicate a batch of records. Return 0 if there was nothing to do.
+
+        `most` limits the batch size.
+        """
         forgotten = self._forget(self._buffer.expired_before(progress) - self._within_ms)
         rows = self._buffer.peek(progress, most)
         if rows is None:

@@ -8,8 +8,9 @@ not corrected. A stream record is dropped as `expired` if the row version that i
 
 The store has these keys, in addition to those of `TableLookupOperator`:
 
-    "u" + key    the highest `as_of` time of the key's lookups; it is pruned together with old row versions
-    "U"          the latest lookup time that has expired
+    Key         Value
+    "u" + key   the highest `as_of` time of the key's lookups; it is pruned together with old row versions
+    "U"         the latest lookup time that has expired
 """
 
 from __future__ import annotations

@@ -1,9 +1,10 @@
 """Holds results until their window has closed, so that the next step never sees a retraction.
 
-    "h" + sender + stream time + number     a `HeldResult` in msgpack
-    "i" + digest of a result                the numbers of the held results that are equal to it, in msgpack
-    "n"                                     the next number
-    "r" + record key                        an expiring marker: a result with this key was retracted too late
+    Key                                   Value
+    "h" + sender + stream time + number   a `HeldResult` in msgpack
+    "i" + digest of a result              the numbers of the held results that are equal to it, in msgpack
+    "n"                                   the next number
+    "r" + record key                      an expiring marker: a result with this key was retracted too late
 
 Windows also close when the input is idle, because one quiet partition would otherwise hold back every result. Such a
 window may be revised later, when its result has already been passed on as final. The retraction and the revision are
@@ -121,7 +122,7 @@ class FinalResults:
             yield result.stream_time, sender, result
 
     def _release(self, progress: InputProgress, most: int) -> int:
-        """Emit up to `most` results of closed windows, and return the number handled."""
+        """Emit a batch of results of closed windows, and return the number handled. `most` limits the batch size."""
         closed, results = list(islice(self._closed(progress), most)), []
         for _, sender, result in closed:
             self._remove(sender, result)

@@ -1,7 +1,8 @@
 """The operator that turns results and their retractions into a table.
 
-    "r" + key       the values that have this key, oldest first, as a msgpack array; the last one is the row
-    "n" + digest    without keys: the number of rows with this content, in msgpack
+    Key            Value
+    "r" + key      the values that have this key, oldest first, as a msgpack array; the last one is the row
+    "n" + digest   without keys: the number of rows with this content, in msgpack
 
 A key can briefly have several values. The retraction of the old value may come from another partition, and so arrive
 after the new value.

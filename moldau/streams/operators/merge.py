@@ -30,7 +30,10 @@ class MergeOperator:
         return self._buffer.save(progress)
 
     def _release(self, progress: InputProgress, most: int) -> int:
-        """Emit about `most` rows that are next in timestamp order, and return their number."""
+        """Emit the next batch of rows in timestamp order, and return their number.
+
+        `most` is the approximate batch size.
+        """
         rows = self._buffer.peek(progress, max(most, 2))
         if rows is None:
             return 0

@@ -55,7 +55,7 @@ class ProcessOperator:
         # Keeps timers firing in order. Only a limited number of due timers is loaded from the store at once. If that
         # limit is reached, this is the (time, key) of the last loaded timer. Later timers must wait for the next load.
         self._fence = (NEVER, b"")
-        # One call of `_work` may fire `_most` timers. `_fired` counts the timers that it has fired.
+        # `_most` is the limit on the timers that one call of `_work` may fire, and `_fired` counts them.
         self._most = self._fired = 0
         # Also limit the outputs of each call of `_work`, because later steps may run slow user functions on each
         # output.
@@ -74,7 +74,10 @@ class ProcessOperator:
         return result if is_done else result.held_back(self.states.first(EVENT_TIMERS))
 
     def _work(self, progress: InputProgress, most: int) -> int:
-        """Process up to `most` records and the timers due among them. Return the number of items handled."""
+        """Process a batch of records and the timers due among them. Return the number of items handled.
+
+        `most` limits the batch size.
+        """
         ctx = self._ctx
         self._most, self._fired = most, 0
         expired = self._expire(progress) if self._node.ttl_ms is not None else 0

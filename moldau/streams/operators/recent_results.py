@@ -1,8 +1,9 @@
 """The operator that keeps recent results for queries. It stores whole frames, and decodes rows only for a query.
 
-    "f" + time + number    one commit's results and retractions in Arrow IPC; `time` is their newest timestamp
-    "t" + time             the number of frames with this time
-    "n"                    the newest timestamp of any result
+    Key                   Value
+    "f" + time + number   one commit's results and retractions in Arrow IPC; `time` is their newest timestamp
+    "t" + time            the number of frames with this time
+    "n"                   the newest timestamp of any result
 
 The times and numbers in keys are encoded with `time_key`. With fixed windows, each frame has the results of one window.
 """

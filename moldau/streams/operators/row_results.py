@@ -83,7 +83,8 @@ class RowResults:
                 elif (old := self.pop(row, time)) is not None:
                     removed[index] = old
             return removed
-        # Here a row has at most one result, which never expires.
+        # In the remaining case, each row has at most one result and nothing expires. The store can therefore be read
+        # and written in bulk.
         retracted = [row for row, result in zip(ids, results, strict=True) if result is None]
         entries = dict(zip(retracted, self._store.get_many(retracted), strict=True))
         for index, (row, result) in enumerate(zip(ids, results, strict=True)):

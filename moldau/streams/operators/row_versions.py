@@ -92,7 +92,10 @@ class RowVersions:
         self._results.flush()
 
     def _release(self, progress: InputProgress, most: int) -> int:
-        """Aggregate up to `most` rows that are next in timestamp order, and return their number."""
+        """Aggregate the next batch of rows in timestamp order, and return their number.
+
+        `most` limits the batch size.
+        """
         rows = self._buffer.peek(progress, most)
         if rows is None:
             return 0

@@ -142,7 +142,10 @@ class TableLookupOperator:
                 self._rows.forget(key, time)
 
     def _release(self, table: TimeProgress, offsets: Offsets, most: int) -> int:
-        """Join up to `most` waiting records in order, stopping at the first that is not ready. Return the count."""
+        """Join a batch of waiting records in order, stopping at the first that is not ready. Return the count.
+
+        `most` limits the batch size.
+        """
         if self._unsorted:
             return self._release_unsorted(table, offsets, most)
         if not (count := self._count_reached(offsets, self._table.table_topics)):
@@ -164,7 +167,10 @@ class TableLookupOperator:
         return count
 
     def _release_unsorted(self, table: TimeProgress, offsets: Offsets, most: int) -> int:
-        """Join the ready records among the next `most`, and requeue the others. Return the number examined."""
+        """Take a batch of waiting records, join those that are ready, and requeue the others.
+
+        Return the number of records examined. `most` limits the batch size.
+        """
         frame = self._waiting.peek(min(self._unsorted, most))
         is_ready = pl.Series(self._has_passed(table, offsets, frame))
         if is_ready.any():

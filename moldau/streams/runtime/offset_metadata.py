@@ -5,7 +5,7 @@ TIMES are the task's stream times. These entries exist:
     NAME=ID      a topic and its id, both as 32-bit checksums, because a broker limits the metadata to 4 KB
     #=COUNT      the topic's partition count, if the program relies on its partitioning
     @=OFFSET     the offset at which the streams started, if that was not the partition's beginning
-    !=EPOCH      the leader epoch of the latest forced promotion that needs no more repair
+    !=EPOCH      the leader epoch of the latest forced failover to a mirror from which the program has recovered
     >KEY=TIME    a frontier: all results before TIME are written. The suffix `i` means idle, and `e` ended
     <KEY=TIME    that frontier's `written` time, if it is known
 """
@@ -26,7 +26,8 @@ _START = "@"
 _FORCED = "!"
 _FRONTIER, _WRITTEN = ">", "<"
 _IDS_PER_OFFSET = 16
-_COPIES_MIN = 4  # Each id is stored with the offsets of at least this many topics, if the program reads that many.
+# A topic id is repeated in the offset metadata of at least this many input topics, if the program has that many.
+_COPIES_MIN = 4
 
 
 class OffsetMetadataCodec:
@@ -82,7 +83,7 @@ def start_offset(metadata: str) -> int:
 
 
 def stored_forced_epoch(metadata: str) -> int:
-    """Return the leader epoch of the latest forced promotion before an offset was committed, or 0."""
+    """Return the leader epoch of the last forced failover to a mirror, as stored in an offset's metadata, or 0."""
     return int(_parse(metadata)[1].get(_FORCED, 0))
 
 

@@ -184,7 +184,7 @@ def _decoded(part: FetchedPartition, *, has_schemas: bool) -> TimedPairs:
 
 
 def pieces(part: FetchedPartition, most: int) -> Iterator[FetchedPartition]:
-    """Split a partition's fetched records at batch boundaries, into pieces of about `most` records."""
+    """Split a partition's fetched records at batch boundaries. `most` is the approximate record count per piece."""
     position, batches, count = part.position, list[RecordBatch](), 0
     for batch in part.batches:
         if batches and count + batch.count > most:

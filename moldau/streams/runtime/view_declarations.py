@@ -32,8 +32,8 @@ def publish_views(
 ) -> None:
     """Update the stored declarations, so that the program `app` has exactly these views.
 
-    A removed view keeps its declaration without a program, because its rows are still in its topic. The declaration is
-    deleted only if that topic is now one of the program's other `outputs`.
+    The rows of a removed view stay in its topic. Its declaration is therefore kept, with an empty `program` field. The
+    declaration is deleted only if that topic is now one of the program's other `outputs`.
     """
     # A program without views checks only its outputs, so that its start stays cheap in a large cluster.
     stored = read_declarations(connection, None if views or not outputs else outputs, program=app)

@@ -59,7 +59,8 @@ logger = logging.getLogger("moldau.streams")
 _FIRST_WAIT_S, _LONGEST_WAIT_S = 0.2, 10.0
 _DIAGNOSIS_S = 2.0  # the timeout of diagnostic requests; short, because they delay the next attempt
 _MISSING_INPUT_S = 1.0  # the interval between checks for an input topic that does not exist yet
-# A worker stores an idle digest (see `promotions`) after this much idle time, but at most once per interval.
+# After `_IDLE_S` without work, a worker stores a hash of its offsets (see `promotions`). The second constant is the
+# minimum time between two such writes.
 _IDLE_S, _IDLE_DIGEST_INTERVAL_S = 10.0, 60.0
 _ONCE_TRIES = 7  # consecutive failures (about 12 seconds) before a `once` run gives up
 
@@ -234,7 +235,7 @@ class StreamWorker(WorkerContext):
             )
 
     def _store_idle_digest(self) -> None:
-        """Store the hash that shows after a forced promotion whether the program's topics were copied completely."""
+        """Store a hash of the idle program's offsets. After a failover, it shows whether the mirror was complete."""
         self._digest_due_s = time.monotonic() + _IDLE_DIGEST_INTERVAL_S
         store_idle_digest(replace(self.connection, timeout_s=_DIAGNOSIS_S), self._quick_admin, self.plan)
 

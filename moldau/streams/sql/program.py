@@ -102,7 +102,7 @@ class SqlProgram:
     def translate_again(self, in_written_order: Sequence[str], roots: list[Step]) -> None:
         """Replace the steps of all queries. The queries that `in_written_order` names do not reorder their joins.
 
-        The other queries are replaced too, because the order of a view's joins can change the key that they read.
+        The other queries must be translated again too. They may read a view whose key changes with its join order.
         `roots` are the app's source steps.
         """
         self._in_written_order = in_written_order

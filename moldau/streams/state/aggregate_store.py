@@ -89,7 +89,7 @@ class AggregateView:
         return layers.get(key)
 
     def range(self, window: int, start: Sequence[Any] = (), stop: Sequence[Any] = (), most: int = 100) -> pl.DataFrame:
-        """Return the first `most` rows of a window with `start <= group < stop`, sorted by group.
+        """Return a window's first rows with `start <= group < stop`, sorted by group. `most` is the row limit.
 
         `start` and `stop` hold values for the first group-by columns. An empty sequence means no limit. An invalid
         bound raises ValueError.

@@ -77,7 +77,7 @@ class CapturedRows:
             self._count(message)
 
     def replace(self, keys: pl.Series, heads: npt.NDArray[Any], rows: ValueSpans) -> pl.Series | None:
-        """Apply ordinary changes by column, without calling `on_version`. Return the row that each has replaced.
+        """Apply inserts, updates and deletes in bulk, and return each event's old row. `on_version` is not called.
 
         Change nothing and return None if an event may be late, or if a truncate or snapshot may affect a row.
         """
@@ -90,7 +90,8 @@ class CapturedRows:
             converted = [captured_format.encode(StoredRow(row.origin, row.row)) for row in decoded]
             if len(msgpack_indexes(stored := replaced(stored, at, spans_of(binary(converted))))):
                 return None
-        # A change replaces the stored row, or the previous change of its key. Those come after the stored rows.
+        # Find the row that each change replaces: the previous change of its key in this batch, or else the stored row.
+        # `earlier` holds indexes into the concatenation of the stored rows and the changes.
         order, earlier = sort_order(numbers), numbers.copy()
         is_repeat = numbers[order[1:]] == numbers[order[:-1]]
         earlier[order[1:][is_repeat]] = len(firsts) + order[:-1][is_repeat]
@@ -123,9 +124,9 @@ class CapturedRows:
         return self._removals.cursor is not None
 
     def sweep(self, most: int) -> int:
-        """Check the next `most` rows, and delete the rows that a truncate or a newer snapshot has made obsolete.
+        """Check the next batch of rows, and delete the rows that a truncate or a newer snapshot has made obsolete.
 
-        Return the number of rows checked.
+        Return the number of rows checked. `most` limits the batch size.
         """
         if self._removals.cursor is None:
             return 0
@@ -253,7 +254,11 @@ def _precedes(row: EventOrigin, cutoff: EventOrigin) -> bool:
 
 
 def _may_precede(heads: npt.NDArray[Any], cutoff: EventOrigin) -> bool:
-    """Return False only if `_precedes` is false for all events. It tests the earliest position of each source."""
+    """Return whether any of these change events may be older than a truncate or snapshot end (`cutoff`).
+
+    False is certain, but True is not. Only the earliest position is tested for each combination of connector, table,
+    snapshot and partition.
+    """
     sources = [heads[name].astype(np.int64) for name in ("writer", "table", "snapshot", "partition")]
     firsts, numbers = numbered(*sources)
     for number, first in enumerate(firsts):

@@ -1,7 +1,8 @@
 """Stores the rows that share each key of a re-keyed table. A row is identified by its original key, the "row key".
 
-    "r" + key                            msgpack [row key, value, whether hidden rows exist]
-    "h" + key_prefix(key) + row key      the value of a hidden row
+    Key                               Value
+    "r" + key                         a msgpack array [row key, value, whether hidden rows exist]
+    "h" + key_prefix(key) + row key   the value of a hidden row
 
 Of the rows that share a key, only the row with the greatest row key is visible. The others are hidden. In this way, the
 outcome does not depend on the order in which partitions are read.

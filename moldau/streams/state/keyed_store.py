@@ -2,11 +2,12 @@
 
 The store holds exactly the records of its changelog:
 
-    key    "k" + key                    value    the value, or the first `PIECE_BYTES` of a larger value
-    key    "p" + number (u32) + key     value    a further piece; the last one is shorter than `PIECE_BYTES`
-    key    "e" + key                    value    the expiry time + the time in this key's "x" record
-    key    "x" + time + key             value    empty
-    key    "m"                          value    empty; exists once there has been a "p" or "e" record
+    Key                        Value
+    "k" + key                  the value, or the first `PIECE_BYTES` of a larger value
+    "p" + number (u32) + key   a further piece; the last one is shorter than `PIECE_BYTES`
+    "e" + key                  the expiry time + the time in this key's "x" record
+    "x" + time + key           empty
+    "m"                        empty; exists once there has been a "p" or "e" record
 
 The "x" records are an index of the keys by expiry time. When an expiry is extended, its "x" record keeps the earlier
 time. `time_key` encodes all times.
@@ -56,7 +57,10 @@ class KeyedView:
     def page(
         self, start: bytes, stop: bytes | None = None, *, reverse: bool = False, most: int = 100
     ) -> list[tuple[bytes, bytes]]:
-        """Return the first `most` entries with `start <= key < stop`. The first call sorts the keys in memory."""
+        """Return the first entries with `start <= key < stop`. `most` limits their number.
+
+        The first call sorts the keys in memory.
+        """
         self.prepare_ranges()
         with self._map.lock:
             entries = self._map.committed_items(*_bounds(start, stop), reverse, most)

@@ -128,7 +128,9 @@ class OrderedMap:
             most = min(4 * most, _LARGEST_READ)
 
     def _spilled(self, disk: DiskStore, start: bytes, stop: bytes, reverse: bool, most: int) -> dict[bytes, bytes]:
-        """Return the first `most` entries of a range from disk, skipping keys that were changed or deleted in memory.
+        """Return the first entries of a range from disk, skipping keys that were changed or deleted in memory.
+
+        `most` limits the number of entries.
 
         If the range starts with skipped keys, remember the last of them, so that the next call can start there. This
         speeds up indexes that are sorted by time. Each commit reads such an index from the start, and deletes its
@@ -203,7 +205,7 @@ class OrderedMap:
             return None if self._disk is None else self._disk.get_many([key])[0]
 
     def committed_items(self, start: bytes, stop: bytes, reverse: bool, most: int) -> list[Entry]:
-        """Return the first `most` committed entries of a range. The lock is held while they are read."""
+        """Return the first committed entries of a range, reading them under the lock. `most` limits their number."""
         while True:
             with self.lock:
                 if self._queried is not None:
@@ -212,7 +214,10 @@ class OrderedMap:
             self.prepare_ranges()
 
     def _committed_entries(self, keys: list[bytes], start: bytes, stop: bytes, reverse: bool, most: int) -> list[Entry]:
-        """Merge the committed entries for the in-memory `keys` with those on disk, and return the first `most`."""
+        """Merge the committed entries for the in-memory `keys` with those on disk.
+
+        `most` limits the result's length.
+        """
         entries = [(key, value) for key in keys if isinstance(value := self._committed(key), bytes)]
         if self._disk is None:
             return entries

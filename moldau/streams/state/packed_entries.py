@@ -1,7 +1,7 @@
 """A hash table of byte strings in a few arrays, which is read and written by column.
 
-A dict needs two Python objects for each entry, and waits for memory several times in each lookup. Here the lookups of
-a batch wait together, and an entry takes about 40 bytes besides its key and value.
+A dict needs two Python objects for each entry, and each lookup has several CPU cache misses. This table looks up a
+whole batch at once, so that the cache misses overlap. An entry takes about 40 bytes besides its key and value.
 
 Entries are only appended. A new value of a key is a new entry, and `compact` removes the entries that were replaced.
 """
@@ -31,10 +31,12 @@ class PackedEntries:
         self.count, self.size = 1, 0
         self.entries = np.array([(0, 0, -1, 0)], _ENTRY)
         self._data = np.zeros(0, np.uint8)
-        # A slot is 0, or has 31 bits of a key's hash and then 31 bits for its entry. Collisions take the next slot.
+        # The hash table, with linear probing. A free slot is 0. A used slot holds 31 bits of the key's hash, followed
+        # by the entry's number in 31 bits.
         self._slots = np.zeros(8, np.int64)
         self._keys = 0
-        # The keys and the result of the last `find_many`, until a slot changes. A batch often writes what it has read.
+        # Caches the keys and the result of the last `find_many`, because a batch often writes the keys that it has just
+        # read. The cache is valid until a slot changes.
         self._last: tuple[pl.Series, tuple[Numbers, Numbers, Numbers]] | None = None
 
     @property

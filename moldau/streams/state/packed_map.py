@@ -41,14 +41,16 @@ class PackedMap:
 
     def _clear(self) -> None:
         self._table = PackedEntries()
-        self._snapshots = WeakSet[Frames]()  # Entries must keep their numbers while these are being written.
+        # The snapshots that are still being written. Entries must not be renumbered while there are any.
+        self._snapshots = WeakSet[Frames]()
         self._renumbered()
 
     def _renumbered(self) -> None:
         """Reset everything that refers to entries by number. All entries must be committed."""
         self._committed = self._taken = self._table.count
         self._garbage = 0
-        self._index: tuple[list[pl.Series], int] = [], 1  # sorted runs of keys, and the first entry that they lack
+        # The index for range scans: sorted columns of keys, and the number of the first entry that is not indexed yet.
+        self._index: tuple[list[pl.Series], int] = [], 1
 
     @property
     def memory_bytes(self) -> int:

@@ -1,9 +1,10 @@
 """The state and timers of a processor's keys in a `KeyedStore`.
 
-    "s" + key           a `KeyState` in msgpack; or 0xC1 and msgpack [the encoded state, an `exact_types` patch]
-    "t" + time + key    empty: the key has no event-time timer before `time`
-    "w" + time + key    the same for wall-clock timers
-    "x" + time + key    the same for the expiry of its state
+    Key                Value
+    "s" + key          a `KeyState` in msgpack; or 0xC1 and msgpack [the encoded state, an `exact_types` patch]
+    "t" + time + key   empty; the key's next event-time timer fires at `time` or later
+    "w" + time + key   empty; the key's next wall-clock timer fires at `time` or later
+    "x" + time + key   empty; the key's state expires at `time` or later
 
 The "t", "w" and "x" entries are indexes by time. Most records only postpone a timer. To save writes, the timer's index
 entry then keeps its old time, and is moved only when that time is reached. Each key's state is decoded and encoded once

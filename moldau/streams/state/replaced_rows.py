@@ -1,12 +1,13 @@
 """Stores the rows of a joined table with their earlier versions, for lookups by time.
 
-    "l" + key                       the key's latest version: time + flag + value
-    "h" + key prefix + time         an earlier version: when it was replaced + flag + value
-    "x" + replaced + time + key     empty; the order in which versions are pruned
-    "n"                             the number of "x" entries, as of the last `prune`
-    "d" + time + key                empty; replaces the "x" entry of a deletion that outlives the history
-    "e"                             the number of "d" entries, as of the last `prune`
-    "p"                             the latest time at which a pruned version was replaced
+    Key                           Value
+    "l" + key                     the key's latest version: time + flag + value
+    "h" + key prefix + time       an earlier version: the time of its replacement + flag + value
+    "x" + replaced + time + key   empty; these keys sort the versions by replacement time, for pruning
+    "n"                           the number of "x" entries, as of the last `prune`
+    "d" + time + key              empty; replaces the "x" entry of a deletion that outlives the history
+    "e"                           the number of "d" entries, as of the last `prune`
+    "p"                           the latest time at which a pruned version was replaced
 
 The flag is 1 for a row, and 0 for a deletion, which has no value. Only replaced versions are pruned. So that deleted
 keys are pruned too, a key's final deletion counts as replaced at the time of the deletion. Times are encoded with
@@ -115,7 +116,10 @@ class RowHistory:
         return (entry[len(self._latest) :] for entry, _ in self._store.range(start, prefix_end(start)))
 
     def clear(self, most: int) -> bool:
-        """Delete up to `most` store entries of the history. Return whether it is now empty."""
+        """Delete a batch of the history's store entries. Return whether the history is now empty.
+
+        `most` limits the batch size.
+        """
         kinds = (self._latest, self._earlier, self._order, self._count, self._pruned)
         entries = list(
             islice((entry for kind in kinds for entry, _ in self._store.range(kind, prefix_end(kind))), most)
@@ -156,7 +160,8 @@ class RowHistory:
     def prune(self, before: int, kept: int, most: int) -> list[tuple[bytes, int, int]]:
         """Remove old versions. `most` is an approximate limit on their number.
 
-        A version is removed if it was replaced before the time `before`, or if there are more than `kept` old versions.
+        A version is removed if its replacement time is earlier than the argument `before`. The oldest versions are also
+        removed while their number exceeds the limit `kept`.
 
         Return the key, time and replacement time of each removed version.
         """
@@ -190,7 +195,7 @@ class RowHistory:
         return pruned
 
     def _prune_deletions(self, most: int) -> list[tuple[bytes, int, int]]:
-        """Remove up to `most` of the deletions that were kept after other versions of their age, oldest first."""
+        """Remove the oldest deletion markers, which are kept longer than other versions. `most` limits their number."""
         if most <= 0:
             return []
         pruned = []

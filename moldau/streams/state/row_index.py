@@ -43,7 +43,7 @@ class Changes(NamedTuple):
 
 
 class RowIndex:
-    """Stores rows with their counts under a key. A count stays between 0 and `most`."""
+    """Stores a multiset of rows for each key. The argument `most` limits the number of copies of a row."""
 
     def __init__(self, store: KeyedStore, name: bytes, most: int = UNLIMITED) -> None:
         self.most = most
@@ -54,7 +54,10 @@ class RowIndex:
         return self._store.get_column(keys, self._prefixes[0]).sizes >= 0
 
     def first_keys(self, start: bytes, stop: bytes, most: int) -> pl.Series:
-        """Return up to `most` of the lowest keys with `start <= key < stop`, and at least one if there are any."""
+        """Return the lowest keys with `start <= key < stop`.
+
+        `most` limits their number. The result may be shorter, but is empty only if the range has no keys.
+        """
         prefix = self._prefixes[0]
         names = self._store.possible_keys(prefix + start, prefix + stop)
         while len(keys := binary([name[len(prefix) :] for name in islice(names, min(most, PAGES_MAX))])):
@@ -72,7 +75,10 @@ class RowIndex:
     def _rows(
         self, keys: pl.Series, at: Numbers, bits: Numbers, depth: int
     ) -> Iterator[tuple[Numbers, pl.Series, Numbers]]:
-        """Yield the rows in and below one page for each index in `at`."""
+        """Yield the rows of one page for each key, including the rows of any pages into which it was split.
+
+        `at` has the indexes into `keys`. `bits` and `depth` identify each key's page.
+        """
         for start in range(0, len(at), PAGES_MAX):
             owners, suffixes = at[start : start + PAGES_MAX], bits[start : start + PAGES_MAX]
             _, numbers, stored = self._pages(_names(taken(keys, owners), suffixes, depth), depth)
@@ -85,7 +91,10 @@ class RowIndex:
                 )
 
     def _pages(self, names: pl.Series, depth: int) -> tuple[Numbers, Numbers, ValueSpans]:
-        """Return `numbered(names)`, followed by the stored page of each distinct name."""
+        """Read the pages with these names, each distinct page only once.
+
+        Return the first index of each distinct name, each name's index into the pages, and the pages.
+        """
         firsts, numbers = numbered(names)
         return firsts, numbers, self._store.get_column(taken(names, firsts), self._prefixes[depth])
 
@@ -139,7 +148,8 @@ class RowIndex:
 
 def _places(pages: Numbers, rows: pl.Series, count: int) -> Numbers:
     """Return, for each of the last `count` rows, the index of the first equal row of the same page."""
-    # Most rows equal none of these. A table of hashes excludes them at a tenth of the cost of grouping.
+    # First use hashes to exclude the rows that cannot equal any of the last `count` rows. That removes most rows, at a
+    # tenth of the cost of grouping them.
     is_wanted = np.zeros(16 << count.bit_length(), np.bool_)
     codes = (rows.to_frame().hash_rows().to_numpy().view(np.int64) ^ pages) & len(is_wanted) - 1
     is_wanted[codes[-count:]] = True

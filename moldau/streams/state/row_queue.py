@@ -1,7 +1,8 @@
 """A first-in, first-out queue of rows in a `KeyedStore`.
 
-    "Q" + name                    a `QueuePosition` in msgpack; absent while the queue is empty
-    "q" + name + chunk number     the rows of one chunk, as an Arrow IPC stream
+    Key                         Value
+    "Q" + name                  a `QueuePosition` in msgpack; absent while the queue is empty
+    "q" + name + chunk number   the rows of one chunk, as an Arrow IPC stream
 
 Chunks are never rewritten. A chunk that is consumed before the next `save` is not written at all.
 """

@@ -254,8 +254,9 @@ def _why_unconfirmed(header: SnapshotFileHeader, extent: ChangelogExtent, finger
         return f"the changelog has another record at offset {offset}, perhaps after a restore from a backup"
     if record:
         return ""
-    # Epochs do not show whether a restore has aborted the record, so prefer a complete changelog. If the changelog has
-    # lost its start, use the snapshot, because it may hold rows that retention has deleted.
+    # The snapshot's last record could not be compared. Leader epochs alone do not show whether a restore from a backup
+    # has aborted its transaction. So reject the snapshot if the changelog still starts at offset 0. Otherwise use it,
+    # because it may hold rows that retention has deleted from the changelog.
     reason = f"its last record, at offset {offset}, cannot be verified against the changelog"
     if extent.first and not check.is_confirmed:
         logger.warning("the snapshot of %s-%d is used although %s. Delete it if you restored a backup", *place, reason)

@@ -46,7 +46,7 @@ class SortedKeys:
         return keys
 
     def last(self, start: bytes, stop: bytes, most: int) -> list[bytes]:
-        """Return the last `most` keys with `start <= key < stop`, in descending order."""
+        """Return the last keys with `start <= key < stop`, in descending order. `most` limits their number."""
         if self._unsorted:
             self._sort()
         keys: list[bytes] = []

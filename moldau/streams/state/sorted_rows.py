@@ -2,8 +2,9 @@
 
 The rows of a chunk are sorted by their code (an integer lookup key) and then by time.
 
-    key  prefix "d" id    value  a `ChunkInfo` in msgpack
-    key  prefix "r" id    value  the codes and the times as little-endian int64, then the other columns as Arrow IPC
+Each chunk has two store entries. Their keys consist of a common prefix, a letter and the chunk's number. The entry with
+the letter "d" describes the chunk, as a `ChunkInfo` in msgpack. The entry with "r" holds the rows: first the codes and
+the times as little-endian int64, and then the other columns in Arrow IPC format.
 
 A commit appends whole chunks, so it writes only a few store entries even if it has many keys. Small chunks are merged.
 If there are many chunks, chunks with overlapping codes are merged too, so that a lookup reads only a logarithmic number

@@ -1,7 +1,8 @@
 """Reads and encodes the rows that an aggregation has spilled to disk. They are sorted by window and group.
 
-key    "r" + window + group    value    the length of the changelog key (u32) + that key + the changelog value
-key    "w" + window            value    a decimal number, which is ignored
+Key                    Value
+"r" + window + group   the row's changelog record: the key's length (u32), the key and the value
+"w" + window           an unused decimal number; the key marks a window with rows on disk
 """
 
 from __future__ import annotations

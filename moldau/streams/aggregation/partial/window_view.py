@@ -59,7 +59,7 @@ class WindowView:
         return self._store.find(start, group)
 
     def between(self, start: int, low: Sequence[Any], high: Sequence[Any], most: int) -> pl.DataFrame:
-        """Return the first `most` rows of a window with `low <= group < high`."""
+        """Return a window's first rows with `low <= group < high`. `most` is the row limit."""
         return self._store.range(start, low, high, most)
 
     def rows(self, starts: Sequence[int]) -> Iterator[pl.DataFrame]:

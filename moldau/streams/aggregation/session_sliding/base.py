@@ -250,10 +250,12 @@ class DynamicWindows(ABC):
         return max(now_ms, self._retention.closed + self._END_OFFSET + 1, self._retention.horizon + 1)
 
     def _close_due(self, until: int, passed: int, now_ms: int, most: int) -> int:
-        """Close the windows that end at or before `until`, for about `most` keys. Return the number of keys.
+        """Close the due windows of a batch of keys, and return the number of keys.
 
-        Event time has really passed the windows that end at or before `passed`. Later windows close only because the
-        input is idle. Their state is kept, so that further records can still correct the results.
+        A window is due if it ends at or before the time `until`. `most` is the approximate batch size.
+
+        Event time has really passed the windows that end at or before the time `passed`. Later windows close only
+        because the input is idle. Their state is kept, so that further records can still correct the results.
         """
         keys = self._close_timers.take(until, most)
         if closed := list(self._close(keys, until)):
@@ -283,7 +285,10 @@ class DynamicWindows(ABC):
             self._context.in_pieces(self._delete)
 
     def _delete(self, most: int) -> int:
-        """Delete expired entries for about `most` keys, and return the number of keys handled."""
+        """Delete the expired entries of a batch of keys, and return the number of keys.
+
+        `most` is the approximate batch size.
+        """
         until = self._retention.horizon - self._entry_life_ms
         keys = self._delete_timers.take(until, most)
         for key, line in zip(keys, self._timelines.load(keys), strict=True):

@@ -1,7 +1,8 @@
 """Stores the values of long session windows, for the aggregates `count_distinct`, `quantile` and `collect`.
 
-    "v" + id + place + element     the element's count; `place` (u16) is the aggregate's position in the row
-    "x" + end + id                 marks a closed session, whose values are deleted when the horizon reaches `end`
+    Key                          Value
+    "v" + id + place + element   the element's count; `place` (u16) is the aggregate's position in the row
+    "x" + end + id               marks a closed session, whose values are deleted when the horizon reaches `end`
 
 A short session keeps its values inline, in one store entry that is rewritten on every change. A session with more than
 4 KiB of values is long, and has a store entry for each value. Only new values are then written, and older values can
@@ -131,7 +132,10 @@ class LongSessions:
         self._store.put(_CLOSED + time_key(end) + values.id, b"")
 
     def delete(self, horizon: int, most: int) -> int:
-        """Delete up to `most` values of closed sessions that end by `horizon`. Return the number deleted."""
+        """Delete a batch of values of closed sessions that end by `horizon`. Return the number deleted.
+
+        `most` limits the batch size.
+        """
         deleted = 0
         for marker, _ in self._store.range(_CLOSED, _CLOSED + time_key(horizon + 1)):
             prefix = _VALUES + marker[-_ID_BYTES:]

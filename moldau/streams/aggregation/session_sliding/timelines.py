@@ -1,12 +1,13 @@
 """Stores the state of sessions and sliding windows as msgpack, under these keys:
 
-    "k" + group key                          a `Timeline`, with the key's latest entries
-    "p" + key_prefix(group key) + time       a page of its earlier entries, up to that time
-    "c", "d" or "e" + time + group key       up to 256 timers, keyed by the earliest one. "c" timers close windows,
-                                             "d" timers delete entries, and "e" timers emit early results by the clock
-    "r"                                      the `Retention`
-    "v", "x"                                 the values of long sessions; see `long_sessions`
-    "q", "Q"                                 with emit="record", a `RowQueue` of unprocessed records
+    Key                                  Value
+    "k" + group key                      a `Timeline`, with the key's latest entries
+    "p" + key_prefix(group key) + time   a page of its earlier entries, up to that time
+    "c", "d" or "e" + time + group key   up to 256 timers, keyed by the earliest one. "c" timers close windows, "d"
+                                         timers delete entries, and "e" timers emit early results by the clock
+    "r"                                  the `Retention`
+    "v", "x"                             the values of long sessions; see `long_sessions`
+    "q", "Q"                             with emit="record", a `RowQueue` of unprocessed records
 
 Most keys need only one small record. A long history is split into pages, so that an update does not rewrite all of it.
 Many timers share one record, because writing a changelog record costs more than all other work for a session.
@@ -264,9 +265,10 @@ class Retention(msgspec.Struct, array_like=True):
         self.revisable.append((now_ms, end, size))
 
     def advance(self, final: int, now_ms: int, limit_ms: int, limit_bytes: int) -> None:
-        """Let the windows that end by `final` expire.
+        """Expire the windows that end at or before the time `final`.
 
-        Windows that are kept for corrections expire too, oldest first, while they exceed `limit_ms` or `limit_bytes`.
+        Later windows may be kept for corrections. The oldest of them expire too, until the rest are within the age
+        limit `limit_ms` and the size limit `limit_bytes`.
         """
         self.horizon = max(self.horizon, final)
         size = sum(step[2] for step in self.revisable)

@@ -1,8 +1,10 @@
 """Stores and updates the groups of one partition of an aggregation, under these keys:
 
-    "g" + group                                     msgpack [group values, row count, highest FINAL_AT, the states]
-    "m" + group + tally + element                   the element's count, in decimal digits
-    "f" + time + size + group + tally + element     how many occurrences become final when the watermark passes `time`
+    Key                                           Value
+    "g" + group                                   a msgpack array [group values, row count, highest FINAL_AT, the
+                                                  states]
+    "m" + group + tally + element                 the element's count, in decimal digits
+    "f" + time + size + group + tally + element   how many occurrences become final when the watermark passes `time`
 
 `group` is the `time_key` of the window's start (0 without windows), followed by the `key_prefix` of the group's key.
 `size` is the length of `group` (u32). `tally` is the aggregate's position in the `ColumnLayout` (u16).

@@ -57,10 +57,16 @@ class RowFormat(Protocol):
         """Convert a decoded payload to a row. The `unchanged` columns may be null: they are filled in later."""
 
     def narrowed(self, column: str, rule: CellRule) -> CellRule:
-        """Restrict a rule to the values that fit a column, and make it write them as the row class does."""
+        """Adapt a rule of the compiled JSON converter to a column.
+
+        The returned rule accepts only values that fit the column, and writes them as the row class does.
+        """
 
     def captured_outputs(self, outputs: Mapping[str, Output]) -> tuple[Mapping[str, Output | None], list[Output]]:
-        """Extend the outputs of a change event's columns by `row`. Return the outputs of the row and of its key."""
+        """Adapt the conversions of a change event's columns, so that they give the same values as the method `row`.
+
+        Return the conversions for the row's fields, and the conversions for its key.
+        """
 
     def decoder(self, read: PayloadReader) -> ValueDecoder: ...
 

@@ -120,7 +120,7 @@ class _Batch:
         return map(_Record, *columns, records.offsets[at].tolist(), records.timestamps[at].tolist())
 
     def add(self, events: EventColumns, keys: pl.Series, values: pl.Series, times: Numbers) -> None:
-        """Add the results of events that were converted by column. The invalid events stay pending."""
+        """Add the results of change events that were converted in bulk. Invalid events remain to be decoded singly."""
         self.is_pending[events.at] = ~events.is_valid
         self._results.append((np.where(events.is_valid, events.at, -1), times, keys, values))
 
@@ -189,12 +189,16 @@ class _EventDecoder:
             )
 
     def ordinary(self, batch: _Batch) -> Iterator[tuple[EventColumns, pl.Series, Numbers]]:
-        """Decode a batch's ordinary events by column. Yield groups of them, with their keys and event times."""
+        """Decode a batch's plain inserts, updates and deletes in bulk.
+
+        Yield groups of events, each with their keys and event times.
+        """
         records = batch.records
         # A few records in a Python list come from a test, which should not wait for Numba's compilation.
         is_large = len(records) >= (BATCH_MIN if records.is_from_kernels else ROWS_MIN)
         for cell, places in _by_headers(batch) if is_large and load_kernels("template_kernels") else ():
-            with suppress(ColumnReplaced, *UNREADABLE):  # The events stay pending, and `decode` reports the error.
+            # Ignore errors here. The events are later passed one by one to `decode`, which reports the error.
+            with suppress(ColumnReplaced, *UNREADABLE):
                 keys, arrays, has_key = self._keys(taken(records.keys, places), headers := _row_headers(cell))
                 for events in read_events(self._events, self._form, records, places, headers):
                     is_valid, sent = events.is_valid & has_key[events.at], records.timestamps[places[events.at]]
@@ -205,7 +209,10 @@ class _EventDecoder:
                         yield events._replace(at=places[events.at], is_valid=is_valid), taken(keys, events.at), times
 
     def _keys(self, keys: pl.Series, headers: RowHeaders) -> tuple[pl.Series, pl.Series, Flags]:
-        """Return the two columns of `read_keys` for keys of any kind, and whether each key is valid."""
+        """Decode the record keys of change events, in bulk where possible.
+
+        Return three columns: each key's internal form, its values as a JSON array, and whether the key is valid.
+        """
         is_optional = not (self._is_table or (self._form and self._form.key_columns))
         if self._form and is_optional:
             return keys, keys, np.ones(len(keys), np.bool_)
@@ -296,7 +303,8 @@ class TableChanges:
         batch, messages = _Batch(framed(records, self._decoder.source)), []
         for events, keys, times in self._decoder.ordinary(batch):
             batch.add(events, keys, self._changes(batch, events, times), times)
-        # The first and the last event of each run are always pending, so their indexes give the run's length.
+        # A run is a series of events with the same connector and snapshot header. This loop sees only the events that
+        # were not converted in bulk. They always include a run's first and last event, so its length can be computed.
         for (writer, mark), group in groupby(batch.pending(), lambda record: self._snapshot_of(record.cell)):
             run = list(group)
             if mark and not mark.is_counted and mark.state in _ENDED and self._reported.get(writer) != mark:
@@ -315,7 +323,8 @@ class TableChanges:
     def _changes(self, batch: _Batch, events: EventColumns, times: Numbers) -> pl.Series:
         """Return the messages for events that were decoded by column. Mark the rows that do not fit as invalid."""
         if self._has_user_class and len(at := (events.is_valid & ~are_null(events.rows)).nonzero()[0]):
-            # If all values fit their fields, one row shows whether a required field is missing.
+            # If the conversion has already validated all values, only a required field can still be missing. All rows
+            # have the same fields, so checking one row is enough.
             checked = at[:1] if events.is_proved and not self._has_hooks else at
             try:
                 self._serde.decode(taken(events.rows, checked).to_list())

@@ -29,7 +29,9 @@ from moldau.streams.columnar.json_templates import Matches
 from moldau.streams.columnar.records import Numbers, RecordColumns, ValueSpans
 from moldau.streams.dsl.values.row_formats import RowFormat
 
-_SAMPLES_MAX = 6  # Each sample costs a pass over the events that have not matched an earlier sample.
+# Events are matched in bulk against a sample event. The number of samples is limited, because each needs another pass
+# over the unmatched events.
+_SAMPLES_MAX = 6
 EVENTS_MIN = 24  # Fewer remaining events than this are not worth another sample.
 # An event matches a sample only if these values are the same.
 _FIXED = [("source", "db"), ("source", "schema"), ("source", "table"), ("__deleted",)]
@@ -38,11 +40,11 @@ _UNUSED = ("before",), ("transaction",), *(("source", name) for name in ("versio
 
 
 class EventColumns(NamedTuple):
-    """Change events that either all write a row, or all delete one. The other fields are as in `ChangeEvent`.
+    """A group of database change events, as columns. Either all of them write a row, or all of them delete a row.
 
-    `at` has the indexes of the events. The results of an event are meaningless unless `is_valid` is set for it.
-    `is_proved` says that all values fit their fields. In SQL, `key_arrays` has each row's primary key as a JSON array.
-    An unknown time is 0.
+    `at` has the indexes of the events. Ignore an event's entries if its flag in `is_valid` is false. `is_proved` means
+    that all values are known to fit their fields. For a SQL table, `key_arrays` has each row's primary key as a JSON
+    array. The remaining fields are as in `ChangeEvent`, except that an unknown time is 0.
     """
 
     at: Numbers
@@ -124,7 +126,8 @@ def _with_rows(
     """Add the JSON rows to inserts and updates. `outputs` says how to write each field."""
     fields, key = (outputs, []) if form is None else form.captured_outputs(outputs)
     rows, is_proved = matches.objects(fields)
-    # Leave the first event to `ChangeEventReader.event`, which warns about missing columns.
+    # Mark the first valid event as invalid, so that `ChangeEventReader.event` decodes it. Only that method warns about
+    # missing columns.
     events.is_valid[events.is_valid.argmax()] = False
     events.is_valid[rows.sizes < 0] = False
     arrays = matches.arrays(key).to_column() if key else None
@@ -141,7 +144,8 @@ def _encoded(convert: Conversion | None, value: Any) -> bytes:
 def read_keys(read: PayloadReader, form: RowFormat | None, keys: pl.Series, declared: ColumnType) -> list[pl.Series]:
     """Return two columns: the internal form of record keys, and a JSON array of each key's values.
 
-    Both are null unless a key is a JSON or Avro record of plain integers and texts, with the fields of the first key.
+    A key is supported if it is a JSON or Avro record of plain integers and strings, and has the same fields as the
+    first key. Any other key is null in both columns.
     """
     with suppress(*UNREADABLE):
         (sample, types), lines = read(keys[0]), lines_of(keys)
@@ -164,7 +168,8 @@ def _internal_keys(arrays: ValueSpans, width: int) -> ValueSpans:
 def read_rows(form: RowFormat, values: ValueSpans, keys: pl.Series) -> list[bytes | None]:
     """Convert plain JSON objects to the internal rows of a SQL table. `keys` has the records' internal keys.
 
-    A row is None unless its object is valid, has the layout of the first object, and repeats the values of its key.
+    An object is converted only if it is valid, has the same layout as the first object, and has key columns that match
+    its record key. Any other object gives None.
     """
     with suppress(*UNREADABLE):
         matches, outputs = Matches(values, decode=lambda _path, _index, text: text), {}

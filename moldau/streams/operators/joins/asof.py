@@ -6,15 +6,17 @@ A place is key_prefix(join key) + the sort key of the compared value + one byte.
 normally sorts after the right rows with an equal value. If the comparison is strict (< or >), it sorts before them. A
 left row's id is its place + digest(value and event time) + sequence. A right row's id is its place + sequence.
 
-    "s"                 an `AsofState` in msgpack
-    "r" + id            a right value
-    "l" + id            an `AsofRow` in msgpack, whose result was emitted and may be corrected
+    Key        Value
+    "s"        an `AsofState` in msgpack
+    "r" + id   a right value
+    "l" + id   an `AsofRow` in msgpack, whose result was emitted and may be corrected
 
 With event time, also:
 
-    "w" + time + id     an `AsofRow` that waits for its time
-    "f" + time + id     empty: the order in which the "l" rows become final
-    "x" + time + id     the join key of a right row. It schedules the deletion of the key's earlier right rows.
+    Key               Value
+    "w" + time + id   an `AsofRow` that waits for its time
+    "f" + time + id   empty: the order in which the "l" rows become final
+    "x" + time + id   the join key of a right row. It schedules the deletion of the key's earlier right rows.
 
 Input that could not be processed within a commit's time limit waits in the `RowQueue`s "0" and "1".
 """
@@ -130,7 +132,10 @@ class AsofJoin:
     # Input.
 
     def _take(self, side: int, most: int) -> int:
-        """Apply up to `most` queued rows of one side, correct the affected results, and return the row count."""
+        """Apply a batch of queued rows of one side, correct the affected results, and return the row count.
+
+        `most` limits the batch size.
+        """
         if not len(queue := self._queues[side]):
             return 0
         frame = queue.peek(most)
@@ -271,7 +276,10 @@ class AsofJoin:
     # These methods are used only with event time.
 
     def _release(self, time: TimeProgress, most: int) -> int:
-        """Join and emit up to `most` waiting left rows whose time has passed. Return their number."""
+        """Join and emit a batch of waiting left rows whose time has passed. Return their number.
+
+        `most` limits the batch size.
+        """
         released = FUTURE if time.ended and not self._node.grace_ms else time.closing
         due = list(islice(self._before(_WAITING, released), most))
         for entry, stored in due:
@@ -286,7 +294,11 @@ class AsofJoin:
         return len(due)
 
     def _finalize(self, final: int, most: int) -> int:
-        """Delete emitted left rows that are before `final` or exceed the size limit. Return their number."""
+        """Delete left rows that were kept so that their results could be corrected. Return their number.
+
+        Rows earlier than the time `final` are deleted. Later rows are deleted too while the total size exceeds
+        `revise_bytes`.
+        """
         count = 0
         for entry, _ in islice(self._starting(_FINAL), most):
             if key_time(entry[1:]) >= final and self._state.revisable_bytes <= self._node.revise_bytes:

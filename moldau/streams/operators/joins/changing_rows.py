@@ -5,8 +5,8 @@ The state consists of four `RowIndex`es, by join key:
     "A", "B"    the rows of the left and the right side
     "C", "D"    for each left or right row, the number of distinct rows that match it
 
-"C" and "D" are kept only if the join has a condition, and only for a side whose rows can be results on their own.
-Without a condition, a row has a match whenever the other side has its key.
+"C" and "D" are kept only if the join has a condition, and only for a side whose rows can be emitted unpaired, as in an
+outer, semi or anti join. Without a condition, a row has a match whenever the other side has its key.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class Joined(NamedTuple):
 class ChangingJoin:
     """Computes how a join's result changes when the rows of one side change.
 
-    `emit` gets the results in batches of bounded size. A row is stored at most `most` times.
+    `emit` gets the results in batches of bounded size. The argument `most` limits how many copies of a row are stored.
     """
 
     def __init__(self, store: KeyedStore, how: str, emit: Callable[[Joined], None], most: int = UNLIMITED) -> None:
@@ -51,9 +51,10 @@ class ChangingJoin:
         self._single_sides = (LEFT,) if self._is_semi else OUTER_SIDES[how]
 
     def apply(self, side: int, changes: Changes, condition: Condition | None = None) -> Numbers:
-        """Store and join changes of one side. They must have keys and concern distinct rows.
+        """Store the changed rows of one side, and emit the resulting changes of the join.
 
-        Return the counts that were applied. These are closer to 0 if a row's count has reached 0 or its limit.
+        Each row must have a join key, and may occur only once in `changes`. Return how much each row's stored count has
+        changed. That may be less than requested, because a count stays between 0 and its limit.
         """
         own, other = self.rows[side], self.rows[1 - side]
         if watches_keys := condition is None and 1 - side in self._single_sides:
@@ -68,14 +69,18 @@ class ChangingJoin:
                 steps = np.where(presence < 0, -UNLIMITED, matches * presence)
                 matches = self.partners[side].apply(changes._replace(counts=steps)) + np.maximum(steps, 0)
             self.emit_alone(side, changes, matches > 0)
-        if watches_keys:  # Find the other side's rows whose key has got its first row here, or has lost its last.
+        # If a key has gained its first row or lost its last row on this side, the other side's rows with that key have
+        # become matched or unmatched.
+        if watches_keys:
             flipped = (own.has_rows(keys) != had_rows).nonzero()[0]
             for at, rows, copies in other.rows(taken(keys, flipped)):
                 self._emit_flipped(1 - side, Changes(taken(keys, flipped[at]), rows, copies), had_rows[flipped[at]])
         return changes.counts
 
     def _match(self, side: int, changes: Changes, presence: Numbers, condition: Condition | None) -> Numbers:
-        """Emit the pairs of changed rows, and return each row's number of matches as far as it is needed.
+        """Join changed rows with the other side's rows, and emit the pairs. Return each row's number of matches.
+
+        A semi or anti join emits no pairs, and skips the counting where its result does not depend on it.
 
         `presence` is 1 for a row's first copy, -1 for the removal of its last copy, and otherwise 0.
         """
@@ -97,14 +102,17 @@ class ChangingJoin:
         return matches
 
     def _recount(self, side: int, rows: Changes, steps: Numbers) -> None:
-        """Add `steps` to the numbers of partners of stored rows, and emit the results that this changes."""
+        """Update the match counts of stored rows. `steps` has the amount to add for each row.
+
+        Emit the changed results of the rows that gain their first match or lose their last match.
+        """
         firsts, steps = summed(steps, rows.keys, rows.rows)
         before = self.partners[side].apply(rows.taken(firsts)._replace(counts=steps))
         flipped = ((before > 0) != (before + steps > 0)).nonzero()[0]
         self._emit_flipped(side, rows.taken(firsts[flipped]), before[flipped] > 0)
 
     def emit_alone(self, side: int, changes: Changes, has_partner: Flags) -> None:
-        """Emit the rows that are results on their own: with a match in a semi join, or without one in other joins."""
+        """Emit unpaired rows: the matched rows of a semi join, or the unmatched rows of an outer or anti join."""
         at = ((has_partner == self._is_semi) & (changes.counts != 0)).nonzero()[0]
         if side in self._single_sides and len(at):
             self._emit_rows(side, changes.taken(at), nulls(len(at)))

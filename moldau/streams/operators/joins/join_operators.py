@@ -53,7 +53,7 @@ class _JoinOperator(ABC):
         return TimeProgress(idle=True)
 
     def _take(self, most: int) -> int:
-        """Apply up to `most` queued input rows, and return their number."""
+        """Apply a batch of queued input rows, and return their number. `most` limits the batch size."""
         count = 0
         for side in RIGHT, LEFT:  # Apply the right side first, so that a left join emits fewer unmatched rows.
             queue = self._queues[side]
@@ -128,7 +128,8 @@ class MatchFinder(_JoinOperator):
         at = last_indexes(changes.keys, changes.rows) if side == LEFT else last_indexes(changes.keys)
         changes = changes.taken(at[~are_null(changes.keys)[at]])
         if side == RIGHT:
-            # A table's row is identified by its key. So retract the stored value, whatever a retraction says.
+            # A table has one row per key. So retract the value that is stored for each changed key, and ignore the
+            # value in an incoming retraction.
             parts = [changes.taken(((changes.counts > 0) & ~are_null(changes.rows)).nonzero()[0])]
             stored = self._join.rows[RIGHT].rows(changes.keys)
             parts += [Changes(taken(changes.keys, at), rows, -counts) for at, rows, counts in stored]

@@ -52,10 +52,12 @@ _FOREIGN_KEY, _SIDE, _IS_NEW = "foreign key", "side", "is new"
 
 
 class _Entries(NamedTuple):
-    """Decoded entries. The arrays hold indexes into `items`, where -1 stands for null.
+    """The decoded store entries of a join of two tables.
 
-    `matches` has a column for each match: its entry, its foreign key and its right row. `rows` has a column for each
-    entry: its left row, its foreign key, and its shown left and right rows.
+    `items` holds all encoded rows and foreign keys. The two matrices refer to them by index, with -1 for null.
+
+    `rows` has one column per entry: the left row, its foreign key, and the left and right rows that were last emitted.
+    `matches` has one column per result of a foreign-key lookup: the entry's number, the foreign key and the right row.
     """
 
     items: pl.Series
@@ -104,7 +106,7 @@ class JoinedTable(StoredTable):
         self._new.append(frame_of([frame[GROUP_KEY], rows.alias(VALUE), keys.alias(_FOREIGN_KEY), *flags]))
 
     def _foreign_keys(self, frame: pl.DataFrame) -> pl.Series:
-        """Return the foreign keys of left rows. It is null if it cannot be computed; an earlier step reports that."""
+        """Return each left row's foreign key, or null if computing it fails. An earlier step reports such failures."""
         batch = numbered_batch(frame, self._node.sides[LEFT], self._output.sides[LEFT].lazy(frame[VALUE]))
 
         def keys(part: slice) -> pl.Series:
@@ -112,7 +114,8 @@ class JoinedTable(StoredTable):
 
         with suppress(*RECORD_ERRORS):
             return keys(slice(0, frame.height))
-        self._output.sides[LEFT].decode(frame[VALUE].to_list())  # A row of another type must stop the program.
+        # Decode only to raise StateMismatch if a row has the wrong type, because that must stop the program.
+        self._output.sides[LEFT].decode(frame[VALUE].to_list())
         results = outcomes(lambda part: keys(part).to_list(), frame.height)
         return binary([key if isinstance(key, bytes) else None for key in results])
 
@@ -132,7 +135,10 @@ class JoinedTable(StoredTable):
         return TimeProgress(idle=True)
 
     def _changed(self, old: _Entries, changes: pl.DataFrame, owners: Numbers) -> tuple[_Entries, Flags]:
-        """Apply each change to the entry that `owners` names. Return the entries, and which have the usual form."""
+        """Apply changes to the join's stored entries. `owners` has the index of the entry for each change.
+
+        Return the new entries, and a mask of those that can be stored in the short form [left, foreign key, right].
+        """
         items, rows = pl.concat([old.items, changes[VALUE], changes[_FOREIGN_KEY]], rechunk=True), old.rows.copy()
         is_new, is_left = changes[_IS_NEW].to_numpy(), changes[_SIDE].to_numpy() == LEFT
         values = np.arange(len(old.items), len(old.items) + len(owners))

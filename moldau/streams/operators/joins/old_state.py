@@ -1,8 +1,10 @@
 """Moves the join state of version 0.4 and earlier, which had an entry for each row, into a `ChangingJoin`.
 
-"0" or "1" + key_prefix(key) + digest     msgpack [row, count, partners]: a left or right row of `join_current`
-"l" + key_prefix(key) + left key          empty: a left row refers to the right row `key`
-"r" + key                                 the right row of a join by foreign key
+Key                                     Value
+"0" or "1" + key_prefix(key) + digest   a msgpack array [row, count, partners]: a left or right row of
+                                        `join_current`
+"l" + key_prefix(key) + left key        empty: a left row refers to the right row `key`
+"r" + key                               the right row of a join by foreign key
 """
 
 from __future__ import annotations
@@ -22,7 +24,10 @@ _SIDES = {b"0": LEFT, b"1": RIGHT, b"l": LEFT, b"r": RIGHT}
 
 
 class Migration:
-    """Moves the old entries of a store into `join`, which must wait until `cursors` is empty."""
+    """Converts a join's state from the format of Moldau 0.4 and earlier.
+
+    The conversion is complete when `cursors` is empty. The join must not process input before then.
+    """
 
     def __init__(self, store: KeyedStore, join: ChangingJoin, has_condition: bool) -> None:
         self._store, self._join, self._has_condition = store, join, has_condition

@@ -1,18 +1,19 @@
-"""Computes window functions by merging the states of rows. The state of a single row is called a "term".
+"""Computes window functions by merging the aggregate states of rows. The state of a single row is called a "term".
 
-None is the empty state. The other states are:
+None is the state of an empty window frame. Otherwise, the state depends on the function:
 
-    count                       the count
-    sum, mean                   [count, exact sum]
-    min, max, top, bottom       the best [sort key, JSON], in order
-    nth_value                   the JSON of the first or the last n values
-    accumulate                  the accumulator's state, as JSON
+    Function                State
+    count                   The number of values.
+    sum, mean               A list of two numbers: the count of the values, and their exact sum.
+    min, max, top, bottom   A sorted list of the values that form the result. Each item is a pair of a sort key and the
+                            value as JSON.
+    nth_value               A list of the first or last n values, each as JSON.
+    accumulate              The state of the user's accumulator, as JSON.
 
-Merging is exact and associative, so no result depends on batching. The other functions have no small state, and read
-the term of each row in the frame:
+Merging is exact and associative, so no result depends on batching.
 
-    collect                     [[sort key, JSON]]
-    count_distinct, quantile    the sort key
+Three functions have no small state, and read the terms of all rows in the frame. For `collect`, a term is a list with
+one pair of a sort key and a JSON value. For `count_distinct` and `quantile`, a term is the value's sort key.
 """
 
 from __future__ import annotations

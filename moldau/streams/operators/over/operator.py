@@ -2,10 +2,12 @@
 
 It holds changes until they are due, and then applies them by group. It also deletes old rows.
 
-    "p" + due + group key + a row's key     a `_Pending` change in msgpack
-    "r" + window + group key + ...          the rows; see `sorted_groups`
-    "a" + due + group key                   msgpack [the group key, the clock's time]: the group has non-final rows
-    "t"                                     the first due time that has not expired
+    Key                                   Value
+    "p" + due + group key + a row's key   a `_Pending` change in msgpack
+    "r" + window + group key + ...        the rows; see `sorted_groups`
+    "a" + due + group key                 a msgpack array [the group key, the clock's time]: the group has non-final
+                                          rows
+    "t"                                   the first due time that has not expired
 
 A row's due time is its timestamp. With windows, it is the last millisecond of the row's window, and also identifies
 that window. The row is processed once the stream time has passed its due time plus the grace period.

@@ -47,7 +47,8 @@ class GroupUpdate(NamedTuple):
 class SortedGroups:
     """Keeps the sorted rows of each group in the store, and recomputes their window functions.
 
-    A group is identified by the prefix of its store keys. `failed` is called if an accumulator has no result.
+    A group is identified by the prefix of its store keys. The callback `failed` gets the error if a user's accumulator
+    fails to compute its result.
     """
 
     def __init__(self, node: OverNode, store: KeyedStore, failed: Callable[[Exception], None]) -> None:

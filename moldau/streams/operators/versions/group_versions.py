@@ -4,10 +4,12 @@ A row version is added to its group at the start of its time span, and retracted
 change is applied, the later changes of its group are undone and queued again. The store has the keys of `StoredGroups`,
 the results in `RowTimelines`, and these keys:
 
-    "P" + time + order                      msgpack [group key, row key, value]: a pending change
-    "A" + key_prefix(group) + time + order  the same, once it is applied
-    "O" + time + order                      the group key of an applied change; this index gives the pruning order
-    "N"                                     msgpack [the number of the next change, the count of applied ones, floor]
+    Key                                      Value
+    "P" + time + order                       a msgpack array [group key, row key, value]: a pending change
+    "A" + key_prefix(group) + time + order   the same, once it is applied
+    "O" + time + order                       the group key of an applied change; this index gives the pruning order
+    "N"                                      a msgpack array [the number of the next change, the count of applied ones,
+                                             floor]
 
 `order` is one byte (0 to add a row, 1 to retract it) followed by the change's number (u64). Additions sort first, so
 that no count is ever negative. `floor` is the time of the last pruned change. Pruned changes cannot be undone, so a
@@ -104,7 +106,9 @@ class GroupVersions(VersionsOperator):
         return next((key_time(entry[1:]) for entry, _ in self._store.range(_PENDING, prefix_end(_PENDING))), FOREVER)
 
     def _apply(self, before: int, most: int) -> int:
-        """Aggregate up to `most` pending changes before a time, and return the number handled.
+        """Aggregate a batch of pending changes, and return the number handled.
+
+        Only changes earlier than the time `before` are taken. `most` limits the batch size.
 
         A group's changes must be applied in time order. A pending change may be older than changes that were already
         applied. This call then only undoes the newer changes. A later call applies all of the changes in order.
@@ -130,9 +134,9 @@ class GroupVersions(VersionsOperator):
         return len(changes)
 
     def _undo(self, times: dict[bytes, int], most: int) -> int:
-        """Undo up to `most` applied changes, latest first, and make them pending again. Return their number.
+        """Undo a batch of applied changes, latest first, and make them pending again. Return their number.
 
-        `times` gives, for each group, the time after which its changes are undone.
+        `times` gives, for each group, the time after which its changes are undone. `most` limits the batch size.
         """
         changes: list[Change] = []
         for group, time in times.items():

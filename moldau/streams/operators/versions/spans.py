@@ -180,7 +180,10 @@ class VersionsOperator(ABC):
         return time
 
     def _take_piece(self, most: int) -> int:
-        """Process up to `most` queued rows, emit the results, and return the number of rows."""
+        """Process a batch of queued rows, emit the results, and return the number of rows.
+
+        `most` limits the batch size.
+        """
         if not len(self._queue):
             return 0
         frame = self._queue.take(most)

@@ -90,12 +90,17 @@ class ClusterStorage:
         return {place: offset_metadata.task_progress(*entry) for place, entry in self._committed(stable=stable).items()}
 
     def forced_epoch(self) -> int:
-        # Outputs that are chosen at run time are unknown. Assume that they were promoted together with the inputs.
+        # Output topics that are chosen at run time cannot be listed here. Check the input topics instead, on the
+        # assumption that all topics failed over to the mirror together.
         topics = {*self._plan.written_topics, *(self._plan.sources if ANY_TOPIC in self._graph.sinks else ())}
         return max(forced_epochs(self._connection, topics).values(), default=0)
 
     def is_consistent_after(self, forced_epoch: int) -> bool:
-        """Return whether the program has run since a forced promotion, or was copied completely while it was idle."""
+        """Return whether the program's topics and offsets are consistent after a forced failover to a mirror.
+
+        They are if the program has committed since the failover. They also are if the mirror had copied everything
+        while the program was idle.
+        """
         if any(offset_metadata.stored_forced_epoch(text) >= forced_epoch for _, text in self._committed().values()):
             return True
         digest = idle_digest(self._connection, self._cluster, self._plan, self.manifests.routes, forced_epoch)
@@ -104,7 +109,9 @@ class ClusterStorage:
     def skip_purged_records(self) -> None:
         """Advance the offsets of the repartition topics to their first records. The program must be stopped.
 
-        A mirror may have copied the deletion of consumed records, but not the offsets that were committed before it.
+        This is needed after a failover to a mirror. The program commits offsets and then deletes the consumed records.
+        The mirror may have copied the deletion but not the commit, which leaves the offsets before the start of the
+        log.
         """
         committed = self._committed()
         for topic in {stage.repartition for stage in self._plan.stages} - {""}:

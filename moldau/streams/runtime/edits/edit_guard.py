@@ -64,7 +64,8 @@ class EditGuard:
         self._editor = ProgramEditor(program.plan)
         self._mode = policy.mode
         self._rebuilds = 0
-        self.forced_epoch = 0  # the leader epoch of the latest forced promotion that needs no more repair
+        # The leader epoch of the latest forced failover to a mirror from which the program has recovered.
+        self.forced_epoch = 0
         self._is_recorded = False  # whether the id of the worker's current producer has been saved in the cluster
         self._storage: ClusterStorage
         self.progress: RestoreProgress | None = None

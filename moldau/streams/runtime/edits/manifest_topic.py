@@ -1,11 +1,13 @@
-"""Reads and writes the compacted topic `APP-program-manifest`.
+"""Reads and writes the compacted topic `APP-program-manifest`, which describes a deployed stream program.
 
-key  "manifest"       value  a `Manifest`, as JSON; compressed with gzip if it is large
-key  "route:TOPIC"    value  empty: a `route` step without declared topics has chosen TOPIC
-key  "producer:ID"    value  the histories in which this producer id belongs to the program; empty for all histories
-key  "idle"           value  the program's latest idle digest; see `promotions`
+    Key             Value
+    "manifest"      A `Manifest` as JSON. A large one is compressed with gzip.
+    "route:TOPIC"   Empty. The key records that the program has chosen the undeclared output TOPIC at run time.
+    "producer:ID"   The history numbers for which this producer id belongs to the program. Empty means all.
+    "idle"          A hash of the program's offsets and end offsets when it was last idle; see `promotions`.
 
-A history is a leader epoch divided by `HISTORY_GAP`. After a promotion, another producer can get the same id.
+A history number is a leader epoch divided by `HISTORY_GAP`. It rises after a restore from a backup or a failover to a
+mirror. It is stored because another producer can get the same id after a failover.
 """
 
 from __future__ import annotations
@@ -55,7 +57,8 @@ class ManifestTopic:
         self.name = manifest_topic(app)
         self.right = RequiredAcl("read,write,create", TOPIC, self.name, f"{app}-")
         self.routes: set[str] = set()  # The output topics that the program has chosen at run time. `read` loads them.
-        self.producers: dict[int, set[int]] = {}  # the histories of each producer id
+        # Maps each producer id to the history numbers (leader epoch // HISTORY_GAP) for which the id is valid.
+        self.producers: dict[int, set[int]] = {}
         self.idle_digest: bytes | None = None
         self._own_ids = re.compile(rf"{re.escape(app)}-(rebuild|[0-9a-f-]{{36}})")
         self._connection = connection
@@ -113,8 +116,8 @@ class ManifestTopic:
     def record_producer(self, transactional_id: str, outputs: Collection[str]) -> None:
         """Store a producer's id before its first write. A rebuild uses the id to recognize the program's records.
 
-        The id is valid until the topics in `outputs` are restored or promoted. If `outputs` is empty, the id stays
-        valid.
+        The id is valid until the topics in `outputs` are restored from a backup, or fail over to a mirror. If `outputs`
+        is empty, the id stays valid.
         """
         # Old brokers, such as Kafka 2, cannot report the producer id. A rebuild then finds the id in the changelogs.
         with suppress(MoldauError), BulkReader(self._connection) as reader:

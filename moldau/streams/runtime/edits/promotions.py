@@ -1,4 +1,6 @@
-"""Finds out what a mirror and its promotion mean for a stream program.
+"""Checks whether a stream program can run on topics that were mirrored from another cluster.
+
+A *promotion* makes the mirrored topics writable. A forced promotion does not wait for the copy to be complete.
 
 A mirror copies each partition and the group's offsets independently, so after a forced promotion they can be from
 different moments. To recognize a complete copy, an idle program stores an *idle digest*: a hash of its offsets and of
@@ -39,8 +41,9 @@ def require_writable(connection: Connection, plan: ExecutionPlan) -> None:
 def store_idle_digest(connection: Connection, cluster: Admin, plan: ExecutionPlan) -> None:
     """Store a hash of an idle program's offsets and end offsets.
 
-    Nothing is stored if the program has no manifest, or if its topics are being written. Errors are ignored. A missing
-    hash means only that a forced promotion requires a rebuild.
+    Nothing is stored if the program has no manifest, or if its topics are being written. Errors are ignored. After a
+    forced failover to a mirror, the hash shows whether the copy is complete. Without the hash, the program's state must
+    then be rebuilt.
     """
     manifests = ManifestTopic(plan.app, connection, cluster)
     with suppress(KafkaException, MoldauError, WriteFailed):

@@ -1,4 +1,4 @@
-"""Lets a SQL query keep the joins for which version 0.4 has stored state. That version never reordered joins."""
+"""Keeps a SQL query's join order if its state was stored by Moldau 0.4, which never reordered joins."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _RETRY_S = 2.0
 def with_stored_joins(
     plan: ExecutionPlan, connection: Connection, stopping: ShutdownFlag | None = None
 ) -> ExecutionPlan:
-    """Return the plan to run. In it, a query keeps the order of FROM if its stored state has that order.
+    """Return the plan to run, without join reordering for the SQL queries whose stored state predates it.
 
     With `stopping`, wait for an unavailable cluster until a stop is requested.
     """

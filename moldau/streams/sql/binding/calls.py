@@ -157,7 +157,7 @@ class AggregateCalls:
         return name
 
     def _grouping_bits(self, names: Sequence[str]) -> exp.Expr:
-        """Return the value of SQL's grouping(). It has one bit for each key, which is set if a row totals that key."""
+        """Return an expression for SQL's grouping(). A key's bit is set if the row's grouping set omits that key."""
         bits = [sum(1 << at for at, name in enumerate(reversed(names)) if name not in keys) for keys in self._sets]
         return filled(f"list_extract({bits}, n)::BIGINT" if bits else "0::BIGINT", n=field(self._set_number))
 

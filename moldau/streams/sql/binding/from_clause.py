@@ -142,7 +142,8 @@ def _join(binder: QueryBinder, left: Rows, join: exp.Join, kind: JoinKind) -> Ro
         condition = placed(filled(template, a=field(ours.field), b=field(theirs.field)), join)
         conditions.append(as_condition(condition, binder.translation))
     version = table.args.get("version")
-    # An event time can have the same name as another table's column `AS proctime()`.
+    # FOR SYSTEM_TIME may name a column that is declared `AS proctime()`. Check the name against the left side's
+    # columns, because it may be an ordinary column there and a proctime() column only in another table.
     if version and not Names(binder, Scope(left.columns)).is_clock_column(version.expression):
         check_system_time(version, clock_columns=())
     is_lookup = bool(version)

@@ -152,7 +152,8 @@ def _find(scope: Scope, parts: Sequence[exp.Expr]) -> exp.Expr | None:
     column = column or scope.find("", first.name, first)
     if column is None:
         return None
-    # A nested event time has a hidden column, whose name is the path. Only that column is known to be the event time.
+    # If a table's event time is a struct member such as `meta.created`, the table has a hidden column with that name.
+    # Prefer this column, because later steps would not recognize the struct member as the event time.
     path = ".".join([column.name, *(member.name for member in members)])
     if members and (nested := scope.find(column.table, path, first)) and nested.is_hidden:
         column, members = nested, []

@@ -253,7 +253,10 @@ class SelectBinder:
         return int(literal.to_py())
 
     def _first_rows(self, partition: Sequence[exp.Expr], skipped: int, most: int, at: exp.Expr) -> None:
-        """Keep up to `most` rows of each partition in the query's order, after skipping `skipped` rows."""
+        """Keep the first rows of each partition, in the query's order.
+
+        `most` is the number of rows to keep (LIMIT), and `skipped` is the number to skip before them (OFFSET).
+        """
         number = self._translation.new_field("row_number", BIGINT)
         partition, calls = [*self._keys(), *map(bare, partition)], {number: Call("row_number", [], at)}
         order = [term._replace(value=bare(term.value)) for term in self._order]

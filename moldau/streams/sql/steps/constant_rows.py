@@ -29,8 +29,10 @@ class _ConstantTable(NamedTuple):
 def build_values(node: Values, needed: set[str], translation: Translation) -> Relation:
     """Add the steps that emit the rows of VALUES exactly once.
 
-    A count without GROUP BY emits its row at the first start, and stores that it has done so. Here it counts none of
-    the rows of one of the query's tables, so its row never changes. That row is expanded to the rows of VALUES.
+    The steps need a single input row as a trigger. That row comes from the equivalent of
+    `SELECT count(*) FROM t WHERE false`, where `t` is the query's first table. This aggregation emits one row at the
+    program's first start, remembers that in its state, and never updates the row. The row is then expanded to the rows
+    of VALUES.
     """
     if translation.first_scan is None:
         raise SqlError("this query reads no table: for constant rows, use CREATE VIEW without MATERIALIZED", node.at)

@@ -77,7 +77,8 @@ class SqlRows:
         self.has_plain_names = list(columns) == [field.encode_name for field in self.value.fields]
         self.is_plain = self.has_plain_names and all(map(is_plain, columns.values()))
         zone = UTC if time_zone == "UTC" else ZoneInfo(time_zone)
-        # Rounding a key could merge two rows. Columns from a registry's schema have no scale that the user chose.
+        # Decimals in these columns are never rounded. Rounding a key could merge two rows. If the columns come from a
+        # registered schema, none is rounded, because the user has not chosen their scales.
         exact = key_columns if schema is None else columns
         self._readers = {
             column: value_reader(kind, zone, has_json_text=form in _UNTYPED_TEXT, rounds=column not in exact)
@@ -186,7 +187,11 @@ class SqlRows:
         return narrowed_rule(self.columns[column], rule)
 
     def captured_outputs(self, outputs: Mapping[str, Output]) -> tuple[Mapping[str, Output | None], list[Output]]:
-        """Return the outputs of a row and of its key. Raise KeyError if a key or NOT NULL column is missing."""
+        """Adapt the conversions of a change event's columns to this table's SQL types.
+
+        Return the conversions for the row's fields, and the conversions for its key. Raise KeyError if a key column or
+        a NOT NULL column is missing.
+        """
         own = {}
         for column in {*outputs, *self.required}:
             path, rule, encode = outputs[column]

@@ -100,7 +100,10 @@ def _scalar_reader(kind: DuckDBPyType, zone: tzinfo, rounds: bool) -> ValueReade
 
 
 def narrowed_rule(kind: DuckDBPyType, rule: rules.CellRule) -> rules.CellRule:
-    """Restrict a rule to the non-null values that fit a SQL type. Its results are then the JSON of `value_reader`'s."""
+    """Restrict a rule of the compiled JSON converter to the non-null values that fit a SQL type.
+
+    For these values, the rule gives the same JSON as converting with `value_reader` and then encoding the result.
+    """
     if kind.id in INTEGERS:
         return rule._replace(accepts=rule.accepts & rules.INT, low=integer_range(kind)[0], high=integer_range(kind)[-1])
     if kind.id == "decimal":

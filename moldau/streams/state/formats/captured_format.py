@@ -149,7 +149,10 @@ def _origin(data: bytes) -> EventOrigin:
 
 
 def encode_changes(origins: Sequence[Any], rows: pl.Series, is_initial: Any) -> pl.Series:
-    """Encode ordinary changes by column. `origins` has an array or a number for each of the other fields of `HEAD`."""
+    """Encode row changes in bulk, each as a fixed-size header (`HEAD`) followed by the row.
+
+    `origins` has an array or a constant for each header field after `is_initial`.
+    """
     heads = np.empty(len(rows), HEAD)
     for name, column in zip(_FIELDS, (is_initial, *origins), strict=True):
         heads[name] = column
@@ -162,7 +165,10 @@ def msgpack_indexes(values: ValueSpans) -> Numbers:
 
 
 def decode_columns(values: ValueSpans) -> tuple[npt.NDArray[Any], ValueSpans]:
-    """Return the heads and the rows of values that are not in MessagePack. A delete or a null gives a null row."""
+    """Split encoded changes or stored rows into their fixed-size headers and their JSON rows.
+
+    No value may be in the MessagePack form. A delete or a null value gives a null row.
+    """
     data, begins, sizes = values
     heads = np.zeros(len(sizes), f"V{_HEAD.size}")
     heads[sizes > 0] = ValueSpans(data, begins, np.minimum(sizes, _HEAD.size)).concatenated()[0].view(heads.dtype)

@@ -1,6 +1,7 @@
 """Packs many partial aggregates into one record of a table's repartition topic.
 
-    key    "chunk"    value    msgpack [5, Arrow IPC stream with the columns of `Aggregator.repartition_schema`]
+    Key       Value
+    "chunk"   a msgpack array [5, Arrow IPC stream with the columns of `Aggregator.repartition_schema`]
 
 A chunk is cheaper per row but has a fixed cost, so small commits still write one record per row.
 """

@@ -1,7 +1,8 @@
 r"""The records of a joined table's internal copy. Each version of a row has its own key, so compaction keeps it.
 
-    key  "\0moldau.row:" + time + key   value  1 + the value as in the source topic; 0 for a deletion; null once pruned
-    key  "\0moldau.offset:N"            value  as text, the offset up to which source partition N is copied
+    Key                            Value
+    "\0moldau.row:" + time + key   1 + the value as in the source topic; 0 for a deletion; null once pruned
+    "\0moldau.offset:N"            as text, the offset up to which source partition N is copied
 
 `time_key` encodes the time. Records in these older formats are still read:
 

@@ -103,7 +103,11 @@ def _clamped(time: exp.Expr, translation: Translation) -> exp.Expr:
 
 
 def _with_exception(bound: ClockBound, exception: exp.Expr, translation: Translation) -> ClockBound:
-    """Return `exception OR bound`. A row that meets the exception gets a time for which the comparison always holds."""
+    """Fold a condition of the form `exception OR bound` into a single comparison with the clock.
+
+    For rows where the SQL condition `exception` is true, the compared time is replaced by an extreme value that always
+    passes.
+    """
     kind = translation.type_of(bound.time)
     lowest, highest = ("-9e18", "9e18") if kind.id in _NUMBERS else ("1000-01-01", "9000-01-01")
     extreme = cast(exp.Literal.string(highest if bound.operator.startswith(">") else lowest), kind)

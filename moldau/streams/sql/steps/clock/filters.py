@@ -1,9 +1,10 @@
-"""Chooses the place of each condition on the clock, and adds its steps.
+"""Decides where in a query's plan each condition on now() is applied, and adds its steps.
 
-A filter that follows the clock stores rows, and its results have no event time. So it runs after ordinary filters, and
-after the joins that limit their own state by event time. It runs before all other joins, to free their state.
+Such a filter stores rows, and its results have no event time. So it runs after ordinary filters, and after joins that
+need event time to limit their state. It runs before all other joins, so that expired rows leave their state.
 
-An upper bound frees no state. It runs after a left or anti join, so that a row also waits for its partner's input.
+An upper bound such as `time <= now()` only delays rows, and never removes them. It runs after a left or anti join. A
+row is then emitted only after the join's other input has caught up too.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ Postponed = tuple[Relation, list[exp.Expr]]  # rows, and the conditions on the c
 
 
 def has_clock_condition(node: Node) -> bool:
-    """Return whether a condition on the clock is in `node`, or could move up to it through filters and joins."""
+    """Return whether `node` has a condition on now(), or has an input whose condition could be applied after it."""
     if isinstance(node, Join):
         sides = [node.left] if node.is_asof else [node.left, node.right]
         return bool(_own_conditions(node)) or any(map(has_clock_condition, sides))
@@ -42,7 +43,7 @@ def has_clock_condition(node: Node) -> bool:
 
 
 def _own_conditions(join: Join) -> list[exp.Expr]:
-    """Return a join's conditions on the clock, if they can be applied to its results instead."""
+    """Return a join's conditions on now(), provided that they can be applied as a filter after the join."""
     is_plain = join.kind == "inner" and (join.is_lookup or not join.is_asof)
     return list(filter(reads_clock, join.conditions)) if is_plain else []
 
@@ -67,7 +68,10 @@ def _postponed(node: Node, needed: set[str], translation: Translation) -> Postpo
 
 
 def _postponed_join(node: Join, needed: set[str], translation: Translation) -> Postponed:
-    """Build a join. If it limits its own state, return its inputs' conditions on the clock without applying them."""
+    """Build a join. Return its relation, and the conditions on now() that the caller must still apply.
+
+    If the join's state is bounded without them, the inputs' conditions are postponed where the kind of join allows it.
+    """
     conditions, kept = _own_conditions(node), needed | fields_in(*node.conditions)
     node = replace(node, conditions=[condition for condition in node.conditions if condition not in conditions])
     left, of_left = _postponed(node.left, kept, translation)
@@ -93,7 +97,7 @@ def _postponed_join(node: Join, needed: set[str], translation: Translation) -> P
 
 
 def _is_upper_bound(condition: exp.Expr, translation: Translation) -> bool:
-    """Return whether a condition only makes rows wait for the clock, and never removes them."""
+    """Return whether a condition is an upper bound like `time <= now()`, which delays rows but never removes them."""
     return reads_clock(condition) and all("<" in bound.operator for bound in clock_bounds(condition, translation))
 
 
@@ -116,7 +120,8 @@ def _applied(
             bounds += clock_bounds(part, translation)
         else:
             relation = translation.filtered(relation, part)
-    # Lower bounds come first. Otherwise, the expired rows of a backlog would be stored as waiting rows.
+    # Apply lower bounds (`time > ...`) first, because they drop old rows. Otherwise the step for an upper bound would
+    # store rows of a backlog that have already expired.
     bounds.sort(key=lambda bound: bound.operator, reverse=True)
     for index, (value, operator, bound, limits_rows, unclamped) in enumerate(bounds):
         lead_ms = _time_lead_ms(unclamped, relation)

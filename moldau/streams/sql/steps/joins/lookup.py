@@ -28,7 +28,8 @@ def build_current_lookup(node: Join, needed: set[str], translation: Translation)
         elif fields_in(condition).issubset(node.right.fields):
             table = Filter(table, condition)
             if isinstance(condition, exp.EQ) and len(list(condition.find_all(exp.Column))) == 1:
-                compared += condition.iter_expressions()  # A constant can stand for a part of the key.
+                # A key column may be compared with a constant instead of a column of the left side.
+                compared += condition.iter_expressions()
         elif node.kind == "inner":
             later.append(condition)
         else:

@@ -74,7 +74,8 @@ def _are_linked(left: Node, right: Node, conditions: Sequence[exp.Expr]) -> bool
 def _flattened(node: Node) -> tuple[list[Node], list[exp.Expr]]:
     """Split a tree of inner joins into its tables and its conditions.
 
-    In `a, b LEFT JOIN c`, the left join usually compares `c` with only one table. These two then count as one table.
+    In `a, b LEFT JOIN c`, the left join usually compares `c` with only one table. If that table is `b`, then
+    `b LEFT JOIN c` is returned as a single table.
     """
     if not isinstance(node, Join) or _is_fixed(node) or node.kind in ("right", "outer"):
         return [node], []
@@ -103,13 +104,19 @@ def _joined_by_equalities(tables: list[Node], conditions: list[exp.Expr], origin
 
 
 def _with_shared_equalities(conditions: Sequence[exp.Expr]) -> list[exp.Expr]:
-    """Return the conditions, followed by each equality that all branches of one of their ORs repeat."""
+    """Return the conditions, followed by the equalities that they imply.
+
+    For example, `(a = b AND x) OR (a = b AND y)` implies `a = b`.
+    """
     shared = {key: equality for condition in conditions for key, equality in _implied_equalities(condition).items()}
     return [*conditions, *(equality for equality in shared.values() if equality not in conditions)]
 
 
 def _implied_equalities(condition: exp.Expr) -> dict[object, exp.Expr]:
-    """Return the equalities between columns that hold if `condition` is true. `a = b` has the same key as `b = a`."""
+    """Return the equalities between columns that hold if `condition` is true.
+
+    In the returned dict, `a = b` and `b = a` share one entry.
+    """
     condition = bare(condition)
     if isinstance(condition, exp.And | exp.Or):
         left, right = _implied_equalities(condition.this), _implied_equalities(condition.expression)
