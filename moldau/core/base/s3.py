@@ -1,6 +1,6 @@
 """Classifies the errors of the S3 client obstore and builds its settings, for the S3 sink and tiered storage.
 
-This module needs obstore, so a broker's own process never imports it.
+This module imports obstore. The broker keeps obstore out of its main process, and so never imports this module there.
 """
 
 from __future__ import annotations

@@ -119,7 +119,7 @@ class CoordinatorRuntime(Generic[S]):
         self._call_soon = call_soon
         self._commit_timeout_ms = commit_timeout_ms
         self._turn_is_due = False
-        # These limit loading in one iteration of the event loop. They are the remaining bytes and the deadline.
+        # The remaining bytes and the deadline for loading shards in this iteration of the event loop.
         self._left = self._until_ms = 0
         self._slots: dict[int, _ShardSlot[S]] = {}
         self._waits: deque[_CommitWait] = deque()  # in the order of their deadlines

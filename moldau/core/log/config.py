@@ -251,7 +251,8 @@ class LogConfig:
         RESTORE_EPOCH,
         0,
         at_least=0,
-        at_most=2_100_000_000,  # above every epoch that is taken from the clock
+        # A restore derives the epoch from the current time. This limit is above all such epochs.
+        at_most=2_100_000_000,
         internal=True,
         doc="The first leader epoch of a restored topic. It is higher than all epochs in the remote segments.",
     )

@@ -828,7 +828,10 @@ class PartitionLog(LogReader):
         self.written_at = (segment, segment.size)
 
     def write_failed(self, run: PendingWrite) -> None:
-        """Roll the log back to before `run`, dropping later buffered appends too. The files are already rolled back."""
+        """Roll the log's in-memory state back to before the failed write `run`, and drop all buffered appends.
+
+        The files have already been rolled back.
+        """
         self.file_pending = False
         self.producers.roll_back(run.undo + self.producers.take_undo())
         self._buffered, self._parts = [], []

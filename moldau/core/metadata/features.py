@@ -122,8 +122,8 @@ def decide_update(
 ) -> Decision[Refusal | None]:
     """Change feature levels atomically, with Kafka's checks and messages. The last update of a feature wins.
 
-    The new levels need not be supported by Moldau controllers outside `voters`. Such a controller may have been removed
-    from the cluster, because removal does not end its registration.
+    Moldau controllers outside `voters` need not support the new levels. They may no longer be in the cluster, because a
+    removed controller stays registered.
     """
     ignored = {node_id} if voters is None else {node_id} | moldau_controllers(image).difference(voters)
     records: list[Any] = []

@@ -239,9 +239,10 @@ class _ManagedConnection:
         return channel
 
     async def _compute(self, step: Callable[[], T]) -> T:
-        """Run a costly step of a login. Only a mirror uses a thread, because its source chooses the cost.
+        """Run a slow step of a login: on a thread for a mirror, and directly for another node of this cluster.
 
-        On a busy machine, waiting for threads could make every login between nodes outlast its request's timeout.
+        A mirror needs the thread, because the other cluster decides how slow the step is. Nodes do not use threads,
+        because on a busy machine, waiting for them could make every login outlast its request's timeout.
         """
         return step() if self._login.foreign is None else await self._reach.blocking.run(step)
 

@@ -197,7 +197,10 @@ class DecoderSource:
         self.pending.append((code, target))
 
     def _flush(self, held: int = 0) -> None:
-        """Emit code for the queued fixed-size reads. The read position `p` stops `held` bytes before their end."""
+        """Emit code for the queued fixed-size reads.
+
+        The code advances the read position `p` past these fields, except for the last `held` bytes.
+        """
         if not self.pending:
             return
         codes = "".join(code for code, _ in self.pending)

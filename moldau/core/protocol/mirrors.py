@@ -17,7 +17,8 @@ MIRROR_RESOURCE = 124
 REPORT = "report"
 ALL_TOPICS = ".*"
 SOURCE_TENANTS = "status.tenants"
-# A promotion stores this prefix and a topic's id as a key, for each topic whose tenant exists only at the source.
+# When a mirror is promoted, it gets a setting for each topic whose tenant exists only at the source. The setting's key
+# is this prefix plus the topic's id.
 AWAITS_TENANT = "status.awaits.tenant."
 LOGIN = "login"
 SCHEMAS_TOPIC = "_schemas"
@@ -25,7 +26,7 @@ SCHEMAS_IDS = "status.schemas.ids"
 # A restore or a mirror's promotion raises the leader epoch by at least this much. Stored logs depend on this value.
 HISTORY_GAP = 10_000
 
-# A note that begins with one of these texts makes a promotion without force wait.
+# If a note in the mirror's status begins with one of these texts, a promotion waits, unless it is forced.
 PENDING_OFFSETS = "a transaction is open at the source with offsets of these groups"
 OUTDATED_GROUPS = (
     "these groups get the source's offsets only once they have no members here "
@@ -150,7 +151,11 @@ class MirrorProblem:
 
 @dataclass(frozen=True, slots=True)
 class SyncReport:
-    """The result of the latest run of a periodic job. `check` is the mirror's setting when that run began."""
+    """The result of the latest run of one of a mirror's periodic jobs.
+
+    `check` is the value of the mirror's `check` setting when the run began. A client changes that setting to request a
+    fresh report, and recognizes the report by this value.
+    """
 
     check: str | None = None  # None until the first run has ended
     problems: list[MirrorProblem] = field(default_factory=list)
@@ -170,7 +175,7 @@ class PartitionReport:
     last_timestamp_ms: int = -1  # the time of the newest copied records
     open_transactions: int = 0
     aborted_transactions: int = 0  # the open transactions that the promotion has aborted
-    check: str | None = None  # the mirror's setting when `source_offset` was last requested
+    check: str | None = None  # the value of the mirror's `check` setting when `source_offset` was last requested
 
     @property
     def lag(self) -> int | None:
@@ -187,4 +192,4 @@ class BrokerReport:
     partitions: list[PartitionReport]  # only those that this broker leads
     jobs: list[SyncReport]  # the controller's job, and this broker's jobs
     active_groups: list[str] = field(default_factory=list)  # copied groups that have members at the source
-    complete_digest: str = ""  # the mirror's setting
+    complete_digest: str = ""  # the value of the mirror's setting `complete.digest`

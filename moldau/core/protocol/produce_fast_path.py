@@ -10,7 +10,8 @@ All versions have the same order of fields. They differ in how they encode lengt
 
     request    no transactional id | acks | timeout | topic | partition | size of the records | records | tags
     response   topic | partition | no error | base offset | append time | log start offset | constant bytes
-    topic      one topic, and the length of its name | name or id | one partition
+
+Here `topic` consists of a topic count of 1, the topic's length-prefixed name or its id, and a partition count of 1.
 """
 
 from __future__ import annotations
@@ -80,20 +81,22 @@ def _null_string(version: int) -> bytes:
 
 
 def _request_reader(version: int, fields: str) -> tuple[Callable[..., tuple[Any, ...]], int]:
-    """Return a function that reads `fields` and two more values, and the earliest position of the records.
+    """Return a function that unpacks the start of a Produce request, and the earliest position of the records.
 
-    In a flexible version, the values are the first two bytes of a varint that holds the size of the records plus one.
-    In other versions, they are that size and the byte of the batch that names its compression codec.
+    The function reads the struct format `fields`, and then two more values. In a flexible version, these are the first
+    two bytes of a varint that holds the size of the records plus one. In other versions, they are the size of the
+    records and the batch's byte that names its compression codec.
     """
     size, more = ("B", "B") if version >= FLEXIBLE_SINCE else ("I", f"{ATTRIBUTES_LOW_BYTE}xB")
     return struct.Struct(f">{fields}{size}{more}").unpack_from, struct.calcsize(f">{fields}{size}")
 
 
 def _response_writer(version: int, fields: str) -> tuple[Callable[..., bytes], int, bytes]:
-    """Return a function that writes a response, the size of its result, and the constant bytes at the end.
+    """Return a function that encodes a Produce response, the encoded size, and the response's constant tail.
 
-    The function takes `fields`, partition, base offset, append time, log start offset and those constant bytes. They
-    hold the empty values of the version's other fields: record errors, error message, throttle time and tags.
+    The function takes the values for the struct format `fields`, followed by the partition, base offset, append time,
+    log start offset and tail. The tail holds empty values for the version's remaining fields: record errors, error
+    message, throttle time and tags.
     """
     if version >= FLEXIBLE_SINCE:
         tail = b"\1" + bytes(8)
@@ -111,7 +114,8 @@ def decoder(_cls: type[ProduceRequest], version: int) -> Decoder:
     """Build a Produce decoder that returns a `SingleBatchProduce` if possible, and otherwise a ProduceRequest."""
     generic: Decoder = codec.decoder(ProduceRequest, version)
     by_id, flexible, null = version >= IDS_SINCE, version >= FLEXIBLE_SINCE, _null_string(version)
-    layouts = {}  # by the byte before the topic's name or id, which determines its length
+    # One layout per length of the topic's name or id. The key is the byte just before that name or id.
+    layouts = {}
     for key_size in [ID_BYTES] if by_id else range(1, SHORT_LIMIT - 1):
         before, after = _around_topic(version, key_size)
         fields = f"{len(null)}shi{len(before)}s{key_size}s{len(after)}si"
@@ -145,7 +149,10 @@ def decoder(_cls: type[ProduceRequest], version: int) -> Decoder:
 
 @cache
 def _response_layout(version: int, key_size: int) -> tuple[Callable[..., bytes], bytes, bytes, bytes]:
-    """Return a function that writes a response's body, and its constant bytes: around the topic, and at the end."""
+    """Return a function that encodes a Produce response's body, and three constant parts of that body.
+
+    The parts are the bytes before the topic's name or id, the bytes after it, and the bytes at the end.
+    """
     before, after = _around_topic(version, key_size)
     pack, _, tail = _response_writer(version, f"{len(before)}s{key_size}s{len(after)}s")
     return pack, before, after, tail

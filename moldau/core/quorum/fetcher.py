@@ -219,7 +219,8 @@ class QuorumFetcher:
             quorum.host.after(max(RETRY_MS, quorum.config.retry_backoff_ms), partial(self._try_again, round))
         elif round == self._round:
             self._failures = 0
-            self._busy = self._snapshot is not None and self._snapshot.is_whole  # until the snapshot is stored
+            # After the last piece of a snapshot, send no request until the snapshot is stored.
+            self._busy = self._snapshot is not None and self._snapshot.is_whole
         quorum.process_ready()
 
     def _try_again(self, round: int) -> None:

@@ -6,7 +6,10 @@
 
 A call may produce work for the caller. `take` returns that work, which must be done in this order:
 
-    1. make `election` durable     2. append `opening`     3. let others see up to `high_watermark`     4. send
+1. Make the epoch, leader and vote in `election` durable.
+2. Append a new leader's first batch, if `opening` is set.
+3. Make the records below `high_watermark` visible.
+4. Send the requests.
 
 Invariants: a voter votes once per epoch and a leader needs a majority, so an epoch has at most one leader. A leader
 never resumes its epoch after a restart: its last appends may be lost, and (epoch, offset) must identify one record

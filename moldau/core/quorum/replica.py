@@ -279,7 +279,8 @@ class QuorumReplica(ABC):
     def finish_rejoin(self) -> None:
         """Delete the file in which the operator allowed this node to drop metadata after a quorum recovery.
 
-        Call this only once the partitions of the lost metadata are safe. Raise OSError if the file cannot be deleted.
+        Before calling this, set aside the local partitions that the recovered metadata does not assign to this node, so
+        that they are not deleted. Raise OSError if the file cannot be deleted.
         """
         self.host.files.unlink(self._rejoin_path)
 

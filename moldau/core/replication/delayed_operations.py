@@ -110,5 +110,5 @@ class FetchWaiter(Protocol):
     def committed(self) -> None:
         """Note that the high watermark has advanced.
 
-        This needs no response now: the follower learns it from the next one.
+        The waiting fetch need not end now. The follower learns the new high watermark from its next response.
         """

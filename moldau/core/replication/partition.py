@@ -134,7 +134,8 @@ class Partition(LocalReplica):
         self.in_sync = in_sync
         self._isr_support = overseer
         if self.log.damage is not None and self.log.damage.kind is DamageKind.TAIL:
-            # New records would reuse offsets at which other replicas still have the lost records.
+            # This log has lost its newest records. Reject appends, because they would reuse offsets at which other
+            # replicas still have those records.
             self.log.reject_appends(_LOST_TAIL)
         self.high_watermark = min(committed, self.high_watermark)
         self.log.replica.mark_replicated(self.high_watermark)

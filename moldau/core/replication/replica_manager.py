@@ -393,7 +393,8 @@ class ReplicaManager:
             self.directories.delete_log(topic.name, index)
             partition = None
         if partition is not None and partition.log.config.mirror != mirror_of(image, topic.name):
-            # The topic has become read-only or writable. That changes how an event topic's index is maintained.
+            # Mirroring of the topic has started or ended. Recreate the leader replica, because a mirrored event topic
+            # maintains its stream index differently.
             partition = self._stop_leading(partition)
         if partition is None:
             return self._create_leader(image, topic, index)
@@ -486,7 +487,7 @@ class ReplicaManager:
             peers.follow(follower)
 
     def _start_standby_index(self, partition_log: PartitionLog, topic: TopicImage) -> None:
-        """Start indexing an event topic's log whose batches were checked by another broker."""
+        """Start indexing the event streams in the log of a follower or of a mirrored partition."""
         key = (topic.id, partition_log.partition)
         if partition_log.config.conditional and key not in self._standbys:
             in_background = partial(self.in_background, topic.name, partition_log.partition)

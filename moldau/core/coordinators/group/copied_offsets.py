@@ -1,7 +1,8 @@
 """Decides how a consumer group's offsets are updated from a mirror's source cluster.
 
-A copied offset is marked in its record. The mirror may lower or delete a copy. It never lowers an offset that a client
-has committed here since the mirror was created, because that group has moved to this cluster.
+Offsets that the mirror has copied are flagged in their records. The mirror may lower or delete these offsets. It never
+lowers an offset that a client has committed here since the mirror was created, because that group has moved to this
+cluster.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from moldau.core.coordinators.group.states import ClassicGroupState
 from moldau.core.coordinators.shard import ClockReading, CoordinatorRecord, CoordinatorResult, read_result
 
 IN_USE = ErrorCode.NON_EMPTY_GROUP
-OUTDATED = ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC  # the group needs the source's offsets, but its members prevent the copy
+OUTDATED = ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC  # the source's offsets cannot be copied while the group is active here
 
 
 class SourceOffsets(NamedTuple):
@@ -37,9 +38,11 @@ def copied_keys(shard: GroupShard, group_id: str, topics: Container[str]) -> lis
 
 
 def copy(shard: GroupShard, source: SourceOffsets, waiter: Pending[Any], now: ClockReading) -> CoordinatorResult:
-    """Store the offsets that have changed at the source.
+    """Copy a group's changed offsets from a mirror's source cluster to this cluster.
 
-    Reply with IN_USE if the group keeps offsets of its own, and with OUTDATED if its members prevent a needed move.
+    Nothing is copied while the group has members or an open transaction here. If that leaves the group at a different
+    position than at the source, the reply is OUTDATED. In other cases where a local offset is kept, the reply is
+    IN_USE.
     """
     group_id, reply, must_move = source.group_id, ErrorCode.NONE, False
     if source.offsets and group_id in shard.shares.by_id:

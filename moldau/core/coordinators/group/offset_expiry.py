@@ -27,7 +27,8 @@ from moldau.core.metadata.mirrors.mirrored_topics import mirror_of
 # Offsets per step, and the pause between steps, so that a large check does not block the event loop.
 STEP_OFFSETS = 2000
 STEP_PAUSE_MS = 5
-# A copied offset gets a new commit time this often per retention period, so most of the period is left at a promotion.
+# How many times per retention period the commit time of a mirrored offset is renewed. When the mirror is promoted, the
+# offset then still has most of its retention period left.
 RENEWALS = 10
 
 
@@ -110,7 +111,7 @@ class OffsetExpiry:
         return looked_at, kept
 
     def _needs_renewal(self, key: OffsetKey, offset: OffsetAndMetadata, wall_ms: int) -> bool:
-        """Return whether an offset is a copy in a mirrored topic, and is old enough to get a new commit time."""
+        """Return whether an offset was copied by an active mirror, and is old enough to get a new commit time."""
         if not offset.is_copied or self.offsets.is_pending(key) or not mirror_of(self.consumers.image, key.topic):
             return False
         return (wall_ms - offset.committed_ms) * RENEWALS >= self.config.offsets_retention_ms

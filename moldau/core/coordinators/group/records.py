@@ -1,7 +1,10 @@
 """Encodes and decodes offsets and classic groups in `__consumer_offsets`. Records are written as in Kafka 4.3.
 
-    key    | int16 type | group [topic, partition] |   type 1 an offset (0 in very old logs), type 2 a group
-    value  | int16 version | message |                 offset: 4, or 1 if it has an expiry of its own; group: 3
+    key    | int16 type | group [topic, partition] |
+    value  | int16 version | message |
+
+An offset's key has type 1, or type 0 in very old logs. Its value is written in version 4, or in version 1 if the offset
+has its own expiry time. A group's key has type 2, and its value is written in version 3.
 
 Every version that Kafka ever wrote can be read. Keys of other types belong to other group types.
 """

@@ -50,7 +50,7 @@ class ShareStateLog(ShardLog, Protocol):
 class _Pruning:
     log: ShareStateLog
     due_ms: int
-    # Used to count the records that were appended since the last snapshots. It is the offset after those snapshots.
+    # The offset after the last snapshots. It tells how many records were appended since then.
     end_offset: int = 0
     # The log can be pruned once new snapshots are committed. This holds their offset range until the pruning is done.
     snapshots: tuple[int, int] | None = None

@@ -1,7 +1,9 @@
 """One shard of the share coordinator: the share-partitions of one partition of `__share_group_state`.
 
-    key    | int16 type | group, topic id, partition |   type 0 a snapshot, type 1 an update since the last snapshot
+    key    | int16 type | group, topic id, partition |
     value  | int16 version 0 | message |
+
+A record of type 0 is a snapshot of the state. A record of type 1 is an update since the last snapshot.
 
 Each operation takes the PartitionData of its API, and returns a record to append, a Refusal, or None.
 """

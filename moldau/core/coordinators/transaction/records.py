@@ -1,7 +1,9 @@
 """Encodes and decodes the records of `__transaction_state`.
 
 key    | int16 type 0 | transactional id |
-value  | int16 version | TransactionLogValue |      written in version 1, read in 0 and 1; null: the id expired
+value  | int16 version | TransactionLogValue |
+
+Values are written in version 1, and versions 0 and 1 can be read. A null value means that the id has expired.
 """
 
 from __future__ import annotations

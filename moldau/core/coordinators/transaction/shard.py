@@ -229,7 +229,7 @@ class TransactionShard:
         return out
 
     def abort(self, name: str, late: TransactionMetadata, fresh_id: int, now: ClockReading) -> CoordinatorResult:
-        """Abort the timed-out transaction `late`, unless it has ended meanwhile."""
+        """Abort a timed-out transaction, unless it has ended meanwhile. `late` is its metadata at the timeout."""
         out = CoordinatorResult()
         known = self.transactions.get(name)
         if known is not None and known.state is TransactionState.ONGOING and known.start_ms == late.start_ms:

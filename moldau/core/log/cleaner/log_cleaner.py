@@ -163,7 +163,8 @@ class LogCleaner:
         for start in reversed(kinds) if self._removed_last else kinds:
             if start(config, now_ms, unstable):
                 break
-        for directory in unstable:  # request checkpoints last, because no round can start during a checkpoint
+        # Request checkpoints last, because cleaning cannot start while a checkpoint is running.
+        for directory in unstable:
             _request_checkpoint(directory)
 
     def _start_removal(self, config: CleanerConfig, now_ms: int, unstable: list[LogDirectory]) -> bool:

@@ -35,7 +35,10 @@ class RecordSpans(NamedTuple):
 
 
 def scan_records(data: bytes, count: int, most: int = CHUNK_RECORDS) -> Iterator[RecordSpans]:
-    """Yield the records in `data` in chunks of up to `most`. Raise CorruptData at a malformed record."""
+    """Yield the records in `data` in chunks. Raise CorruptData at a malformed record.
+
+    The parameter `most` limits the number of records per chunk.
+    """
     end = 0
     for start in range(0, count, most):
         records = _scan_chunk(data, end, min(most, count - start))

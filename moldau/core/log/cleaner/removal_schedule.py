@@ -38,9 +38,9 @@ class RemovalSchedule:
         self._latest: dict[PartitionLog, _Removal] = {}
 
     def due_marker(self, log: PartitionLog, first_dirty: int, now_ms: int) -> int | None:
-        """Return the offset of the last due deletion marker, or None.
+        """Return the offset of the last stream deletion that the cleaner should carry out now, or None.
 
-        A marker is due when its stream should be removed.
+        Deleting an event stream only appends a deletion marker. The cleaner removes the stream's records later.
         """
         index, remote = log.stream_index, log.remote
         if remote is not None:

@@ -382,7 +382,8 @@ class VersionIndexStore:
             del self._failed_merges[runs]
             self._merging.difference_update(runs)
         self.maintain()
-        if log.start_offset:  # store the entries of remote records too, so that a restart needs no download
+        # Also save the index entries of records in remote storage, so that a restart needs no download.
+        if log.start_offset:
             self._store_below(log.start_offset)
         if self._at_key_limit and self._frozen is None and self._frozen_at < log.earliest_offset:
             self._freeze()

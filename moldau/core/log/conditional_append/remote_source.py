@@ -68,7 +68,8 @@ class RemoteSource:
         self._has_warned = False
         self._damaged: set[IndexCopy] = set()
         self._aborted: list[AbortedTransaction] = []  # the aborted transactions among the batches read last
-        self._history_end = -1  # the last result of `_restored_at`
+        # The offset at which the topic was restored from remote storage, as last found by `_restored_at`, or -1.
+        self._history_end = -1
         self._commits: dict[int, bool] = {}  # the outcome of each open transaction, by producer id
 
     @property

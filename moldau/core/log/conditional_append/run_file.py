@@ -1,14 +1,16 @@
 """Reads and encodes runs: the sorted, immutable files of the stream index.
 
 A run has the index entries that were committed between two offsets of a partition. An entry's name is its lookup key,
-such as the hash of a stream's key. `RunScope` explains the footer's fields. The layout is:
+such as the hash of a stream's key. Entries are grouped into blocks, and blocks into sections. Each section ends with a
+page, which is a lookup table for its blocks. `RunScope` explains the footer's fields. The layout is:
 
     file      section* | footer | footer size (uint32) | crc32c of the footer (uint32)
     section   up to 32 blocks of up to 128 entries | page
-    page      of each block: first entry, crc32c (uint32) | of each entry: the last two bytes of its name
+    page      for each block: its first entry and its crc32c (uint32)
+              | for each entry: the last two bytes of its name
     footer    "MSI1" | topic id | begin, end, floor, entries, keys (int64) | anchor, open transactions (uint32)
-              | of each open transaction: producer id, first offset (int64)
-              | of each section: first entry, crc32c of its page (uint32)
+              | for each open transaction: producer id, first offset (int64)
+              | for each section: first entry, crc32c of its page (uint32)
 
 Only the last section and its last block may have fewer entries. The footer stays in memory, and pages are cached. A
 lookup reads at most one block. Before reading, it checks that the page lists the last two bytes of the wanted name for

@@ -46,7 +46,7 @@ class DiskReserve:
             self.release()
 
     def opened(self) -> None:
-        """After recovery, recreate the reserve if it fits, so that records are not rejected needlessly."""
+        """After recovery, try to recreate a released reserve. Produced records are rejected until that succeeds."""
         if self.released and self.take():
             self.taken()
 

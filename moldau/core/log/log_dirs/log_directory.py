@@ -638,7 +638,7 @@ class LogDirectory:
         for log in self.logs.values():
             log.producers.remove_expired(now, silence_ms)
             if log.producers.unstable:
-                # This call drops ended transactions from memory, which otherwise needs a read of the log.
+                # Drop ended transactions from memory. Without this call, that would happen only when the log is read.
                 log.producers.stable(log.committed_offset)
             if log.flush_ms_due(now):
                 self.writer.background_rounds.request(log)

@@ -168,7 +168,7 @@ class ReplicaMove:
             raise
         auxiliary = [file for file in self._auxiliary_files(copied) if self._small.get(file[0]) != file[2]]
         small = [SmallFile(source, f"{self._path}/{source.rpartition('/')[2]}", size) for _, source, size in auxiliary]
-        # A checkpoint may extend an index during the copy, so record the planned size.
+        # Record the index sizes as they are now, because a checkpoint may extend an index while it is copied.
         return CopyRound(pieces, small, gone), held, _CopiedFiles(copied, {what: size for what, _, size in auxiliary})
 
     def _auxiliary_files(self, copied: dict[LogSegment, int]) -> Iterator[tuple[object, str, int]]:

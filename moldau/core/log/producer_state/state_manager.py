@@ -119,7 +119,7 @@ class ProducerStateManager:
         self._newest: Mapping[int, int] = _NOTHING
         self._looked_ms: int | None = None
         self.gaps = False
-        self._leader_epoch = -1  # the epoch that `enter_epoch` compares with
+        self._leader_epoch = -1  # the previous leader epoch, so that `enter_epoch` can detect a jump
         self.undo: list[ProducerUndo] = []
         # The sequences that the last rollback undid, by producer id: (epoch, first sequence, end sequence).
         self.rolled_back: dict[int, tuple[int, int, int]] = {}
@@ -365,10 +365,11 @@ class ProducerStateManager:
         self._leader_epoch = leader_epoch
 
     def enter_epoch(self, leader_epoch: int) -> None:
-        """Note the leader epoch of the next batch, and expire all producers if that epoch starts a new history.
+        """Note the leader epoch of the next batch, and expire all producers if it has jumped by HISTORY_GAP or more.
 
-        Earlier batches may come from another cluster, whose producer ids can equal those of new producers. The rule
-        depends only on the log, so followers and recovery reach the same state as the leader.
+        Such a jump marks a restore or the promotion of a mirror. Earlier batches may then come from another cluster,
+        whose producer ids can equal those of new producers. The rule depends only on the log, so followers and recovery
+        reach the same state as the leader.
         """
         if leader_epoch - self._leader_epoch >= HISTORY_GAP:
             self.expire_all()

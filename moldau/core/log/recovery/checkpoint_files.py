@@ -2,6 +2,10 @@
 
 Each file is replaced by a rename, so a reader sees the old or the new version. Malformed files raise CorruptData.
 
+Here is an example of each file:
+
+    offset checkpoint                              meta.properties            partition.metadata
+    -----------------                              ---------------            ------------------
     0                      version                 version=1                  version: 0
     2                      number of lines         node.id=1                  topic_id: vD5z7rVwQPK4Hq3q9LJ6Bw
     orders 0 4711                                  cluster.id=...

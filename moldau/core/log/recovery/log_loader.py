@@ -503,7 +503,8 @@ class LogLoader:
             self._files.close(self._files.open_append(fresh.path()))
             self._files.sync_directory(log.directory)
             self._remove_segments(segments, 0, "it is below the log start offset")
-            self._files.sync_directory(log.directory)  # if old segments reappeared, recovery would drop `fresh`
+            # Sync the deletion. If a crash brought the old segments back, recovery would drop the new segment.
+            self._files.sync_directory(log.directory)
             segments, end = [fresh], start
             log.producers.clear()
         for offset in self._found[SNAPSHOT_SUFFIX]:

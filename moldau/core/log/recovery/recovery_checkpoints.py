@@ -261,8 +261,8 @@ class Checkpointer:
         self._apart_bytes = config.checkpoint_bytes  # the interval between checkpoints
         self._todo: list[PartitionLog] = []
         self._written: list[LogCheckpoint] = []
-        # Tells how outdated each log's index and snapshot files are. It holds the log's generation and batch count from
-        # the last write of these files.
+        # Each log's generation and batch count when its index and snapshot files were last written. They tell how
+        # outdated these files are.
         self._filed: dict[PartitionLog, tuple[int, int]] = {}
         # A checkpoint may skip writing a log's index and snapshot files. It then stores the log's batch count here, so
         # that the next checkpoint can tell whether the log has grown.

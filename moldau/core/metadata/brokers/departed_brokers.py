@@ -2,9 +2,10 @@
 
 The data is stored as dynamic configs, which Apache Kafka and earlier releases keep without using them.
 
-    MAX_ID        cluster-wide   the highest id that was unregistered; `serve --join` chooses a higher one
-    DEPARTED      cluster-wide   set by `moldau cluster leave` before it unregisters; a registration removes the id
-    DIRECTORIES   per broker     the log directories of a node that was removed
+- MAX_ID (cluster-wide) is the highest broker id that was unregistered. `serve --join` chooses a higher one.
+- DEPARTED (cluster-wide) lists broker ids. `moldau cluster leave` adds an id before it unregisters the broker. The id
+  is removed when a broker registers with it.
+- DIRECTORIES (per broker) lists the log directories of a node that was removed.
 
 A removed node's registration is rejected until the node explicitly asks to rejoin (`server/cluster/departure.py`). The
 controller enforces this even for a node that was running when it was removed. Such a node may have crashed before it

@@ -41,8 +41,8 @@ class LivenessProbe:
         self._own_host_is_local = _is_loopback(own_host)
         self._ended = ended
         self._refused: dict[BrokerEpoch, NodeAddress] = {}
-        # Used to detect addresses at which probes are unreliable. These brokers refused a connection, and then sent one
-        # heartbeat. A second heartbeat marks the address as unreliable.
+        # The brokers that refused a probe's connection, but have sent one heartbeat since. A second heartbeat proves
+        # that the broker is alive, so its address is then marked as unreliable for probes.
         self._heard_once: dict[BrokerEpoch, NodeAddress] = {}
         self._unreliable_addresses: set[NodeAddress] = set()
 

@@ -55,8 +55,8 @@ def own_folder(image: MetadataImage, name: str, after: Mapping[str, str]) -> dic
     """Return the config that gives a topic its own folder in remote storage, if one is needed.
 
     A folder is needed if the new configs (`after`) enable tiering, and the topic may be a mirror's copy. Such a copy
-    has the same topic id as its source and as earlier copies, so the id cannot serve as the folder's name. Every copy
-    has a high leader epoch, even after its promotion.
+    has the same topic id as its source and as earlier copies, so the id cannot serve as the folder's name. A possible
+    copy is recognized by a leader epoch of at least HISTORY_GAP, which also works after the mirror is promoted.
     """
     is_enabled = is_tiered(after) and not is_tiered(image.config(ResourceType.TOPIC, name))
     if not is_enabled or origin(after) or image.topics_by_name[name].partitions[0].leader_epoch < HISTORY_GAP:

@@ -1,9 +1,10 @@
 """Appends the controller's records to the metadata log, replays them and publishes committed images.
 
-    decide over `latest` -> append -> replay into the next `latest` -> ... committed -> publish `image`, respond
-
 `latest` is the metadata with all appended records, and `image` is the metadata with only the committed records. Both
 are immutable, so a failed append is rolled back by returning to an earlier image.
+
+A request is decided on the basis of `latest`. Its records are appended, and replayed at once to update `latest`. When
+they are committed, `image` is updated and published.
 
 A response is sent only when the metadata that it is based on is committed. This applies even to a request that changes
 nothing. While another node is the leader, `image` is updated by replaying that leader's records.

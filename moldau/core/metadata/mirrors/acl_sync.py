@@ -34,7 +34,7 @@ def copied_acl_id(mirror: str, config: MirrorConfig, acl: AclBinding) -> bytes:
 
 
 class AclSync:
-    """Compares the source's ACLs with this cluster's once. `notes` collects what the operator must know."""
+    """Compares the ACLs of a mirror's source with this cluster's ACLs. `notes` collects messages for the operator."""
 
     def __init__(
         self, image: MetadataImage, mirror: str, config: MirrorConfig, unrelated: Mapping[str, Tenant]
@@ -49,10 +49,10 @@ class AclSync:
     def steps(
         self, source: Sequence[AclBinding], is_missing_tenant: Callable[[str], bool], *, allows_everyone: bool
     ) -> list[list[MetadataRecord]]:
-        """Return the records that update the copies, in steps. Records that take rights away come first.
+        """Return the records that update the mirrored ACLs, in steps. Records that take rights away come first.
 
-        `is_missing_tenant` says whether a name may be a tenant at the source, but is none here. `allows_everyone` is
-        this cluster's allow.everyone.if.no.acl.found.
+        `is_missing_tenant(name)` is true if the source may have a tenant with that name, but this cluster does not.
+        `allows_everyone` is this cluster's allow.everyone.if.no.acl.found.
         """
         valid = [acl for acl in source if not (acl_problem(acl) or has_filter_only_value(acl))]
         if len(valid) < len(source):
@@ -91,7 +91,7 @@ class AclSync:
         ]
 
     def _outside_unrelated_tenants(self, acls: list[AclBinding]) -> list[AclBinding]:
-        """Keep ACLs away from the users and topics of the local tenants that the source does not have."""
+        """Drop or narrow the source's ACLs that would affect a tenant which exists only in this cluster."""
         of_their_users = (acl for acl in acls if tenant_of_principal(self._unrelated, acl.principal))
         acls = self._without(acls, of_their_users, "these ACLs are not copied, because they name a local tenant's user")
         grants = [acl for acl in acls if not (_denies(acl) or tenant_of_principal(self._image.tenants, acl.principal))]
@@ -123,7 +123,7 @@ class AclSync:
         return self._topics[bisect_left(self._topics, acl.name) : bisect_left(self._topics, end)]
 
     def _without_lockout(self, acls: list[AclBinding], *, allows_everyone: bool) -> list[AclBinding]:
-        """Leave out the ACLs on the cluster if they could take rights from its nodes or operators."""
+        """Drop the source's ACLs on the cluster resource if they could lock out this cluster's nodes or operators."""
         unconfined = [acl for acl in acls if tenant_of_principal(self._image.tenants, acl.principal) is None]
         broad = (acl for acl in unconfined if acl.name == ANY_NAME and (allows_everyone or _denies(acl)))
         self._note("these copied ACLs also restrict the local topics and groups", broad)
@@ -142,7 +142,10 @@ class AclSync:
         return self._config.topics == ALL_TOPICS or bool(self._matching_topics(acl))
 
     def _without(self, acls: list[AclBinding], unwanted: Iterable[AclBinding], why: str) -> list[AclBinding]:
-        """Return `acls` without the unwanted ones. Add a note about those that were not created here either."""
+        """Return `acls` without the unwanted ones.
+
+        The dropped ACLs are listed in a note for the operator, except those that already exist in this cluster.
+        """
         left_out = set(unwanted)
         self._note(why, left_out.difference(self._image.acls.values()))
         return [acl for acl in acls if acl not in left_out]

@@ -1,8 +1,10 @@
 """Creates, changes, promotes and deletes mirrors through IncrementalAlterConfigs.
 
-A promotion has two steps, and each raises the leader epochs. After the first step, the leaders abort open transactions
-in an epoch that the source has not used. The second step makes the topics writable, and its jump in the epoch makes all
-replicas forget the source's producers. The admin client waits between the steps until every partition is sealed.
+A promotion turns the read-only copies into ordinary topics. It has two steps, and each raises the leader epochs. After
+the first step, the leaders abort open transactions in an epoch that the source has not used. The second step makes the
+topics writable, and its jump in the epoch makes all replicas forget the source's producers. The admin client waits
+between the steps until every partition is sealed, which means that it has no open transactions and its in-sync replicas
+are equal.
 """
 
 from __future__ import annotations
@@ -95,7 +97,8 @@ def _login_to_store(
         if encrypt is None:
             raise ConfigError("This controller cannot encrypt a login.")
         return encrypt(image, config)
-    # An operator who does not know the password must not be able to send it to another server.
+    # A new address needs a new login. Otherwise, an operator could learn the stored password by pointing the mirror at
+    # a server of their own.
     if config.servers != mirror_config(image.config(MIRROR_RESOURCE, alteration.name)).servers:
         raise ConfigError("The stored login is only for the old address. Give the login again with --from-config.")
     return config.login

@@ -18,7 +18,8 @@ from moldau.security.tenants.tenant import NAME_SEPARATOR
 def topics_awaiting_tenants(image: MetadataImage, config: MirrorConfig, topics: Iterable[TopicImage]) -> dict[str, str]:
     """Return the mirror settings that name the owner of each topic whose tenant exists only at the source.
 
-    A promotion stores them, because nothing else tells a promoted topic from a local topic with the tenant's prefix.
+    They are stored when the mirror is promoted. Without them, the copied topics would then look like local topics whose
+    names happen to start with the tenant's prefix.
     """
     missing = set(config.source_tenants).difference(image.tenants)
     owners = {topic.id: topic.name.partition(NAME_SEPARATOR)[0] for topic in topics if NAME_SEPARATOR in topic.name}
@@ -26,10 +27,12 @@ def topics_awaiting_tenants(image: MetadataImage, config: MirrorConfig, topics: 
 
 
 def without_copies(image: MetadataImage, tenant: str, *, was_deleted: bool) -> MetadataImage:
-    """Return the metadata without the topics, ACLs and group configs from sources that have this tenant.
+    """Return the metadata without the topics, ACLs and group configs mirrored from clusters that have this tenant.
 
     These copies already belong to the tenant at the source, so they do not prevent creating the tenant here.
-    `was_deleted` says that an earlier tenant had this name here. Promoted copies may then hold that tenant's data.
+
+    `was_deleted` says that this cluster once had a tenant with this name. The copies of promoted mirrors then stay in
+    the result, because they may hold the deleted tenant's data.
     """
     for mirror, config in all_mirrors(image).items():
         if tenant in config.source_tenants and not (was_deleted and config.state == PROMOTED):

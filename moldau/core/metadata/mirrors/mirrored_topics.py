@@ -50,7 +50,7 @@ def managed_configs(settings: Mapping[str, str]) -> dict[str, str]:
 
 
 def change_problem(image: MetadataImage, before: Mapping[str, str], after: Mapping[str, str]) -> str | None:
-    """Return why a client may not change a topic's configs from `before` to `after`, or None if it may."""
+    """Check that a change of topic configs leaves alone the configs that mirrors manage. Return an error or None."""
     if managed_configs(before) != managed_configs(after):
         return f"Only `moldau mirror` can change {MIRROR} and {FORCED_EPOCH}."
     if mirror := before.get(MIRROR):
@@ -65,7 +65,10 @@ def change_problem(image: MetadataImage, before: Mapping[str, str], after: Mappi
 
 
 def broker_problem(image: MetadataImage, features: Collection[str]) -> Refusal | None:
-    """Reject a broker without support for mirrors while a mirror is active, because it would accept writes."""
+    """Return an error if a mirror is active and the registering broker does not support mirrors.
+
+    Such a broker would accept writes to the read-only mirrored topics.
+    """
     if MIRROR_VERSION in features or not active_mirrors(image):
         return None
     return Refusal(

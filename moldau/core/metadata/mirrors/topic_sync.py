@@ -63,7 +63,10 @@ class TopicSync:
         return name_prefix(self.config) + self.source.name
 
     def delete_replaced(self, image: MetadataImage, _policy: TenantTopicPolicy) -> Outcome:
-        """Delete the copy of a transient topic or of a program's changelog if the source has recreated that topic."""
+        """Delete the local copy of a topic that the source has recreated, if the copy is safe to discard.
+
+        That is the case for topics that match the mirror's `topics.transient`, and for changelogs of stream programs.
+        """
         if mirror_of(image, self.name) != self.mirror or image.topics_by_name[self.name].id == self.source.id:
             return []
         if re.fullmatch(self.config.transient_topics, self.source.name) or self._is_program_changelog(image):
@@ -71,7 +74,10 @@ class TopicSync:
         return []
 
     def create_or_adopt(self, image: MetadataImage, policy: TenantTopicPolicy) -> Outcome:
-        """Create the copy, or make an earlier copy of the same topic read-only. This step must succeed first."""
+        """Create the local copy of the topic, or make an existing copy read-only.
+
+        This step must succeed before partitions are added or configs are updated.
+        """
         local = image.topics_by_name.get(self.name)
         if local is None:
             return self._create(image, policy)
@@ -96,7 +102,8 @@ class TopicSync:
             known_epoch = max(highest_epoch([local]), *self.source.leader_epochs)
             epoch = first_epoch(known_epoch, self.wall_ms)
             if MIRROR in self.source.overrides:
-                # The source may copy the topic from here. If both sites jumped ahead, their epochs would rise for ever.
+                # The source's topic is itself a mirror, possibly of this topic. Raise the epoch only as far as needed.
+                # If each cluster jumped ahead of the other, their epochs would rise forever.
                 epoch = max(highest_epoch([local]) + 1, known_epoch)
             records += epoch_records([local], epoch)
         return records
@@ -123,7 +130,10 @@ class TopicSync:
         return self._problem(why) if why else change_records(ResourceType.TOPIC, self.name, before, after)
 
     def _is_program_changelog(self, image: MetadataImage) -> bool:
-        """Return whether this is a compacted `APP-NAME-changelog`, and the mirror also has `APP-program-manifest`."""
+        """Return whether this topic is the changelog of a stream program.
+
+        It must be a compacted topic named `APP-NAME-changelog`, and the mirror must also copy `APP-program-manifest`.
+        """
         *words, suffix = self.name.split("-")
         configs = (image.config(ResourceType.TOPIC, self.name), self.source.overrides)
         if suffix != "changelog" or not all("compact" in config.get("cleanup.policy", "") for config in configs):
@@ -150,10 +160,10 @@ class TopicSync:
         return self._problem(result) if isinstance(result, Refusal) else decision.records
 
     def _adoption_problem(self, local: TopicImage) -> MirrorProblem | None:
-        """Return why a writable topic with the source's topic id must stay writable, or None.
+        """Return why an existing local topic cannot become a mirror of the source's topic, or None if it can.
 
-        It may become a mirror only if the source has taken over from it. Otherwise a mirror in the wrong direction
-        would stop the site that is in use.
+        Both topics have the same id. The local topic may become read-only only if the source has taken over from it.
+        Otherwise, a mirror that was set up in the wrong direction would block writes in the cluster that is in use.
         """
         source = self.source
         if MIRROR in source.overrides:

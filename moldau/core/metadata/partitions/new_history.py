@@ -1,8 +1,8 @@
 """Raises a partition's leader epoch above any epoch that another copy of the partition may have used.
 
-After a restore or a promotion, new records may get the offsets of lost records. Readers can tell them apart only if
-their leader epochs differ. The lost epochs are unknown, so the new epoch is derived from the clock. That value rises by
-one per second, which is faster than leaders change.
+After a restore from a backup or the promotion of a mirror, new records may get the offsets of lost records. Readers can
+tell them apart only if their leader epochs differ. The lost epochs are unknown, so the new epoch is derived from the
+clock. That value rises by one per second, which is faster than leaders change.
 """
 
 from __future__ import annotations
@@ -25,7 +25,10 @@ def highest_epoch(topics: Iterable[TopicImage]) -> int:
 
 
 def first_epoch(known_epoch: int, wall_ms: int) -> int:
-    """Return the first leader epoch of a new history, given the highest epoch that is known to be used."""
+    """Return the leader epoch to start with after a restore or the promotion of a mirror.
+
+    `known_epoch` is the highest epoch that is known to have been used.
+    """
     return max(known_epoch + HISTORY_GAP, min(wall_ms // 1000 - ORIGIN_S, CLOCK_EPOCH_MAX))
 
 
@@ -42,6 +45,7 @@ def epoch_records(topics: Iterable[TopicImage], epoch: int) -> list[PartitionRec
 
 def _raised(partition: PartitionImage, epoch: int) -> PartitionImage:
     """Return a partition with a leader epoch of at least `epoch`."""
-    if awaits_first_leader(partition):  # a quorum recovery marks its partitions with a multiple of EPOCH_STEP
+    # Keep the epoch a multiple of EPOCH_STEP. That marks a partition that has had no leader since a quorum recovery.
+    if awaits_first_leader(partition):
         epoch += -epoch % EPOCH_STEP
     return partition._replace(leader_epoch=epoch, partition_epoch=partition.partition_epoch + 1)

@@ -51,7 +51,8 @@ class RestoredEpochs:
             return []
         topics = image.topics_by_id.values()
         highest = highest_epoch(topics)
-        # Adding the backup's age separates two restores of one backup, even if its epochs are ahead of the clock.
+        # Add the backup's age, so that two restores of one backup get different epochs. The clock alone would not
+        # ensure this, because the backup's epochs may already be above the epoch that is derived from the clock.
         age_s = max(0, min(wall_ms // 1000 - self._backup.taken_s, CLOCK_EPOCH_MAX - highest))
         return epoch_records(topics, first_epoch(highest + age_s, wall_ms))
 
@@ -65,7 +66,8 @@ class RestoredEpochs:
     def _has_old_epochs(self, image: MetadataImage) -> bool:
         """Return whether a topic of the backup has a partition whose epoch has not been raised."""
         before, now = self._backup.epochs or {}, _lowest_epochs(image)
-        # Half of the gap is enough, because the active controller's backup may be a few epochs older than this node's.
+        # A restore raises the epochs by at least HISTORY_GAP. Require only half of that, because the active controller
+        # may have started from a backup with slightly lower epochs than this node's backup.
         return any(now[id] - before[id] < HISTORY_GAP // 2 for id in before.keys() & now.keys())
 
 

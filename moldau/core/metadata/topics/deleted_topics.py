@@ -1,8 +1,9 @@
 """Tracks the deleted tiered topics that can still be restored.
 
-The folder of such a topic is listed in the metadata entry DELAYED. A restore removes it from there, and a purge moves
-it to DELETIONS. The controller decides both in the order of its log, and deletes objects only after the move is
-committed. So a restore either gets all objects or is rejected. Release 0.4 ignores DELAYED.
+Such a topic's folder in remote storage is listed in the metadata entry DELAYED. A restore removes it from that list. A
+purge moves it to the entry DELETIONS. The controller handles restores and purges in the order of the metadata log, and
+deletes objects only after the move is committed. So a restore either gets all objects or is rejected. Release 0.4
+ignores DELAYED.
 """
 
 from __future__ import annotations
@@ -16,7 +17,10 @@ from moldau.core.protocol.stored.metadata import ConfigRecord
 
 
 class DeletedTopic(NamedTuple):
-    """A deleted topic whose objects stay until a wall-clock time. `leader_epoch` is the highest that it has used."""
+    """A deleted topic whose objects stay in remote storage until the wall-clock time `kept_until_ms`.
+
+    `leader_epoch` is the highest leader epoch that the topic has used.
+    """
 
     kept_until_ms: int
     leader_epoch: int
@@ -32,7 +36,10 @@ def deleted_topics(image: MetadataImage, prefix: str = "") -> list[DeletedTopic]
 
 
 def delay_records(image: MetadataImage, topic: TopicImage, kept_until_ms: int) -> list[ConfigRecord]:
-    """Return the records that keep a topic's objects. They must follow its RemoveTopicRecord in the same batch."""
+    """Return the records that keep a deleted topic's objects in remote storage until `kept_until_ms`.
+
+    They must follow the topic's RemoveTopicRecord in the same batch.
+    """
     folder = _used_folder(image, topic.name)
     if folder is None:
         return []
@@ -44,7 +51,8 @@ def purge_records(image: MetadataImage, topics: Iterable[DeletedTopic]) -> list[
     """Return the records that make the controller delete the objects of these topics now."""
     records = []
     for topic in topics:
-        # A controller of release 0.4 can restore a topic without removing its folder from DELAYED.
+        # Never delete a folder that is in use. A controller of release 0.4 can restore a topic without removing its
+        # folder from DELAYED.
         if _used_folder(image, topic.folder.partition("/")[0]) != topic.folder:
             records.append(remote_record(DELETIONS, topic.folder, ""))
         records.append(remote_record(DELAYED, topic.folder, None))

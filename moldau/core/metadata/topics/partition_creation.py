@@ -109,8 +109,9 @@ def _add_partitions(
     if isinstance(placed, Refusal):
         return placed
     live = {broker.id for broker in image.live_brokers()}
-    # A restore or a promotion may have lost partitions with these numbers. In that case, start the new partitions at
-    # the topic's highest epoch, so that readers do not mistake them for the lost partitions.
+    # An epoch of at least HISTORY_GAP shows that the topic was restored or mirrored. The original topic may have had
+    # more partitions. Start the new partitions at the topic's highest epoch, so that readers do not mistake them for
+    # those lost partitions.
     epoch = highest_epoch([topic])
     epoch = epoch if epoch >= HISTORY_GAP else 0
     return [

@@ -96,7 +96,7 @@ class StagingArea:
                 self._take(METADATA_DIRECTORY, name)
 
     def take(self, cut: DirectorySnapshot) -> list[str]:
-        """Link the files of the snapshot `cut`.
+        """Hard-link the files that a backup snapshot lists for one log directory.
 
         Return the paths of non-empty segments and partitions that were missing.
         """

@@ -58,7 +58,8 @@ EXPANSION_MAX = 4
 # The value is about the size of the header name that accompanies each key in an uncompressed batch.
 KEY_OVERHEAD = 16
 SETTLE_RECORDS = 64  # the index's memory use is updated at least once per this many records
-TRANSACTION_SHARE = 4  # one transaction may fill a quarter of the memtables, so that it cannot block all writers
+# One transaction may use only a quarter of the memory for new index entries, so that it cannot block all writers.
+TRANSACTION_SHARE = 4
 
 
 class ConditionalLog:

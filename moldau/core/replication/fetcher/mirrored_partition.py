@@ -2,7 +2,8 @@
 
 The leader fetches like a consumer, so it gets only records that the source has committed. It stores each batch
 unchanged, with the source's leader epoch. Unlike a follower, it never truncates its log and never skips records. If it
-cannot continue, it stops. A stop is not stored, because the next leader finds the same cause.
+cannot continue, it stops. The stopped state is not persisted, because a new leader would run into the same problem and
+stop too.
 
 Leader epochs reveal most divergences, but a source that was restored from a disk snapshot repeats its epochs. So after
 each interruption, the last copied record is fetched again and compared before anything is appended.
@@ -61,8 +62,10 @@ class MirroredPartition:
         self.settled = True
         self.failed = False
         self.backoff_ms = self.retry_at_ms = 0
-        self._has_begun = self.log.end_offset > 0  # until then, the copy may move to the source's oldest record
-        self._is_compared = False  # whether the last record has been compared since the last interruption
+        # Until copying has begun, the copy may skip ahead to the source's oldest record.
+        self._has_begun = self.log.end_offset > 0
+        # Whether the last copied record was compared with the source's record since the last interruption.
+        self._is_compared = False
         self._is_comparing = False  # whether the last record is being fetched for that purpose
         self._start_offset = 0  # the log start offset to adopt once it is committed
         self._contact_ms = _last_contact_ms(partition.log, config.created_ms)
@@ -129,7 +132,10 @@ class MirroredPartition:
         return None
 
     def _has_other_last_record(self, theirs: RecordBatch) -> bool:
-        """Return whether the source's batch differs in the copy's last record. Compaction may have removed that."""
+        """Return whether the source's batch has a different record at the local log's last offset.
+
+        Return False if compaction has removed that record from either log.
+        """
         offset = self.log.end_offset - 1
         ours = next(map(RecordBatch, self.log.batches(offset, self.log.written_offset)), theirs)
         if (ours.base_offset, ours.crc) == (theirs.base_offset, theirs.crc):
@@ -153,7 +159,11 @@ class MirroredPartition:
         return refusal
 
     def out_of_range(self, leader_start: int, leader_end: int) -> bool:
-        """Move a new copy to the source's oldest record, or stop if records are lost. Return whether it was moved."""
+        """Handle a fetch offset outside the source's log. Return whether the local log was restarted.
+
+        A new copy, or the copy of a topic in `topics.transient`, may restart at the source's oldest record. Otherwise,
+        copying stops if the source no longer has the needed records.
+        """
         end_offset = self.log.end_offset
         if self.partition.closed:
             return False
@@ -234,16 +244,20 @@ class MirroredPartition:
                 producer = producer_id, transaction.epoch
                 marker = build_marker(producer, transaction.coordinator_epoch, self._clock.wall_ms(), commit=False)
                 self.log.append_marker(marker, partition.leader_epoch)
-        # A follower that has not fetched in this epoch may have a longer log, with transactions that are still open.
+        # Wait until all in-sync followers report the same end offset. A follower that has not fetched in this epoch may
+        # have a longer log, with transactions that are still open.
         ends, in_sync = {partition.high_watermark, partition.last_stable_offset}, partition.in_sync
         if in_sync is not None:
             ends |= {progress.end_offset for id, progress in in_sync.followers.items() if id in in_sync.isr}
-        # While the ISR is too small, such a follower can become the leader even if it is not in sync.
+        # Also wait while the ISR is too small, because a follower outside the ISR could then become the leader.
         is_final = ends == {self.log.end_offset} and not partition.under_min_isr
         self.state, self.problem = SEALED if is_final else WAITING, ""
 
     def _last_timestamp_ms(self, copied_offset: int, stop_epoch: int) -> int:
-        """Return the time of the newest copied records, or -1. The promotion's own abort markers do not count."""
+        """Return the timestamp of the newest copied records, or -1.
+
+        The abort markers that this broker wrote while the mirror was being promoted do not count.
+        """
         if not stop_epoch or copied_offset == self.log.end_offset:
             return next((segment.max_timestamp for segment in reversed(self.log.segments) if segment.size), -1)
         with suppress(OSError, CorruptData):
@@ -259,7 +273,8 @@ class MirroredPartition:
         timestamp_ms = self._last_timestamp_ms(copied_offset, stop_epoch)
         complete_ms = self._complete_ms if self._complete_ms >= 0 else timestamp_ms
         lag_ms = -1 if complete_ms < 0 else max(0, self._clock.wall_ms() - complete_ms)
-        # The source's end offset is requested at each interval. A dead link causes no error until a request times out.
+        # The source's end offset is requested once per interval, so distrust it after two intervals. A broken
+        # connection causes no error until a request times out.
         is_recent = self.state == COPYING and lag_ms <= 2 * self.config.interval_ms
         is_current = self.state == ORPHANED or (is_recent and copied_offset >= self.source_offset)
         return PartitionReport(
@@ -278,10 +293,11 @@ class MirroredPartition:
 
 
 def _last_contact_ms(partition_log: PartitionLog, created_ms: int) -> int:
-    """Return a time up to which a compacted log has missed no tombstone, or 0 if that is unknown.
+    """Return a time up to which a compacted, mirrored log has all of the source's tombstones, or 0 if unknown.
 
-    The time of the last write is not enough, because a restart, a reassignment or a partial catch-up renews it. So the
-    time of the newest record limits the result. Nothing was missed before `created_ms`, when the mirror was created.
+    The file's modification time alone could be too late, because a restart, a reassignment or a partial catch-up also
+    updates it. It is therefore capped at the newest record's timestamp. The cap is at least `created_ms`, because
+    nothing can have been missed before the mirror was created.
     """
     for segment in reversed(partition_log.segments) if partition_log.config.compacted else ():
         if segment.size:

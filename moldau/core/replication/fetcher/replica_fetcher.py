@@ -98,7 +98,10 @@ class FetchTarget(Protocol):
 
     @property
     def position(self) -> tuple[int, ...]:
-        """The values of `ask` that can change. An incremental fetch repeats the partition when they do."""
+        """The fields of this partition's Fetch entry that can change, such as the fetch offset.
+
+        An incremental fetch lists the partition again when they change.
+        """
 
     def ask(self, bytes_max: int) -> FetchPartition:
         """Return this partition's entry for the next Fetch request."""

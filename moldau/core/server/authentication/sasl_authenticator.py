@@ -82,8 +82,7 @@ class SaslAuthenticator:
         self._expiry: Callable[[], None] | None = None
         self._checking: Pending[SaslOutcome] | None = None
         self._scram_name = ""  # a user name or a token id
-        # Used to notice that the user's tenant was replaced. It is the tenant's id at the time of the credential
-        # lookup.
+        # The id of the user's tenant when the credential was looked up. It reveals if the tenant was since replaced.
         self._scram_tenant: str | None = None
         # A login may use a credential from uncommitted metadata. That credential is kept here, to check later whether
         # it has changed.

@@ -157,7 +157,8 @@ def configs(operation: AclOperation) -> Guard:
             if allowed and kind == AclResourceType.CLUSTER:
                 allowed = _open_to(ctx.tenant, operation, resource)
             if allowed and resource.resource_type == MIRROR_RESOURCE and operation == AclOperation.ALTER_CONFIGS:
-                allowed = ask.may(AclOperation.ALTER, kind, name)  # because a mirror creates ACLs
+                # Changing a mirror also needs ALTER, because a mirror creates ACLs.
+                allowed = ask.may(AclOperation.ALTER, kind, name)
             (kept if allowed else refused).append(resource)
         if not refused:
             return handler(ctx, request, version)
@@ -183,10 +184,11 @@ def configs(operation: AclOperation) -> Guard:
 
 
 def _lesser_right(request: Any, resource: Any) -> AclOperation | None:
-    """Return the operation on a topic that also permits this config request, or None if there is no such operation.
+    """Return a weaker topic permission that is enough for this config request, or None if there is none.
 
-    Programs and queries often may only read or write a topic. They must still notice a read-only copy or a forced
-    promotion, and learn whether the topic is a view or is compacted. The writer of a view also declares the view.
+    Stream programs and queries often have only READ or WRITE on a topic. DESCRIBE is therefore enough to learn whether
+    the topic is mirrored, was promoted by force, is a SQL view, or is compacted. WRITE is enough to store the
+    declaration of a view.
     """
     if isinstance(request, DescribeConfigsRequest):
         open_keys = [MIRROR], [FORCED_EPOCH], [VIEW_CONFIG], [VIEW_CONFIG, "cleanup.policy"]

@@ -222,7 +222,8 @@ def delete_topics(handler: Handler, ctx: RequestContext, request: DeleteTopicsRe
         if name is None or (everywhere and ask.reaches(AclOperation.DELETE, AclResourceType.TOPIC, name)):
             return True
         described = ask.topic(AclOperation.DESCRIBE, name)
-        # A client with DESCRIBE may learn that the topic does not exist. A purge also affects deleted topics.
+        # A client with DESCRIBE may learn that the topic does not exist. But a purge always needs DELETE, because it
+        # also removes the remote data of topics that were already deleted.
         if described and ((image is None and not request.purge) or ask.topic(AclOperation.DELETE, name)):
             return True
         shown_name = None if by_id and not described else name

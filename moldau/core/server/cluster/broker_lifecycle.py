@@ -63,8 +63,7 @@ class BrokerLifecycleManager:
         self.hint: Callable[[], str] = str  # Returns the advice to show if this broker lacks a feature of the cluster.
         self.replaced: Callable[[], bool] = _never  # whether another registration has taken this broker's id
         self.is_unregistered: Callable[[], bool] = _never  # this broker was unregistered
-        # This broker's previous process may still be registered although it has exited. This function then returns its
-        # epoch.
+        # Returns the epoch of this broker's previous process, if that process has exited but is still registered.
         self.predecessor: Callable[[], int] = lambda: -1
         # Returns the log ends of this broker's partitions that have no leader.
         self.log_ends: Callable[[], list[ReplicaLogEnd]] = list

@@ -36,8 +36,7 @@ class DiskFullFencing:
         self._is_full = is_full
         self.wanted = False
         self._due_ms: int | None = None  # when this broker's turn to be fenced comes
-        # Avoids repeating an evaluation if nothing has changed. It holds the last metadata offset and number of full
-        # disks.
+        # The metadata offset and the number of full disks at the last evaluation. It is repeated only if they change.
         self._seen: tuple[int, int] | None = None
 
     def reset(self) -> None:

@@ -109,7 +109,7 @@ def _mirror_rows(ctx: RequestContext, resource: DescribeConfigsResource) -> list
     if REPORT in (resource.configuration_keys or ()) and ctx.services.mirrors is not None:
         import msgspec  # imported late, because most brokers have no mirror
 
-        # Escape other characters than ASCII, so that each piece also fits when it is counted in bytes.
+        # `json.dumps` escapes non-ASCII characters, so a piece of STRING_MAX characters also fits in STRING_MAX bytes.
         text = json.dumps(msgspec.to_builtins(ctx.services.mirrors.report(resource.resource_name)))
         entries = [(REPORT, text[start : start + STRING_MAX]) for start in range(0, len(text), STRING_MAX)]
     rows = [ConfigEntry(key, value, ConfigSource.DEFAULT, True, ConfigType.STRING, [], "") for key, value in entries]

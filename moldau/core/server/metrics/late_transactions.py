@@ -22,7 +22,8 @@ class LateTransactions:
         watches, count = {}, 0
         for batch in batched(led, PARTITIONS_PER_PIECE):
             for partition in batch:
-                # A mirrored transaction can be ended only at the source, and stays open while the mirror is cut off.
+                # Skip mirrored partitions. Only the source can end their transactions, so these stay open for as long
+                # as the source is unreachable.
                 if (first := partition.log.producers.first_open()) is not None and not partition.log.config.mirror:
                     key = partition.topic_id, partition.index
                     watches[key] = watch = self._watches.get(key) or TransactionWatch()

@@ -21,14 +21,20 @@ BY_TOPIC = (names.MIRROR_TOPIC_LAG, names.MIRROR_TOPIC_LAG_SECONDS)
 
 
 class MirrorMetrics:
-    """One scrape of this broker's share of all mirrors. Hidden topics count only in their mirror's values."""
+    """Collects this broker's mirror metrics for one scrape.
+
+    A topic that `sees_topic` rejects gets no series of its own, but counts in its mirror's totals.
+    """
 
     def __init__(self, sees_topic: Callable[[str], bool]) -> None:
         self._sees_topic = sees_topic
         self._values: dict[str, Counter[tuple[str, ...]]] = {metric.name: Counter() for metric in BY_MIRROR + BY_TOPIC}
 
     def pieces(self, manager: MirrorReports | None, *, shows_names: bool) -> Iterator[str]:
-        """Yield the metrics. Without `shows_names`, all mirrors share an empty label, so that alerts still fire."""
+        """Yield the mirror metrics as Prometheus text.
+
+        Without `shows_names`, the mirrors are still exported so that alerts fire, but all under one empty name.
+        """
         if manager is not None:
             for name in manager.running:
                 self._measure(name if shows_names else "", manager.report(name))
@@ -40,7 +46,8 @@ class MirrorMetrics:
         of_jobs = [problem for job in mirror.jobs for problem in job.problems if not problem.is_note]
         problems = {problem.text for problem in of_jobs if not problem.conflict}
         if mirror.state != MIRRORING:
-            problems.add(mirror.state)  # an unfinished promotion copies nothing
+            # A promotion in progress counts as a problem, because nothing is copied meanwhile.
+            problems.add(mirror.state)
         stopped = 0
         for report in mirror.partitions:
             if report.state == STOPPED:

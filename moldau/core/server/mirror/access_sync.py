@@ -41,7 +41,11 @@ class SourceTenants(NamedTuple):
         return name not in image.tenants and (self.are_hidden or name in self.shares)
 
     def unrelated(self, image: MetadataImage, config: MirrorConfig) -> dict[str, Tenant]:
-        """Return the local tenants that the source is known to lack, if the mirror's names could collide with them."""
+        """Return the local tenants that the mirror's source does not have.
+
+        The result is empty if the source's tenants are unknown. It is also empty if the mirror writes into one tenant,
+        because the copied names then cannot collide with other tenants.
+        """
         if self.are_hidden or config.tenant:
             return {}
         return {name: tenant for name, tenant in image.tenants.items() if name not in self.shares}
@@ -73,7 +77,8 @@ def read_tenants(source: MirrorSource, cluster_id: str) -> Steps[SourceTenants]:
     shares, ids = {}, {}
     for result in response.results:
         settings = {row.name: row.value or "" for row in result.configs}
-        if not result.error_code and settings.get(ID) != cluster_id:  # a tenant's users see its id as the cluster id
+        # Skip the tenant that the mirror is logged in to. For that login, the cluster id is the tenant's id.
+        if not result.error_code and settings.get(ID) != cluster_id:
             shares[result.resource_name] = dict(shares_in(settings))
             ids[result.resource_name] = settings.get(SCHEMAS_ID) or settings.get(ID, "")
     return SourceTenants(shares, are_hidden=bool(listing.error_code), schemas_ids=ids)

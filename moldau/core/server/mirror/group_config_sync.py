@@ -27,17 +27,22 @@ _DENIED = (
     f"{_NOT_COPIED}, so a read_committed share group would get aborted records here "
     "(the login lacks the right describe-configs on them)"
 )
-RUNS_PER_RETRY = 4  # how often denied configs are requested again
+RUNS_PER_RETRY = 4  # denied group configs are requested again once in this many runs
 
 
 @dataclass(slots=True)
 class GroupConfigSync:
-    """Copies the configs of share groups and KIP-848 groups. Configs that cannot be copied cause only a note."""
+    """Copies the configs of share groups and KIP-848 groups from a mirror's source.
+
+    If configs cannot be copied, the mirror's status gets a note, but the mirror still counts as healthy.
+    """
 
     controller: QuorumController
     source: MirrorSource
     may_write: Callable[[], bool]
-    # The mirror's `check` when a group's configs were denied. Asking in every run would fill the source's audit log.
+    # The groups whose configs the source has denied, each with the value of the mirror's `check` setting at that time.
+    # They are requested again only rarely, or when that setting changes. Asking in every run would fill the source's
+    # audit log.
     denied: dict[str, str] = field(default_factory=dict)
     runs: int = 0
 

@@ -1,9 +1,10 @@
 """Copies the offsets of a source's consumer groups and share groups. Each broker copies the groups it coordinates.
 
-A copied offset may be above the end of the local log, until the promotion caps it.
+A copied offset may be above the end of the local log, until it is capped when the mirror is promoted.
 
-A promotion without force relies on this job. If a run reports no problem, all offsets are copied that were committed
-before the mirror's `check` setting was written.
+A promotion that is not forced must know that the offsets are complete. It therefore requests a "check", by changing the
+mirror's `check` setting. If a run for that check reports no problem, it has copied all offsets that were committed
+before the setting changed.
 """
 
 from __future__ import annotations
@@ -37,7 +38,8 @@ if TYPE_CHECKING:
     from moldau.core.server.node.environment import NodeEnvironment
 
 CREATION_TIMEOUT_MS = 2000
-# Group names with these endings have consecutive hashes, so they cover an offsets topic of up to 200 partitions.
+# Suffixes for dummy group names, which test whether all of the source's coordinators are available. The names have
+# consecutive hashes, so they reach every partition of an offsets topic with up to 200 partitions.
 _PROBES = [f"-mirror-probe-{number // 31}{chr(ord('A') + number % 31)}" for number in range(200)]
 _REASONS = {
     IN_USE: "these groups have consumed in this cluster, and keep their own offsets",
@@ -49,7 +51,10 @@ _REASONS = {
 
 
 class GroupSync:
-    """Copies group offsets for one mirror. `active_groups` read mirrored topics and have members at the source."""
+    """Copies group offsets for one mirror.
+
+    `active_groups` lists the groups that read mirrored topics and have members at the source.
+    """
 
     def __init__(
         self, env: NodeEnvironment, controller: QuorumController, coordinators: Coordinators, source: MirrorSource
@@ -60,15 +65,18 @@ class GroupSync:
         self._source = source
         self._config = source.config
         self._leaders: list[int] = []  # by partition of the local offsets topic
-        self._probed_check = ""  # the latest check for which the source had all its coordinators
-        self._stable_checks: dict[str, str] = {}  # by group, the latest check for which it had no open transaction
+        # The last value of the mirror's `check` setting for which all of the source's coordinators were available.
+        self._probed_check = ""
+        # For each group, the last value of the `check` setting for which the group had no open transaction.
+        self._stable_checks: dict[str, str] = {}
         self.active_groups: list[str] = []
         self.job = SyncJob(source.name, self._run)
 
     def update(self) -> None:
         """Apply new metadata. Abandon the current run if the mirror stops or a local coordinator has moved."""
         config, topic = self._source.config, self._controller.image.topics_by_name.get(OFFSETS_TOPIC)
-        # A run answers a check only after the controller has answered it, because topics may be missing until then.
+        # A new value of the `check` setting requests a complete copy. Adopt that value only once the controller has
+        # reported it, because the controller may not have copied all topics before then.
         self._config = replace(config, check=load_struct(config.metadata_report, SyncReport).check or "")
         leaders = [partition.leader for partition in topic.partitions] if topic else []
         if config.state != MIRRORING or leaders != self._leaders:
@@ -86,8 +94,9 @@ class GroupSync:
         reader = SourceGroups(self._source, metadata, self._controller.image)
         listed = yield from reader.list_groups()
         if check != self._probed_check:
-            # The listing silently lacks the groups that have no coordinator. The probes extend the name of a visible
-            # group, because the login's rights may be limited to a prefix.
+            # ListGroups silently omits groups whose coordinator is down. Detect that by looking up the coordinators of
+            # dummy groups. Their names start with a visible group's name, because the login's ACLs may cover only a
+            # prefix.
             visible = min(listed, key=len, default="moldau")
             yield from reader.locate([visible + ending for ending in _PROBES])
             if not reader.problems:
@@ -106,8 +115,8 @@ class GroupSync:
             yield from reader.read_ends()
         active: list[str] = []
         for batch in request_batches(groups):
-            # Only a check requires stable offsets. A busy group is nearly always in a transaction, and the offsets of
-            # its committed transactions must still be copied.
+            # Require stable offsets only once after each change of the `check` setting. A busy group is nearly always
+            # in a transaction, and the offsets of its committed transactions must still be copied.
             if unchecked := [group for group in batch if self._stable_checks[group.name] != check]:
                 stable = yield from reader.offsets(unchecked, stable=True)
                 self._stable_checks |= dict.fromkeys(stable, check)
@@ -147,7 +156,9 @@ class GroupSync:
             if is_share:
                 replies[group_id] = (yield from self._store_starts(group_id, rows)) if rows else ErrorCode.NONE
             elif any(row.leader_epoch > topics[row.topic].partitions[row.partition].leader_epoch for row in rows):
-                replies[group_id] = ErrorCode.UNKNOWN_LEADER_EPOCH  # a consumer would reject this cluster's metadata
+                # The offset has a newer leader epoch than the local partition. A consumer that resumed from it would
+                # reject this cluster's metadata as outdated.
+                replies[group_id] = ErrorCode.UNKNOWN_LEADER_EPOCH
             else:
                 replies[group_id] = self._groups.copy(SourceOffsets(group_id, topics, rows, self._config.created_ms))
         codes = yield gather_pending(list(replies.values()))

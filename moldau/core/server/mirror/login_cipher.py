@@ -1,9 +1,10 @@
 """Encrypts the logins of mirrors for the metadata log, with AES-256-GCM.
 
-    stored login    1:base64(nonce | ciphertext | tag)        associated data: the source's bootstrap.servers
-    key             HMAC-SHA256 of "mirror login" under the node's secret
+A login is stored as `1:base64(nonce | ciphertext | tag)`. The associated data is the source's `bootstrap.servers`. The
+key is the HMAC-SHA256 of the text "mirror login" under the node's secret.
 
-The key file is durable before the first login that needs it is appended. Backups leave it out.
+If no secret is configured, a cluster on a single machine generates one and keeps it in a key file. That file is synced
+before the first encrypted login is written to the metadata log. Backups do not include the file.
 """
 
 from __future__ import annotations
@@ -31,7 +32,10 @@ _FORMAT = "1:"
 
 
 class LoginCipher:
-    """Encrypts and decrypts logins with this node's secrets. Its methods raise ConfigError with the next step."""
+    """Encrypts and decrypts the logins of mirrors with this node's secrets.
+
+    Its methods raise a ConfigError that tells the operator what to do.
+    """
 
     def __init__(self, env: NodeEnvironment) -> None:
         self._env = env
@@ -49,7 +53,10 @@ class LoginCipher:
         return _FORMAT + b64encode(cipher.encrypt(",".join(config.servers), config.login.encode())).decode()
 
     def decrypt(self, config: MirrorConfig) -> dict[str, str]:
-        """Return the settings of the stored login. All secrets are tried, so that adding one breaks no mirror."""
+        """Decrypt a mirror's stored login, and return its client settings.
+
+        Every known secret is tried, so that existing logins stay readable after another secret is configured.
+        """
         secrets = list(self._secrets)
         with suppress(OSError):
             secrets.append(self._env.files.read_file(self._path).strip())
@@ -64,9 +71,13 @@ class LoginCipher:
         )
 
     def _generated_secret(self, image: MetadataImage) -> bytes:
-        """Return the secret in the key file, and create the file if needed. All nodes must be able to read it."""
+        """Return the secret in this node's key file, and create the file if needed.
+
+        Raise ConfigError if the cluster has nodes that do not share this file.
+        """
         config, files = self._env.configs.broker, self._env.files
-        # The brokers of `serve --brokers` share a listener, a rack and the key file.
+        # Count the brokers of `serve --brokers` as one, because they share the key file. They are recognized by their
+        # shared listener and common rack.
         places = {broker.rack if config.shared_endpoints() else id for id, broker in image.brokers.items()}
         if len(places) > 1 or is_multi_node(config):
             raise ConfigError(

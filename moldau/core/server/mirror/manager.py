@@ -1,4 +1,4 @@
-"""Starts and stops a node's share of each mirror according to the metadata, and reports its status."""
+"""Starts and stops this node's work for each mirror according to the metadata, and reports its status."""
 
 from __future__ import annotations
 

@@ -46,7 +46,7 @@ if TYPE_CHECKING:
     from moldau.core.server.node.environment import NodeEnvironment
 
 TOPICS_PER_REQUEST = 20  # so that one response keeps the event loop busy for only a few milliseconds
-# These topics describe their own cluster.
+# These topics are not mirrored, because their content is valid only in the cluster that wrote it.
 _OF_ONE_CLUSTER = re.compile(r"__remote_log_metadata|(.*\.)?_moldau-applied(-.*)?")
 
 
@@ -130,7 +130,8 @@ class MetadataSync:
                 MirrorProblem("to copy the tenants' schemas, the login needs describe-configs on the source cluster")
             ]
         if not too_long(pairs := ",".join(map(":".join, tenants.schemas_ids.items()))):
-            self._set_status(SCHEMAS_IDS, pairs)  # for tenants that are created after the source is lost
+            # Also keep the ids with the mirror, because a tenant may be created here only after the source is lost.
+            self._set_status(SCHEMAS_IDS, pairs)
         for name, id in tenants.schemas_ids.items():
             if before := self._controller.latest.config(TENANT_RESOURCE, name):
                 self._append(change_records(TENANT_RESOURCE, name, before, {**before, SCHEMAS_ID: id}))
@@ -175,9 +176,10 @@ class MetadataSync:
         return None
 
     def _stale_holders(self, topic_id: bytes) -> set[int]:
-        """Return the brokers that may still have a replica of a deleted copy.
+        """Return the brokers that may still have a replica of a mirrored topic that was deleted here.
 
-        The next copy has the same topic id. A broker that has missed the deletion would keep its old records.
+        If the topic is mirrored again, it gets the same topic id. A broker that has missed the deletion would then keep
+        its old records.
         """
         image = self._controller.latest
         if local := image.topics_by_id.get(topic_id):

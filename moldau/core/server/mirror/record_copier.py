@@ -73,7 +73,10 @@ class RecordCopier:
             self._unassign(mirrored)
 
     def tick(self, now_ms: int) -> None:
-        """Retry fetches and refresh the source's metadata, or seal the partitions if the mirror is stopping."""
+        """Retry fetches and refresh the source's metadata.
+
+        If the mirror is stopping, finalize (seal) its partitions instead, which aborts their open transactions.
+        """
         if self._source.config.state != MIRRORING:
             for mirrored in self.partitions:
                 mirrored.seal()
@@ -86,13 +89,14 @@ class RecordCopier:
 
     def _run(self) -> Steps[list[MirrorProblem]]:
         """Look up the partitions' leaders at the source, fetch from them, and ask them for their end offsets."""
-        self.update()  # tiered storage can replace a leader replica without a new image
+        self.update()  # tiered storage can replace a leader replica without any change in the metadata
         check = self._source.config.check
         try:
             metadata = yield from self._source.metadata(self._names.values())
         except SyncFailed as error:
             for mirrored in self.partitions:
-                if mirrored.state != COPYING:  # the partition's own leader may still be reachable
+                # Let partitions that are being copied continue, because their source leaders may still be reachable.
+                if mirrored.state != COPYING:
                     self._unassign(mirrored)
                     mirrored.note_error(str(error))
             raise
@@ -104,7 +108,8 @@ class RecordCopier:
             topic = topics.get(self._names[mirrored.topic_id])
             if topic is not None and self._assign(mirrored, topic, check):
                 assigned.append(mirrored)
-        # An incremental response leaves out idle partitions, so it would not confirm those that were just assigned.
+        # Force a full fetch. A newly assigned partition needs a response to confirm that its log matches the source's,
+        # and incremental responses leave out idle partitions.
         for leader in {self._leaders[mirrored] for mirrored in assigned}:
             self._fetchers[leader].reset_session()
         for leader in self._fetchers.keys() - self._measuring:

@@ -105,7 +105,7 @@ class SourceGroups:
         return groups
 
     def read_ends(self) -> Steps[None]:
-        """Read the source's end offsets, so that `offsets` can then skip the finished jobs of share groups."""
+        """Read the source's end offsets. `offsets` needs them to skip records that a share group has finished."""
         for broker in sorted(self._source.brokers.keys() - self._silent_brokers):
             request = ListOffsetsRequest(_CONSUMER, _READ_COMMITTED)
             for topic in self._source_topics:
@@ -157,10 +157,13 @@ class SourceGroups:
                     yield part.error_code, OffsetToCommit(topic.name, topic.id, part.partition_index, *position)
 
     def _share_start(self, group: str, topic: str, part: DescribeShareGroupOffsetsResponsePartition) -> int:
-        """Return the offset at which a share group continues here. Report the finished jobs that it would repeat.
+        """Return the offset at which a mirrored share group should continue in this cluster.
 
-        Apache Kafka's start offset lacks the last acknowledgement, but its lag includes it. The end was read before
-        the lag, so a lag of 0 proves that all jobs below that end are finished.
+        If the group would repeat records that it has already finished at the source, add a note to the mirror's status.
+
+        Apache Kafka reports a start offset that lacks the last acknowledgement, but a lag that includes it. So with a
+        lag of 0, the group continues at the end offset instead. This is safe, because the end offset was read before
+        the lag.
         """
         end = self._ends.get((topic, part.partition_index), -1)
         if 0 <= part.start_offset < end:

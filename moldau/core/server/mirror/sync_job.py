@@ -18,7 +18,8 @@ from moldau.core.protocol.mirrors import MirrorConfig, MirrorProblem, SyncReport
 log = logging.getLogger("moldau.mirror")
 
 T = TypeVar("T")
-Steps = Generator[Any, Any, T]  # a yielded value that is not a `Pending` is received back at once
+# A job's generator. If it yields a value that is not a `Pending`, it is resumed at once with that value.
+Steps = Generator[Any, Any, T]
 
 OVERDUE_MS = 3000  # a silent source shows in the status after this time, long before a request times out
 RETRY_MS = 500  # the shortest time between the starts of two runs
@@ -88,5 +89,8 @@ class SyncJob:
 
 
 def _log_key(problem: MirrorProblem) -> str:
-    """Return the text that decides whether a problem is new. A note's details may change in every run."""
+    """Return the text by which a mirror's problem is recognized as already logged.
+
+    For an informational note, the details after the colon are left out, because they may change in every run.
+    """
     return problem.text.partition(": ")[0] if problem.is_note else problem.text

@@ -64,8 +64,8 @@ class Ownership:
         self._run = run
         self._is_claiming = False
         self._claim_ms = 0
-        # Used to claim the store again as soon as the takeover setting changes. It holds the setting's value at the
-        # last attempt. It is None if this node is not the active controller.
+        # The value of the takeover setting when this node last tried to claim the store. A new value triggers another
+        # attempt at once. It is None if this node is not the active controller.
         self._claimed_for: str | None = None
         self._active_ms = 0
         self.problem = ""  # why this node, as the active controller, cannot use the store

@@ -40,7 +40,8 @@ class TopicPurge:
 
     def __init__(self, controller: QuorumController, run: JobRunner, ownership: Ownership, clock: Clock) -> None:
         self._clock = clock
-        self._sizes: dict[DeletedTopic, int] = {}  # the bytes of the topics that this node has marked
+        # The size in bytes of each topic that this node has marked as deleted in the bucket.
+        self._sizes: dict[DeletedTopic, int] = {}
         self._controller = controller
         self._run = run
         self._ownership = ownership
@@ -52,8 +53,7 @@ class TopicPurge:
         # If the controller uses a different store, deleted folders may remain in this node's store. A warning was
         # already logged for these folders.
         self._strays: set[str] = set()
-        # Used to notice that the active controller is late with a deletion. It holds the time when this node first saw
-        # each deletion.
+        # When this node first saw each pending deletion. It shows whether the active controller is late with one.
         self._seen_ms: dict[str, int] = {}
         self.problem = ""
 
@@ -81,7 +81,11 @@ class TopicPurge:
             self._run(job, partial(self._marked, unmarked, now_ms, config))
 
     def _next_to_mark(self) -> DeletedTopic | None:
-        """Return a deleted topic that is not marked yet or has reached its deadline. Also drop outdated sizes."""
+        """Return the next topic to mark as deleted in the bucket, or None.
+
+        A topic is marked after its deletion, and again when its objects are due to be purged. This method also forgets
+        the sizes of topics that no longer wait for a purge.
+        """
         controller, wall_ms = self._controller, self._clock.wall_ms()
         committed = set(deleted_topics(controller.image)) if controller.writer.active else set()
         topics = [topic for topic in deleted_topics(controller.latest) if topic in committed]
@@ -91,7 +95,10 @@ class TopicPurge:
     def _marked(
         self, topic: DeletedTopic, now_ms: int, config: RemoteConfig, size: int | None, failure: BaseException | None
     ) -> None:
-        """Handle the result of marking a topic as deleted: keep its objects, start their purge, or give them up."""
+        """Handle the result of marking a topic as deleted in the bucket.
+
+        Its objects are either kept for now or purged. If they belong to another cluster, the deletion is abandoned.
+        """
         latest = self._controller.latest
         is_deleted = topic in deleted_topics(latest, topic.folder)  # false if it was restored or purged during the job
         if not self._end_job(topic.folder, now_ms, config, failure) or not is_deleted:

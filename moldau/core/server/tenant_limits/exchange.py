@@ -1,8 +1,8 @@
 """Exchanges the tenants' usage between brokers, using DescribeConfigs with a private resource type.
 
-    request    resource name: the cursor of the last response, or empty
-    response   resource name: the next cursor; one entry for each tenant whose usage has changed since,
-               named `TENANT/ID`, with a `TenantUsage` as JSON
+The resource name carries a cursor. A request sends the cursor from the last response, or an empty name at first. The
+response has the next cursor, and a config entry for each tenant whose usage has changed since the old cursor. The
+entry's name is `TENANT/ID`, and its value is a `TenantUsage` as JSON.
 
 Nothing is stored, and no controller is involved. If a broker does not respond, its usage counts as zero. During a
 network split, a tenant can therefore use its whole limit on each side.

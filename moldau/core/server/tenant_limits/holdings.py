@@ -34,8 +34,7 @@ class _PartitionSize:
 
     def __init__(self, measurements: int) -> None:
         self.measurements = measurements
-        # Tells when `_deleted` must be computed again. It holds the log start offset and the first segment at the last
-        # computation.
+        # The log start offset and the first segment when `_deleted` was computed. If they change, it is computed again.
         self._start: tuple[int, int] | None = None
         self._deleted = 0
 

@@ -59,8 +59,8 @@ class ConsumerGroup:
     owners: dict[tuple[bytes, int], str] = field(default_factory=dict)
     # Whether the log has a TOPICS record, which only Kafka up to 4.0 writes. It is deleted at the next group epoch.
     has_topics_record: bool = False
-    # Avoids computing `topics_hash` again while the topics are unchanged. Holds the cluster's topics at the last check.
-    # It is not persisted.
+    # The cluster's topics when `topics_hash` was last checked. While they are unchanged, the hash is not computed
+    # again. This field is not persisted.
     seen_topics: Mapping[str, Any] | None = None
 
     @property

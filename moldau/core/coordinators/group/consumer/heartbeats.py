@@ -1,6 +1,7 @@
 """The heartbeat logic of KIP-848 groups.
 
-    validate the member -> update its subscription -> new group epoch? -> new target assignment? -> reconcile
+A heartbeat first validates the member and updates its subscription. If needed, it then bumps the group epoch and
+computes a new target assignment. Finally, it moves the member one step towards its target.
 
 A heartbeat is applied to a working copy (draft) of the group. The real group changes only when the draft's records are
 replayed. `ConsumerGroupManager` runs the timers.

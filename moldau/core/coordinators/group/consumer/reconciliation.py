@@ -1,8 +1,8 @@
 """Reconciliation: each heartbeat moves a member one step towards its target assignment.
 
-    owns too much  -> UNREVOKED_PARTITIONS   until it confirms that it has revoked the excess
-    lacks some     -> gets the free ones; UNRELEASED_PARTITIONS while other members still own the rest
-    has its target -> STABLE, at the target epoch
+- A member that owns partitions outside its target is in UNREVOKED_PARTITIONS until it confirms their revocation.
+- A member that lacks partitions gets those that are free. It is in UNRELEASED_PARTITIONS while others own the rest.
+- A member that owns exactly its target is STABLE, at the target epoch.
 
 A partition belongs to a member until the member confirms the revocation or is removed. So no partition ever has two
 owners.

@@ -354,10 +354,9 @@ class FetchReader:
         return None if result is None else answer
 
     def _would_spread_damage(self, partition: LocalReplica, damage: Damage, offset: int) -> bool:
-        """Return whether a read at this offset would lose records. Only records that survive on another replica count.
+        """Return whether reading this damaged replica at `offset` would miss records that another replica still has.
 
-        This replica is damaged and lacks some records. A consumer would skip these records. A follower would skip them
-        too, or delete them from its own log.
+        A consumer would skip these records. A follower would skip them too, or delete them from its own log.
         """
         if damage.kind is DamageKind.CORRUPT:
             return False  # the read itself stops at the broken batch

@@ -67,7 +67,8 @@ def fetch_streams(ctx: RequestContext, request: FetchRequest, version: int) -> F
     if isinstance(partition, ErrorCode):
         return _response(request, partition_error(request.topics[0].partitions[0].partition, partition))
     if partition.log.config.mirror:
-        # A mirror's index lags behind its log. A response without results makes the client build its own index.
+        # The stream index of a mirrored partition lags behind its log, so answer no query. A response without results
+        # makes the client build its own index.
         response = _response(request, partition_error(partition.log.partition, ErrorCode.NONE))
         return FetchResponse(responses=response.responses)
     fetch = StreamFetch(ctx, request, partition)

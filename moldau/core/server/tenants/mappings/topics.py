@@ -41,7 +41,8 @@ def _create_if_allowed(scope: TenantScope, request: CreateTopicsRequest, serve: 
         if topic.name in scope.tenant.shares:
             rejected[topic.name] = ErrorCode.TOPIC_ALREADY_EXISTS, READ_ONLY.format(topic.name)
         elif any(config.name == RESTORE_ID for config in topic.configs):
-            # A restore of only some partitions would keep objects that no storage limit counts.
+            # Tenants may not restore topics from remote storage. If they restored only some partitions, the other
+            # partitions' objects would stay in the bucket without counting towards any storage limit.
             rejected[topic.name] = ErrorCode.POLICY_VIOLATION, f"Only an operator can set {RESTORE_ID}: leave it out."
     if not rejected:
         return serve(request)
