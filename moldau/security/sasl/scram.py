@@ -115,7 +115,7 @@ class ScramSaslServer(SaslServer):
         # The client's proof is checked against this credential. It may be a fake credential, which no proof matches.
         self._used: ScramCredential | None = None
         self._binding = b""
-        self._said = ""  # The signatures are computed over this text. It holds the messages that were exchanged so far.
+        self._said = ""  # the messages exchanged so far, over which the signatures are computed
 
     def step(self, token: bytes) -> bytes | Pending[SaslResult]:
         try:
