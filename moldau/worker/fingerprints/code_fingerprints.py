@@ -110,7 +110,8 @@ class _Description:
         self.attributes: set[str] = set()
         self.keywords: set[str | None] = set()
         self.functions: set[ast.AST] = set()
-        # The function that a step calls. It gets its arguments by position, so its parameter names do not matter.
+        # The user's function that Moldau calls directly. It gets its arguments by position, so its parameter names do
+        # not matter.
         self.step_function: object = None
         self.setup = SetupCode(running, self._is_users)
         self._parameters: list[tuple[str, str]] = []  # pairs of ("function(position)", parameter name)
