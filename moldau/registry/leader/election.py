@@ -96,7 +96,8 @@ class LeaderElection:
         """
         with self._writing:
             state = self._topic.view.state
-            # A mirrored topic names the source's registry as the leader. Writes must not be forwarded to it.
+            # Ignore a leader from another cluster. A mirrored schemas topic names the source's registry as the leader,
+            # and writes must not be forwarded there.
             is_local = state.leader_cluster == self._cluster_id or not (state.leader_cluster or self._is_assigned)
             leader = state.leader if is_local else ""
             if self._writer is not None or self._is_assigned or not (leader and state.leader_cluster):

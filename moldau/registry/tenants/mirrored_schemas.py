@@ -1,7 +1,8 @@
 """Copies a mirrored cluster's schemas into a tenant. The schemas keep their ids and versions.
 
-The mirror copies the source's `_schemas` to `TENANT._schemas`. The leading registry keeps the tenant's schemas equal
-to that topic, and rejects other writes. After the promotion it compares them once more, and makes them writable.
+The mirror copies the source's `_schemas` to `TENANT._schemas`. The leading registry keeps the tenant's schemas in sync
+with that topic, and rejects other writes to them. When the mirror is promoted, the registry copies any last changes and
+makes the schemas writable.
 """
 
 from __future__ import annotations
@@ -31,7 +32,8 @@ from moldau.security.tenants.settings import TENANT_VERSION
 logger = logging.getLogger("moldau.registry")
 
 INTERVAL_S = 2.0
-REJECTED_INTERVAL_S = 600.0  # used if the cluster does not list its mirrors, so that its log stays quiet
+# The retry interval if the cluster refuses to list its mirrors. It is long, to avoid flooding the broker's log.
+REJECTED_INTERVAL_S = 600.0
 _MARKER_KEY = encode({"keytype": "NOOP", "mirror": True, "magic": 0})
 
 
@@ -47,7 +49,8 @@ def decide_copy(source: RegistryState | None, view: RegistryView, *, is_mirrored
         present, wanted = state.contents(), source.contents()
         records += [SchemasRecord(key.encode(), None) for key in present.keys() - wanted.keys()]
         for key, fields in wanted.items():
-            # The key names the subject. The value's field is ignored, because storing a record may add or remove it.
+            # Compare the values without their `subject` field, because storing a record may add or remove that field.
+            # The key already names the subject.
             if key not in present or {**present[key], "subject": ""} != {**fields, "subject": ""}:
                 records.append(SchemasRecord(key.encode(), encode({**fields, "subject": key.name})))
     if state.is_mirrored != is_mirrored:

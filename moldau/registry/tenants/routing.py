@@ -1,9 +1,9 @@
 """Chooses which tenant's schemas a request works on. The handler cannot see any other schemas.
 
-    a tenant's user          its tenant's schemas, or the schemas of a topic that is shared with the tenant
-    any other user           the schemas outside tenants, or the schemas of a tenant's topic under its full name
-    /tenants/NAME/...        that tenant's schemas; only for users without a tenant
-    /topics/NAME/...         the same choice as without the prefix, but ids are looked up for that topic
+- A tenant's user gets that tenant's schemas, or the schemas of a topic that is shared with the tenant.
+- Any other user gets the schemas outside tenants, or the schemas of a tenant's topic by giving the topic's full name.
+- The path prefix `/tenants/NAME` selects that tenant's schemas. Only users without a tenant may use it.
+- The path prefix `/topics/NAME` changes only how schema ids are looked up: it names the topic of the record.
 
 After imports, two tenants can use the same id for different schemas. An id is therefore looked up in the tenant that
 owns the record's topic. A client names the topic with the `topic` parameter, the `subject` parameter or the path
@@ -203,8 +203,9 @@ class _Reader:
                 break
             source = self._callers_name(origin, topic)
         chosen = self._of_record(source)
-        # The copy may use a schema of the caller. A subject that is named after a record type can apply to any of the
-        # caller's topics.
+        # The copy may have been serialized again with one of the caller's own schemas. That is possible if the id
+        # belongs to a subject named after a record type, because such a subject can apply to any of the caller's
+        # topics.
         may_be_own = self._owner(topic) is None and any(not topic_named_by(mine.subject) for mine in _resolved(own))
         if may_be_own and source != topic and _content(chosen) != _content(own):
             raise self._ambiguous([topic, source], "The record is a copy: decode the original instead")
@@ -249,13 +250,11 @@ class _Reader:
         return alias or topic
 
     def _outlasts(self, origin: str, topic: str) -> bool:
-        """Return whether a copied record can safely use the schemas of `topic`.
+        """Return whether a record that was copied from the deleted topic `origin` can use the schemas of `topic`.
 
-        The record's original topic was deleted.
-
-        `origin` is the deleted topic. Two conditions must hold. No tenant may use the schema id for a different schema.
-        And there must be evidence that the original schema still exists, because the tenant of `origin` may have been
-        deleted with all its schemas.
+        Two conditions must hold. No tenant may use the schema id for a different schema. And there must be evidence
+        that the original schema still exists, because the tenant of `origin` may have been deleted with all its
+        schemas.
         """
         if self._is_disputed(self._by_id(topic)):
             return False
