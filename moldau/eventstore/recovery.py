@@ -1,7 +1,8 @@
-"""Checks a store whose partitions may end at different moments, as after a forced promotion.
+"""Finds incomplete transactions after a mirror of an event store was promoted by force.
 
-A transaction is *torn* if only some of its partitions have kept it. Only the application can complete or undo it. So a
-store does not open after a forced promotion until `moldau eventstore recover` has listed the torn transactions.
+The mirror's partitions may end at different moments. A transaction is *torn* if only some of its partitions have kept
+it. Only the application can complete or undo it. So a store does not open after a forced promotion until
+`moldau eventstore recover` has listed the torn transactions.
 """
 
 from __future__ import annotations
@@ -33,16 +34,17 @@ class TornTransaction(NamedTuple):
 
 
 async def require_recovered(log: TopicLog, topic: str) -> None:
-    """Raise StoreError if the topic was promoted by force, and has not been recovered since."""
+    """Raise StoreError if the topic is a mirror that was promoted by force, and has not been recovered since."""
     if not log.forced_epoch:
         return
     try:
         page = await _event_at(log, _recovery_stream(log), 1)
     except KafkaError as error:
         if error.code is ErrorCode.TOPIC_AUTHORIZATION_FAILED:
-            return  # A client that may only write has no state that could be wrong.
+            return  # Skip the check for a client without read permission, because it cannot load a wrong state.
         raise
-    # Retention or trimming can delete the record of the recovery, but only together with all older records.
+    # `moldau eventstore recover` writes a record, which retention or trimming may have deleted since. All events from
+    # before the promotion are then gone too, so no recovery is needed.
     if not page.version and not (page.start_offset and await log.starts_after_promotion(page.start_offset)):
         raise StoreError(
             f"The topic {topic} was promoted with --force, so transactions and erasures may be incomplete. "
@@ -51,7 +53,10 @@ async def require_recovered(log: TopicLog, topic: str) -> None:
 
 
 async def finish_recovery(log: TopicLog) -> None:
-    """Append the `Forgotten` events that were lost, and let stores open the topic again."""
+    """Mark a store as recovered after a forced promotion, so that it can be opened again.
+
+    First append any lost `Forgotten` events, which announce that a person's data was erased.
+    """
     ledger, after = Ledger(log, create=False), 0
     try:
         with suppress(NotFound):  # a store without personal fields has no topic of keys
@@ -80,10 +85,10 @@ async def torn_transactions(log: TopicLog) -> AsyncIterator[TornTransaction]:
 
 
 async def _torn_parts(log: TopicLog, record: StoredEvent) -> Sequence[TornTransaction]:
-    """Return the known streams of a record's transaction if that transaction is torn.
+    """Check whether a record's transaction was partly lost. If so, return an entry for each of its known streams.
 
-    Each transaction writes a receipt, which lists its streams. A receipt needs all its events, and an event needs its
-    receipt.
+    Each transaction writes a receipt: a record that lists its streams. If `record` is a receipt, all events that it
+    lists must exist. If `record` is an event, its transaction's receipt must exist.
     """
     if record.type == RECEIPT_TYPE:
         id, parts = id_in_receipt(record.stream), []
@@ -93,7 +98,8 @@ async def _torn_parts(log: TopicLog, record: StoredEvent) -> Sequence[TornTransa
             is_kept = page.version >= version and all(event.id == id for event in page.events)
             parts.append(TornTransaction(id, stream, version, "kept" if is_kept else "lost"))
         return parts if any(part.outcome == "lost" for part in parts) else ()
-    # A store from Apache Kafka also uses transactions for plain appends, which have no receipt.
+    # Skip internal records. Also skip a store that came from Apache Kafka: its plain appends are transactions without a
+    # receipt, and would look partly lost.
     if record.stream.startswith(RECEIPT_PREFIX) or not log.is_checked:
         return ()
     for partition in dict.fromkeys([log.partition_of(record.id), record.partition, *range(log.partitions)]):
@@ -107,5 +113,8 @@ async def _event_at(log: EventLog, stream: str, version: int) -> StreamPage:
 
 
 def _recovery_stream(log: TopicLog) -> str:
-    """Return the stream that records the recovery from the latest forced promotion. Readers skip its prefix."""
+    """Return the name of the internal stream that records the recovery from the latest forced promotion.
+
+    The name has a reserved prefix, so readers skip this stream.
+    """
     return f"{RECEIPT_PREFIX}0:recovered:{log.forced_epoch}"

@@ -186,7 +186,8 @@ class Store:
             warn_of_default_address(f"The store {self.topic}")
         try:
             await parts.log.open()
-            # A single partition without a topic of keys is always consistent.
+            # A forced promotion can leave partitions inconsistent with each other, or with the topic `TOPIC-keys`. A
+            # store with one partition and no personal data needs no check.
             if isinstance(parts.log, TopicLog) and (parts.log.partitions > 1 or parts.privacy is not None):
                 await require_recovered(parts.log, self.topic)
             if parts.privacy is not None:
@@ -531,7 +532,7 @@ class Store:
             generation = parts.generation
             for stored in await parts.reveal(page.events):
                 if parts.privacy is not None and await parts.forgot_since(generation):
-                    break  # A subject's key was destroyed, so decrypt the remaining events again to mask its data.
+                    break  # A person's key was destroyed, so decrypt the remaining events again to mask their data.
                 events = parts.recorded(stored, parts.position_after(stream, stored.offset + 1))
                 for recorded in reversed(events) if backwards else events:
                     yield recorded

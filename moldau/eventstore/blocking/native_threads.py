@@ -89,7 +89,8 @@ class Inbox(Generic[T]):
                 arrived.clear()
         finally:
             self._wakers.discard(wake)
-            if not self._items.empty():  # this waiter may have been woken for an item that it did not take
+            # Pass the wake-up on to another waiter, because this waiter may have been woken without taking the item.
+            if not self._items.empty():
                 self._wake_one()
 
 

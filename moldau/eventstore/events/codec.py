@@ -61,7 +61,7 @@ class EventCodec:
         self.names = stored_names(events)
         self.upcast = dict(upcast)
         self.personal_types = frozenset(kind for kind in self.names if check_markers(kind))
-        self.discreet = bool(self.personal_types)  # errors must not quote values
+        self.discreet = bool(self.personal_types)  # If true, errors must not quote values, which may be personal.
         self._tagged = {kind: name for kind, name in self.names.items() if tag_of(kind) == name}
         tag_fields = {kind.__struct_config__.tag_field for kind in self._tagged} or {"type"}
         if len(tag_fields) > 1:

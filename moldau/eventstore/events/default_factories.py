@@ -67,7 +67,8 @@ def varying_default(event: Any, tree: Any) -> str | None:
             pending += _items(value, tree)
             continue
         members = dict(enumerate(tree)) if type(tree) is list else tree if type(tree) is dict else None
-        supplied = getattr(value, "__pydantic_fields_set__", None)  # includes what validators have supplied
+        # These are the fields that pydantic did not fill with defaults. Fields set by validators are included.
+        supplied = getattr(value, "__pydantic_fields_set__", None)
         for name, keys, factory in watched:
             present, inner = members is None, None if keys else tree
             for key in keys:

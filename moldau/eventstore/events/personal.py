@@ -1,4 +1,4 @@
-"""Defines the marker for personal fields, and the event that announces a forgotten subject."""
+"""Defines the marker for personal fields, and the event that announces that a person's data was erased."""
 
 from __future__ import annotations
 
@@ -11,7 +11,8 @@ FORGOTTEN_TYPE = "moldau.forgotten"
 ENVELOPE = "moldau.personal"  # the member of an event's JSON that holds its encrypted values
 
 
-@dataclass(frozen=True, eq=False)  # `typing` caches annotations by equality, and would confuse the masks 0 and False
+# Markers compare by identity. Otherwise the cache of `typing` would confuse two markers with the masks 0 and False.
+@dataclass(frozen=True, eq=False)
 class Personal:
     """Marks a field of an event as personal data, which is encrypted and can be erased with `Store.forget`.
 

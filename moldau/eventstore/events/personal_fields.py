@@ -212,7 +212,8 @@ class _Search:
                 self.visit(rule, inner, tree, path, owners)
             elif key in (tree if isinstance(tree, dict) else range(len(tree)) if isinstance(tree, list) else ()):
                 self.visit(rule, inner, tree[key], (*path, key), owners)
-            # A struct needs no check, because it omits only fields that have their default value.
+            # The field is missing from the JSON, so it must hold no personal data. A struct needs no such check,
+            # because it omits only fields that have their default value.
             elif not isinstance(value, msgspec.Struct):
                 self._require_none(rule, inner, owners)
         for name, extra in (getattr(value, "__pydantic_extra__", None) or {}).items():

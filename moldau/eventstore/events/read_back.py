@@ -197,7 +197,8 @@ def _class_change(given: Any, read: Any) -> str | None:
                 # Hide the name of an extra field, because the name itself may be personal data.
                 shown = "(an extra field)" if name in _extras(given) else name
                 return f"`{kind.__name__}.{shown}` would be lost, since its object is decoded as {declared.__name__}"
-    # Which fields are encrypted depends on the object's actual class, not on the declared class.
+    # Encryption follows the markers of the object's actual class. So that class must mark every field that is personal
+    # in the declared class.
     for deep in (False, True):
         if unmarked := set(_personal_fields(declared, deep=deep)).difference(_personal_fields(kind, deep=deep)):
             return f"`{declared.__name__}.{min(unmarked)}` is personal, but would not be encrypted in a {kind.__name__}"

@@ -60,7 +60,8 @@ class BrokerChecks:
             await topic.append(partition, batch.data)
         except KafkaError as error:
             is_supported = EXPECT_HEADER.decode() in (error.message or "")
-            # A broker that reports its limit of streams also tracks versions. A read-only mirror uses the same code.
+            # An error about too many streams also proves that the broker tracks versions. A read-only mirror returns
+            # the same error code, and proves nothing.
             is_full = error.code is ErrorCode.POLICY_VIOLATION and "read-only" not in (error.message or "")
             if not (is_supported or batch.conflict(error) or is_full):
                 raise

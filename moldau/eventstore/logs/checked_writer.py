@@ -129,8 +129,8 @@ class CheckedWriter:
             partition = plan.writes[0].partition
             if len(writes) > 1 or plan.receipt == receipt_name(partition, id):
                 raise
-        # The command produced no events, so the only record to write holds the command's id. Old brokers do not support
-        # that record, so skip it.
+        # The command produced no events, so the commit only stores the command's id. Old brokers cannot store an id
+        # without events, so write nothing.
         self._warnings.warn("Commands that produce no events are not deduplicated until the brokers are upgraded")
         return {partition: await self.log.end(partition)}
 

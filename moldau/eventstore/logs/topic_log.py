@@ -97,8 +97,8 @@ class TopicLog:
         )
         self._streams = BrokerStreams(self, self._topic, connection, self._losses, index)
         self.is_checked = True  # whether the brokers check versions
-        # Whether the store was migrated from Kafka, and so has no version checks. A store's auxiliary topics need this
-        # flag, because their origin cannot be detected while they are empty.
+        # Whether the store was migrated from Kafka, and so has no version checks. The store's auxiliary topics rely on
+        # this flag, because an empty topic does not show where it came from.
         self._came_from_kafka = False
         self._kafka: KafkaStreams | None = None
         self._watch: VersionWatch | None = None
@@ -168,7 +168,10 @@ class TopicLog:
         return ""
 
     async def starts_after_promotion(self, start_offset: int) -> bool:
-        """Return whether partition 0, which starts at `start_offset`, has no event from before the forced promotion."""
+        """Return whether all remaining events of partition 0 were written after the mirror was promoted by force.
+
+        `start_offset` is the partition's log start offset.
+        """
         fetched = await self._with_retries(lambda: self._topic.fetch(0, start_offset))
         return all(batch.epoch >= self.forced_epoch for batch in fetched.batches)
 

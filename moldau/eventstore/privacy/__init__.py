@@ -1,1 +1,1 @@
-"""Encrypts personal fields with one key per subject, and erases them by deleting that key."""
+"""Encrypts personal fields with one key per person, and erases them by deleting that key."""

@@ -1,7 +1,8 @@
 """Encrypts the personal fields of new events, and decrypts or masks them in stored events.
 
-A *subject* is the person that a value belongs to. Once the subject is forgotten, readers get the field's *mask*, a
-placeholder value. In new events of a forgotten subject, a personal field may hold only its mask or `None`.
+A *subject* is the person that a value belongs to. Once the subject is forgotten (their data is erased), readers get the
+field's *mask*, a placeholder value. In new events of a forgotten subject, a personal field may hold only its mask or
+`None`.
 
 Each record lists its own encrypted fields and masks, so fields can be renamed. If a field is marked as personal later,
 its existing records stay unencrypted, but readers still get the mask once the subject is forgotten.
@@ -50,8 +51,8 @@ class FieldEncryption:
     async def protect(self, stream: str, event: Any, encoded: EncodedEvent) -> EncodedEvent:
         """Return the encoded event with its personal fields encrypted.
 
-        Raise SubjectForgotten if the event has a value of a forgotten subject. Raise InvalidEvent if the event cannot
-        be encrypted.
+        Raise SubjectForgotten if the event has a value of a person whose data was erased. Raise InvalidEvent if the
+        event cannot be encrypted.
         """
         if type(event) not in self._codec.personal_types:
             return encoded
@@ -71,8 +72,9 @@ class FieldEncryption:
                 raise InvalidEvent(f"{name} was not appended: {SUBJECT_RULE}")
             key = await self.keyring.key_for_writing(subject)
             if key is not None:
-                # Also encrypt a value that equals its mask. Otherwise, for a boolean with the mask False, anyone could
-                # tell that an encrypted value is True.
+                # Encrypt a value even if it equals its mask, the placeholder for erased data. If such values stayed
+                # unencrypted, a boolean with the mask False would be encrypted only when it is True, which would reveal
+                # it.
                 keys[subject] = key
             elif any(item.subject == subject and item.value != item.mask for item in values):
                 raise SubjectForgotten(
@@ -126,18 +128,18 @@ class FieldEncryption:
         return revealed
 
     def _is_news(self, stored: StoredEvent) -> bool:
-        """Return whether this is a `Forgotten` event that the key cache does not reflect yet."""
+        """Return whether a `Forgotten` event reports an erased key that the key cache does not know about yet."""
         # Ignore a malformed event here, because the reader reports it when decoding it.
         with contextlib.suppress(msgspec.MsgspecError, UnicodeError):
             return not self.keyring.knows_forgotten(msgspec.json.decode(stored.data, type=prepared(Forgotten)).subject)
         return False
 
     async def _mask_unencrypted(self, events: list[StoredEvent]) -> set[str]:
-        """Replace unencrypted personal values with their masks, if their subject (the person) was forgotten.
+        """Replace unencrypted personal values with placeholders (masks), if that person's data was erased.
 
         A value is unencrypted if it was written before its field was marked as personal.
 
-        `events` is changed in place. Return the subjects whose values are still visible.
+        `events` is changed in place. Return the ids of the people whose values are still visible.
         """
         codec, decoded = self._codec, {}
         for at, stored in enumerate(events):
@@ -206,9 +208,9 @@ class FieldEncryption:
         return envelope.seal(data, keys)
 
     async def unseal(self, sealed: bytes) -> tuple[bytes, frozenset[str]] | None:
-        """Decrypt the result of `seal`. Return the data and its subjects, or None if any subject was forgotten.
+        """Decrypt the result of `seal`. Return the data, and the ids of the people whose keys protect it.
 
-        Raise StoreError if the data is damaged.
+        Return None if one of these keys was destroyed. Raise StoreError if the data is damaged.
         """
         damaged = StoreError("a snapshot or a process state cannot be decrypted: it is damaged, or was never encrypted")
         try:

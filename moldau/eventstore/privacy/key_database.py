@@ -70,7 +70,7 @@ class Status(NamedTuple):
 class KeyRow(NamedTuple):
     """The encryption key of a subject (the person whom the data is about).
 
-    `secret` is None once the subject is forgotten. `id` is empty if the subject never had a key in this database.
+    `secret` is None once the key is destroyed. `id` is empty if the subject never had a key in this database.
     """
 
     id: str

@@ -1,7 +1,7 @@
 """Creates, caches and destroys a store's keys, and keeps the key database consistent with the ledger.
 
 Each subject (usually a person) has one encryption key. The ledger is the topic `TOPIC-keys`, which records key ids and
-forgotten subjects. The order of steps matters:
+the subjects whose data was erased ("forgotten"). The order of steps matters:
 
 - A new key is stored in the database, then recorded in the ledger, and only then used.
 - `forget` records the subject in the ledger, destroys its key, appends `Forgotten`, and vacuums the database.
@@ -157,14 +157,14 @@ class Keyring:
         return {subject: self._rows[subject] for subject in subjects}
 
     async def forgotten_among(self, subjects: Collection[str]) -> set[str]:
-        """Return which of the subjects are forgotten. Raise KeyMissing if this is the wrong key database."""
+        """Return the people in `subjects` whose data was erased. Raise KeyMissing if this is the wrong key database."""
         rows = await self.rows(subjects)
         if len(rows) < len(subjects):
             await self._bind(claim=False)
         return {subject for subject, row in rows.items() if row.secret is None}
 
     def key_in(self, row: KeyRow | None, subject: str, id: str) -> Key | None:
-        """Return the key in `row`, or None if the subject is forgotten.
+        """Return the key in `row`, or None if it was destroyed to erase the person's data.
 
         Raise KeyMissing if there is no row, or if its key does not have the expected `id`.
         """
@@ -175,9 +175,9 @@ class Keyring:
         return Key(id, row.secret)
 
     async def key_for_writing(self, subject: str) -> Key | None:
-        """Return the subject's key, creating it on first use, or None if the subject is forgotten.
+        """Return a person's encryption key, creating it on first use. Return None if their data was erased.
 
-        Raise KeyMissing if the subject already has a key that this database lacks.
+        Raise KeyMissing if the person already has a key that this database lacks.
         """
         row = (await self.rows([subject])).get(subject)
         if row is not None and (row.secret is None or subject in self._recorded):
@@ -198,10 +198,10 @@ class Keyring:
         return key
 
     async def forget(self, subject: str, *, key_lost: bool = False) -> bool:
-        """Destroy the subject's key, and append a `Forgotten` event. Safe to repeat.
+        """Erase a person's data: destroy their key, and append a `Forgotten` event. Safe to repeat.
 
-        Return whether the subject ever had a key. Raise KeyMissing if this database lacks that key, unless `key_lost`
-        is set.
+        Return whether the person ever had a key. Raise KeyMissing if this database lacks that key, unless `key_lost` is
+        set.
         """
         if not is_subject(subject):
             raise ValueError(f"forget: {SUBJECT_RULE}")
@@ -243,7 +243,7 @@ class Keyring:
         self._bound = True
 
     async def _catch_up(self, status: Status | None) -> Status | None:
-        """Destroy the keys of all subjects that the ledger (the topic `TOPIC-keys`) lists as forgotten.
+        """Destroy the keys of all people that the ledger (the topic `TOPIC-keys`) lists as erased.
 
         Return the new status of the key database.
         """
@@ -269,9 +269,10 @@ class Keyring:
         return await self._call(self._database.status)
 
     async def _announce_again(self) -> None:
-        """Write the `Forgotten` events and ledger entries again after the broker has lost them.
+        """Record all erasures of personal data again, after the broker has lost these records.
 
-        Otherwise, a view that missed such an event would keep the subject's values.
+        Each erasure has an entry in `TOPIC-keys` and a `Forgotten` event. A view that never gets this event would keep
+        the person's values.
         """
         try:
             for subject in await self._call(self._database.forgotten):

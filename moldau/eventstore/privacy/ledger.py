@@ -34,7 +34,7 @@ class _Id(msgspec.Struct, tag=_ID_TYPE):
 
 
 class Ledger:
-    """Reads and writes the topic of key ids and forgotten subjects. `events` is the store's open log."""
+    """Reads and writes the topic that lists key ids and erased persons. `events` is the store's open log."""
 
     def __init__(self, events: EventLog, *, create: bool = True) -> None:
         self._events = events
@@ -55,16 +55,16 @@ class Ledger:
         return await self._claim(f"key:{subject}", id, replace=False)
 
     async def forgotten(self, after: int) -> tuple[list[str], int, int]:
-        """Read a page of the list of forgotten subjects, skipping the first `after` entries.
+        """Read a page of the list of people whose data was erased, skipping the first `after` entries.
 
-        Return the subjects, the number of the last entry read, and the length of the whole list.
+        Return their ids, the number of the last entry read, and the length of the whole list.
         """
         page = await _read(self.log, StreamQuery(_FORGOTTEN, after))
         subjects = [msgspec.json.decode(event.data, type=prepared(Forgotten)).subject for event in page.events]
         return subjects, page.events[-1].version if page.events else page.version, page.version
 
     async def record_forgotten(self, subject: str) -> None:
-        """Add a subject to the list of forgotten subjects, unless it is already listed."""
+        """Add a person to the list of people whose data was erased, unless they are already listed."""
         id, retries = hashlib.sha256(subject.encode()).hexdigest()[:32], ConflictRetries(_CONFLICT_TIMEOUT_S)
         while (head := await _read(self.log, StreamQuery(_FORGOTTEN, limit=0, id=id))).found is None:
             try:
@@ -75,11 +75,11 @@ class Ledger:
                 return
 
     async def is_announced(self, subject: str) -> bool:
-        """Return whether the store already has a `Forgotten` event for the subject."""
+        """Return whether the store already has the `Forgotten` event that announces this person's erasure."""
         return (await _read(self._events, StreamQuery(self._announcement(subject), limit=0))).version > 0
 
     async def announce(self, subject: str) -> None:
-        """Append a `Forgotten` event for the subject to the store, if there is none yet."""
+        """Announce that a person's data was erased, by appending a `Forgotten` event if there is none yet."""
         retries = ConflictRetries(_CONFLICT_TIMEOUT_S)
         while not await self.is_announced(subject):
             try:

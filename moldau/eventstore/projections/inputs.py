@@ -54,9 +54,9 @@ class Input:
         return self.store.batches(after=after, needed=self._needed(), skip_deleted=self._skip_deleted)
 
     async def chunks(self, position: Position, least: Position) -> list[Chunk]:
-        """Read the records from `position` to `least` or further.
+        """Read the records from `position` on, until the position in the argument `least` is reached or passed.
 
-        If the topic ends before `least`, it has lost records, and the read stops at its end.
+        If the topic ends before that position, it has lost records, and the read stops at its end.
         """
         chunks: list[Chunk] = []
         if position.has_reached(least):

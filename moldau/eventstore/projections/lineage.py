@@ -113,7 +113,7 @@ class Source(msgspec.Struct, omit_defaults=True):
         return False
 
     def settle(self, partition: int, next_offset: int) -> None:
-        """Record that the events before `next_offset` may have been handled, so they must not be read again."""
+        """Record that a view must never rewind before `next_offset`, because it may have handled those events."""
         self.settled[partition] = max(next_offset, self.settled.get(partition, 0))
 
     def rewind(self, partition: int, position: Position) -> None:

@@ -58,7 +58,7 @@ class LineageRow:
         return True
 
     def reset(self, connection: Connection, lineage: Lineage) -> None:
-        """Replace the stored lineage, and delete the version's parked events."""
+        """Replace the record of what a view's version was built from, and delete its failed (parked) events."""
         self.delete(connection)
         self.revision = uuid.uuid4().hex
         values = {"revision": self.revision, "lineage": msgspec.json.encode(lineage).decode()}

@@ -38,7 +38,7 @@ class ParkedRows:
         self._mine = (_C.name == view) & (_C.version == version)
 
     def streams(self, connection: Connection, topic_id: str) -> set[str]:
-        """Return the names of a topic's streams that have parked events."""
+        """Return the names of a topic's streams that have failed (parked) events."""
         return set(connection.scalars(select(_C.stream).where(self._mine, _C.topic_id == topic_id).distinct()))
 
     def add(self, connection: Connection, topic: str, topic_id: str, events: Sequence[tuple[StoredEvent, str]]) -> None:
@@ -60,18 +60,21 @@ class ParkedRows:
         connection.execute(PARKED.insert(), rows)
 
     def next_requested(self, connection: Connection) -> Any:
-        """Return the first row whose replay or discard was requested, or None."""
+        """Return the row of the first failed event whose replay or discard was requested, or None."""
         return connection.execute(self._in_order(_C.requested != "").limit(1)).first()
 
     def release(self, connection: Connection, row: Any) -> None:
-        """Remove a stream's first parked event, and request a replay of its next one."""
+        """Remove a stream's first failed (parked) event, and request a replay of its next one."""
         connection.execute(PARKED.delete().where(self._at(row)))
         rest = self._in_order(_C.topic_id == row.topic_id, _C.stream == row.stream)
         if (following := connection.execute(rest.limit(1)).first()) is not None:
             connection.execute(PARKED.update().where(self._at(following)).values(requested="replay"))
 
     def keep(self, connection: Connection, row: Any, error: str) -> None:
-        """Keep an event parked after a failed replay: store the error, count the attempt and clear the request."""
+        """Update a failed event's row after its replay has failed too.
+
+        Store the error, count the attempt, and clear the request for a replay.
+        """
         update = PARKED.update().where(self._at(row), _C.requested == row.requested)
         connection.execute(update.values(error=error, attempts=row.attempts + 1, time_ms=_now_ms(), requested=""))
 
@@ -96,7 +99,7 @@ class ParkedRows:
         return connection.execute(update.values(requested=request)).rowcount
 
     def events(self, connection: Connection) -> list[ParkedEvent]:
-        """Return the first parked event of each stream, with the number of events that wait for it."""
+        """Return the first failed (parked) event of each stream, with the number of events that wait for it."""
         if not inspect(connection).has_table(PARKED.name):
             return []
         queues: dict[tuple[str, str], list[Any]] = {}
@@ -123,7 +126,7 @@ class ParkedRows:
         return None
 
     def _in_order(self, *conditions: Any) -> Any:
-        """Return a query for this view's parked events that match the conditions, in log order."""
+        """Return a query for this view's failed (parked) events that match the conditions, in log order."""
         return select(PARKED).where(self._mine, *conditions).order_by(_C.topic_id, _C.event_partition, _C.event_offset)
 
     def _at(self, row: Any) -> Any:

@@ -22,7 +22,7 @@ log = logging.getLogger("moldau.eventstore")
 
 
 class Replay:
-    """One pass over the pending requests to replay or discard a view's parked events."""
+    """One pass over the pending requests to replay or discard a view's failed (parked) events."""
 
     def __init__(self, intake: Intake, view: ViewDatabase, bridge: Bridge) -> None:
         self._intake, self._view, self._bridge = intake, view, bridge
@@ -30,7 +30,7 @@ class Replay:
         self._page: dict[tuple[str, int, int], StoredEvent] = {}
 
     async def run(self) -> None:
-        """Replay or discard each requested event. An event that fails again stays parked."""
+        """Replay or discard a view's failed events, as requested. An event that fails again stays set aside."""
         while self._view.lineage.parked and (row := await self._bridge.call(self._next)) is not None:
             try:
                 records = await self._read(row) if row.requested == "replay" else []

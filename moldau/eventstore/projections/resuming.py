@@ -31,7 +31,7 @@ class Resumer:
 
     def __init__(self, intake: Intake, input: Input) -> None:
         self._intake, self._input, self._log = intake, input, input.store.parts.log
-        # Avoids checking the same skipped events twice. The current code is known to skip these events too.
+        # The skipped events that were already checked, and for which the current code has no handler either.
         self._checked: set[tuple[str, str, int, int]] = set()
 
     async def resume(self, source: Source, checkpoint: Position, *, is_recorded: bool) -> list[Recorded]:
@@ -112,7 +112,9 @@ class Resumer:
         # An upcaster may turn one stored type into several types. Exclude the types that the view has already applied.
         applied = set() if decoded in (name, UNKNOWN, DROPPED) else source.applied.get(name, {}).keys() - {decoded}
         if applied and name not in input.codec.upcast:
-            return None  # Skip the check: newer code has split these events, and this code lacks its upcaster.
+            # Skip the check. A newer version of the application has split these events with an upcaster, and the
+            # running version lacks that upcaster.
+            return None
         if is_sample:
             stop = first + 1
         else:

@@ -294,8 +294,8 @@ class ViewDatabase:
                 with self._version.redirected(connection) if self.building else nullcontext(), guarding(connection):
                     self._apply(connection, events)
                     require_same_types(connection, self._tables, (self._name, self._version.number, self.building))
-            # Write the lineage and the checkpoint last. If a handler has caught an error that aborted the transaction,
-            # these writes fail and reveal it.
+            # Write the view's bookkeeping rows after the handlers have run. A handler may have caught a database error
+            # that aborted the transaction. These writes then fail, so the abort is noticed.
             if revision and not self._lineage_row.write(connection, revision, lineage):
                 raise TransactionEnded
             self._move_checkpoint(connection, self._checkpoint, checkpoint)

@@ -60,9 +60,10 @@ async def has_history(log: Pages, partition: int, offset: int, anchor: Anchor | 
 async def _record_in_place_of(
     anchor: Anchor, log: Pages, partition: int, page: EventPage, stop: int
 ) -> RecordIdentity | None:
-    """Identify the last record between the anchor's offset and `stop`. `page` starts at the anchor's offset.
+    """Identify the last record from `anchor.offset` up to `stop`, to compare it with what a reader saw.
 
-    Return None if retention or the deletion of a stream has removed the anchor's record, which is not a loss.
+    `anchor` identifies the record that the reader saw, and `page` starts at its offset. Return None if retention or the
+    deletion of a stream has removed that record, which is not a loss.
     """
     while not page.events and page.next_offset < stop:
         page = await fetch_past(log, partition, page.next_offset)

@@ -90,7 +90,10 @@ class _Replay:
             self._revealed += revealed
 
     def trim(self, state: Any, added: Sequence[StoredEvent]) -> None:
-        """Drop the collected events if `state` can serve as the new starting point, or if they exceed the limit."""
+        """Drop the events that were kept for rebuilding a state, if they are no longer needed or use too much memory.
+
+        They are no longer needed if `state` is small and immutable, because a rebuild can then start from it.
+        """
         self._free_bytes -= size_of(added)
         if is_cacheable(state):
             self._origin, self._free_bytes, self.complete = lambda: state, self._limit, True

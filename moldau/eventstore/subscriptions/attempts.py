@@ -40,7 +40,7 @@ class StillRunning(HandlerTimeout):
 
 
 class NeedsOperator(StoreError):
-    """A failure that no retry can fix, so the event is parked at once. The message must not quote event data."""
+    """A failure that no retry can fix, so the event is set aside at once. The message must not quote event data."""
 
 
 class NotHandlersFault(Exception):
@@ -65,7 +65,7 @@ class Attempts:
 
     @property
     def problem(self) -> str:
-        """A message if `max_parked` keeps events from being parked, or else an empty string."""
+        """A message if `max_parked` keeps failed events from being set aside, or else an empty string."""
         if not self._blocked:
             return ""
         return f"max_parked ({self._run.options.max_parked}) is reached: replay or discard parked events"
@@ -76,7 +76,7 @@ class Attempts:
             raise Unreachable("another process has taken over the partition")
 
     async def write(self, changes: Callable[[], Mapping[str, Owner | Parked | None]]) -> bool:
-        """Store `changes()` in the table of parked events, and return whether there were any.
+        """Store `changes()` in the table of failed (parked) events, and return whether there were any.
 
         Raise Unreachable if another process has taken over the partition.
         """
@@ -121,7 +121,7 @@ class Attempts:
         await self._park_or_wait(structs.replace(entry, requested="", error=why), entry, 0, may_retry=False)
 
     def report_dropped(self, entry: Parked, why: str) -> None:
-        """Log and count a parked event that can no longer be delivered."""
+        """Log and count a failed (parked) event that can no longer be delivered."""
         run, text = self._run, f"the parked {_place(entry)} is dropped without being handled: {why}"
         run.status.attempt_failed(reported_error(text, RecordPosition(run.parts.topic, entry.partition, entry.offset)))
         logger.error("subscription %s: %s", run.name, text)

@@ -34,9 +34,9 @@ _CHANGES_PER_APPEND = 100
 
 
 class Hold(msgspec.Struct, frozen=True, tag="hold"):
-    """Records that a parked event blocks a process (a workflow instance). It is stored under the parked event's key.
+    """Records that a failed (parked) event blocks a workflow instance. It is stored under that event's key.
 
-    If it is unknown which process the event belongs to, `unrouted_type` holds the event's type.
+    If it is unknown which instance the event belongs to, `unrouted_type` holds the event's type.
     """
 
     process: str
@@ -79,7 +79,10 @@ def backlog_table(run: RunContext, partition: int) -> StreamTable[Entry]:
 
 
 class Backlog:
-    """The held and skipped events of one partition. Only the partition's owner uses it."""
+    """A partition's events that wait behind a failed event, or were skipped because their type was unknown.
+
+    Only the partition's owner uses this object.
+    """
 
     def __init__(self, run: RunContext, partition: int) -> None:
         self._run = run
@@ -92,9 +95,10 @@ class Backlog:
         self._end = 0
 
     async def load(self, ledger: Ledger, offset: int, *, follows_earlier_release: bool) -> int:
-        """Load the backlog, reconcile it with the parked events, and return the offset from which to read.
+        """Load the list of waiting and skipped events, and return the offset from which to read.
 
-        That is the committed `offset`, or an earlier one if skipped events can now be delivered.
+        That is the committed `offset`, or an earlier one if skipped events can now be delivered. The list is also
+        reconciled with the failed (parked) events in `ledger`.
         """
         run, self._end = self._run, offset
         await self._table.refresh()
@@ -102,7 +106,8 @@ class Backlog:
             if entry.holds_stream and run.process_id is None:
                 await self.hold(entry)
             elif entry.holds_stream and (follows_earlier_release or not self._table.get(entry.key)):
-                # An earlier release held back the whole stream, so deliver its events again.
+                # An earlier release of Moldau made the whole stream wait behind this failed event, and not just one
+                # workflow instance. So deliver the stream's events again.
                 await self._add(Skipped(entry.offset, stream=entry.stream))
         for key, hold in list(self._table.items()):
             if isinstance(hold, Hold) and ledger.get(key):
@@ -152,7 +157,10 @@ class Backlog:
             await self._add(msgspec.structs.replace(skipped, stream="" if self._run.process_id else stored.stream))
 
     def select(self, delivery: Delivery) -> Delivery | None:
-        """Return the delivery, or None if it is before the committed offset and was not skipped earlier."""
+        """Return the delivery if its event still has to be handled, or else None.
+
+        An event before the committed offset is handled only if an earlier run skipped it.
+        """
         stored = delivery.stored
         if not self._due:
             return delivery
@@ -189,14 +197,14 @@ class Backlog:
     # -- held events
 
     def holders(self, lane: str) -> Mapping[str, tuple[int, int]]:
-        """Return the parked events that block `lane`, which is a stream or a workflow instance.
+        """Return the failed (parked) events that block `lane`, which is a stream or a workflow instance.
 
         The result maps each event's key to its offset and its index within the record.
         """
         return self._holds.get(lane, {})
 
     async def note_held(self, delivery: Delivery) -> None:
-        """Record which process (workflow instance) an event belongs to while it waits behind a parked event.
+        """Record which process (workflow instance) an event belongs to while it waits behind a failed event.
 
         The option `buffer` limits the number of stored entries. For an event without an entry, a replay computes the
         process id again.
@@ -210,7 +218,7 @@ class Backlog:
         return delivery if held is None else delivery._replace(lane=held.process)
 
     def with_process(self, entry: Parked) -> Parked:
-        """Return a parked event's entry with its `process` field filled in.
+        """Return a failed (parked) event's entry with its `process` field filled in.
 
         That field identifies the blocked workflow instance.
         """
@@ -218,7 +226,7 @@ class Backlog:
         return entry if hold is None else msgspec.structs.replace(entry, process=hold.process)
 
     async def hold(self, entry: Parked, delivery: Delivery | None = None) -> None:
-        """Record that a parked event blocks the later events of its stream or workflow instance.
+        """Record that a failed (parked) event blocks the later events of its stream or workflow instance.
 
         Do nothing unless the entry has `holds_stream`.
         """
@@ -230,7 +238,7 @@ class Backlog:
             self._holds.setdefault(entry.lane, {})[entry.key] = entry.order
 
     async def release(self, entry: Parked) -> None:
-        """Record that a parked event no longer blocks its stream or workflow instance."""
+        """Record that a failed (parked) event no longer blocks its stream or workflow instance."""
         await self._store({entry.key: None})
         holders = self._holds.get(entry.lane, {})
         if holders.pop(entry.key, None) and not holders:
@@ -238,7 +246,7 @@ class Backlog:
             await self._forget_released()
 
     async def _forget_released(self) -> None:
-        """Delete the `Held` entries of the workflow instances that no parked event blocks any more."""
+        """Delete the entries of waiting events whose workflow instance is no longer blocked by a failed event."""
         held = ((key, entry) for key, entry in self._table.items() if isinstance(entry, Held))
         await self._store({key: None for key, entry in held if entry.process not in self._holds})
 

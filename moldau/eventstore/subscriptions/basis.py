@@ -91,7 +91,10 @@ class Basis:
                 self._written[key] = record
 
     async def verify(self) -> None:
-        """Raise EventsLost if a tracked record is gone. Requests are sent only after a reconnect or leader change."""
+        """Raise EventsLost if a record that the subscription has read or written is gone.
+
+        The brokers are asked only after a reconnect or a leader change.
+        """
         if self._verified != self.epoch:
             async with self._lock:
                 if self._verified != (epoch := self.epoch):

@@ -27,7 +27,7 @@ from moldau.eventstore.subscriptions.parking import Parked
 
 logger = logging.getLogger("moldau.eventstore")
 
-# In a replay, the parked events share one buffer for deliveries. Each gets room for at least this many.
+# A replay buffers the events that wait behind each failed event. Each failed event gets room for at least this many.
 _COLLECTED_MIN = 16
 
 
@@ -209,11 +209,11 @@ class Deliveries:
 
 
 def is_parked_as(delivery: Delivery, entry: Parked) -> bool:
-    """Return whether a delivery is the event that a parked entry refers to."""
+    """Return whether a delivery is the failed (parked) event that `entry` refers to."""
     is_same_part = entry.part is None or delivery.part is None or delivery.part == entry.part
     return delivery.stored.offset == entry.offset and is_same_part
 
 
 def _waits_for(delivery: Delivery, entry: Parked) -> bool:
-    """Return whether a delivery is the parked event, or a later event for the same process manager instance."""
+    """Return whether a delivery is the failed event in `entry`, or a later event of the same workflow instance."""
     return is_parked_as(delivery, entry) or (delivery.lane == entry.process and delivery.order > entry.order)

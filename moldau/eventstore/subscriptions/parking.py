@@ -137,7 +137,7 @@ def registrations(parking: EventLog) -> StreamTable[Registration]:
 
 
 def ledger_of(parking: EventLog, name: str, topic_id: str, partition: int) -> Ledger:
-    """Return the table that holds a partition's owner and parked events."""
+    """Return the table that holds a partition's owner and failed (parked) events."""
     return StreamTable(parking, f"{name}/{topic_id}/{partition}", Owner | Parked)
 
 
@@ -165,7 +165,7 @@ async def load_ledgers(parking: EventLog, name: str, registration: Registration)
 
 @asynccontextmanager
 async def _ledgers(log: EventLog, name: str) -> AsyncIterator[list[Ledger]]:
-    """Yield a subscription's tables of parked events, one per partition. Raise NotFound if it has never run."""
+    """Yield a subscription's tables of failed events, one per partition. Raise NotFound if it has never run."""
     missing = NotFound(f"no subscription named {name!r} has run on this topic")
     is_open = False
     try:
@@ -184,14 +184,14 @@ async def _ledgers(log: EventLog, name: str) -> AsyncIterator[list[Ledger]]:
 
 
 async def read_parked(log: EventLog, name: str) -> list[Parked]:
-    """Return a subscription's parked events, oldest first. Raise NotFound if it has never run."""
+    """Return a subscription's failed (parked) events, oldest first. Raise NotFound if it has never run."""
     async with _ledgers(log, name) as ledgers:
         entries = [entry for ledger in ledgers for entry in parked_in(ledger)]
     return sorted(entries, key=lambda entry: (entry.time_ms, entry.partition, entry.offset))
 
 
 async def request(log: EventLog, name: str, action: Request, stream: str | None, version: int | None) -> int:
-    """Mark parked events for replay or discard, and return their number.
+    """Mark failed (parked) events for replay or discard, and return their number.
 
     `stream` and `version` are optional filters. Raise ValueError for a `version` without a `stream`, and NotFound if
     the subscription has never run.

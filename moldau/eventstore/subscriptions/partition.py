@@ -67,7 +67,7 @@ class Handling:
         """Handle one event. `subjects` identifies the people whose personal data it contains."""
 
     async def has_begun(self, _entry: Parked, /) -> bool:
-        """Return whether a process manager began to handle a parked event, and left that step unfinished."""
+        """Return whether a process manager began to handle a failed (parked) event, and left that step unfinished."""
         return False
 
     async def discard(self, entry: Parked) -> None:
@@ -121,8 +121,8 @@ class PartitionWorker:
     def is_idle(self) -> bool:
         """Whether the worker has finished all catch-up work.
 
-        That work consists of rereading events before the committed offset, replaying or discarding parked events, and
-        firing overdue timeouts.
+        That work consists of rereading events before the committed offset, replaying or discarding failed (parked)
+        events, and firing overdue timeouts.
         """
         is_current = self.has_claimed and self._offset >= self._committed and not self.is_replaying
         return is_current and self._handling.is_idle
@@ -161,8 +161,8 @@ class PartitionWorker:
     async def _claim(self) -> None:
         """Take ownership of the partition and restore its state. Earlier owners are fenced.
 
-        Without fencing, an earlier owner could release a parked event while this worker still makes later events wait
-        for it.
+        Fencing keeps an earlier owner from changing the table of failed (parked) events. If it removed an event from
+        that table, this worker would keep making later events wait for the removed event.
 
         Taking ownership has three steps. First, read who the owner is. Then commit the offset, which proves that this
         worker is still a member of the group. Finally, replace the owner, unless it has changed meanwhile.
@@ -299,9 +299,9 @@ class PartitionWorker:
                     offsets = f"offsets {self._next} to {page.start_offset - 1}"
                     self._deliveries.report_trimmed(f"{offsets} of partition {self.partition}")
                 if reader.offset > known.offset:
-                    # A reader notices data loss only in records that it has read itself. The new reader started at an
-                    # earlier offset than the previous reader had reached. So check that the previous reader's last
-                    # record still exists.
+                    # This reader started at an earlier offset than the previous reader had reached, and has now passed
+                    # that point. It cannot know whether it saw the same records. So check that the previous reader's
+                    # last record still exists.
                     if is_rereading:
                         await run.basis.require({self.partition: known})
                     run.basis.places[self.partition], is_rereading = Place(reader.offset, reader.anchor), False
@@ -327,8 +327,8 @@ class PartitionWorker:
             self._has_room.clear()
             await self._has_room.wait()
         for delivery in deliveries:
-            # The event may already be parked, by an earlier release or just before a crash. In that case, make later
-            # events wait for it again.
+            # The event may already have been set aside as failed (parked), by an earlier release or just before a
+            # crash. In that case, make later events wait for it again.
             if entry := self._parked(delivery):
                 await self._backlog.hold(structs.replace(entry, process=self._entry(delivery).process), delivery)
         # Nothing is awaited from here on, so a replay sees either all of this record's events or none.
@@ -355,7 +355,7 @@ class PartitionWorker:
         del self._queues[lane]
 
     async def _process(self, delivery: Delivery, trace: str) -> None:
-        """Deliver an event, or hold it back if its stream or workflow instance has a parked event."""
+        """Deliver an event, or hold it back if its stream or workflow instance has a failed (parked) event."""
         if delivery.stored.type == FORGOTTEN_TYPE:
             await self._outlast_readers(delivery.stored)
         # An event that is older than a parked event has normally been handled already, and is not delivered again.
@@ -390,7 +390,7 @@ class PartitionWorker:
             await asyncio.wait(run.calls)
 
     def _entry(self, delivery: Delivery) -> Parked:
-        """Return the entry that would be stored if this delivery were parked."""
+        """Return the entry to store if this delivery fails and its event is set aside (parked)."""
         run, stored = self.context, delivery.stored
         return Parked(
             stored.stream,
@@ -406,14 +406,14 @@ class PartitionWorker:
         )
 
     def _parked(self, delivery: Delivery) -> Parked | None:
-        """Return the parked entry for this delivery, or None if it is not parked."""
+        """Return this delivery's entry in the table of failed (parked) events, or None."""
         entry = self._ledger.get(self._entry(delivery).key) if len(self._ledger) > 1 else None
         return entry if isinstance(entry, Parked) and is_parked_as(delivery, entry) else None
 
     async def _handle(self, delivery: Delivery, trace: str = "") -> None:
         """Decode a delivery and pass it to its handler.
 
-        Each attempt decodes again, so that a retry does not see values that were forgotten in the meantime.
+        Each attempt decodes again, so that a retry does not see personal data that was erased in the meantime.
         """
         subjects: set[str] = set()
         for recorded in await self.context.parts.decode(delivery.stored, subjects):
@@ -424,7 +424,7 @@ class PartitionWorker:
     # -- parked events
 
     async def _release_deleted(self, marker: StoredEvent) -> None:
-        """Request a replay of a deleted stream's parked events.
+        """Request a replay of a deleted stream's failed (parked) events.
 
         The replay drops these events, and delivers the events that were waiting behind them.
         """
@@ -440,7 +440,10 @@ class PartitionWorker:
         self._finish((marker.offset, -1))
 
     def _queue_requests(self) -> None:
-        """Queue the requested replays and discards, each behind the other work for its stream or workflow instance."""
+        """Queue the requested replays and discards of failed (parked) events.
+
+        Each request waits behind the other work for its stream or workflow instance.
+        """
         # Postpone a request until the reader has passed its event. Otherwise the reader would deliver an event that was
         # just discarded.
         requested = (entry for entry in parked_in(self._ledger) if entry.requested and entry.key not in self._resuming)
@@ -460,7 +463,7 @@ class PartitionWorker:
             self._enqueue(entry.lane, partial(self._resume, entry, deliveries))
 
     async def _resume(self, entry: Parked, deliveries: AsyncIterator[Delivery]) -> None:
-        """Carry out the requested replay or discard of a parked event or timeout."""
+        """Carry out the requested replay or discard of a failed (parked) event or timeout."""
         if entry.timeout:
             await self._handling.resume(entry)
         else:
@@ -468,7 +471,7 @@ class PartitionWorker:
         self._resuming.remove(entry.key)
 
     async def _replay(self, entry: Parked, deliveries: AsyncIterator[Delivery]) -> None:
-        """Replay or discard a parked event, and then deliver the events that waited for it.
+        """Replay or discard a failed (parked) event, and then deliver the events that waited for it.
 
         If one of these events fails, it becomes the new parked event, and the rest keep waiting.
         """

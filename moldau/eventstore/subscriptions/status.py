@@ -1,4 +1,4 @@
-"""Tracks a running subscription's lag, parked events and errors in this process, and serves them over HTTP."""
+"""Tracks a running subscription's lag, failed (parked) events and errors in this process, and serves them over HTTP."""
 
 from __future__ import annotations
 

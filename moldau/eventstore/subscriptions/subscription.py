@@ -147,7 +147,8 @@ class _HandlerCalls(Handling):
                 try:
                     result = await call_in_thread(self._threads, partial(handler, recorded))
                 except asyncio.CancelledError:
-                    # The thread keeps running. If the cause was not a timeout, `Attempts` raises CancelledError again.
+                    # Cancellation cannot stop the handler's thread, so report that it is still running. If the whole
+                    # task was cancelled, rather than timed out, `Attempts` raises CancelledError again.
                     raise StillRunning from None
             if inspect.isawaitable(result):
                 await result

@@ -117,7 +117,7 @@ class ProjectionScenario:
         with SyncStore("scenario", types, keys=keys, log=MemoryLog()) as store:
             for name, event in events:
                 if isinstance(event, Forgotten):
-                    # Project the earlier events first, so that the view sees their values before they are masked.
+                    # Project the earlier events now, so that the view gets their personal data before it is erased.
                     store.run(self._projection.run, view, once=True)
                     store.forget(event.subject)
                 elif isinstance(event, Deleted):

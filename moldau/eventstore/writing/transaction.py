@@ -199,7 +199,7 @@ class Transaction:
             self._reads += 1
             loaded = await self._loader.load(decider, stream)
             self._cache.saw(stream, loaded.version)
-            # If the stream has changed since it was first touched, the commit finds that out.
+            # Keep the version that this transaction saw first. If the stream has changed since, the commit fails.
             touched = self._touched.setdefault(stream, TouchedStream(loaded.version))
             touched.rebuilds[id(decider)] = decider, loaded.rebuild
             if not touched.events:

@@ -64,7 +64,7 @@ class TransactionCache:
     def saw(self, stream: str, version: int) -> None:
         """Compare a stream's cached state with its actual version, and adjust how much the cache is trusted.
 
-        This also counts cached states that were not used. A stale state is removed.
+        A cached state affects the trust even if no transaction has used it. A stale state is removed.
         """
         guess = self._guesses.get(stream)
         if guess is not None and guess.version == version:

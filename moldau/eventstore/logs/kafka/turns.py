@@ -71,8 +71,8 @@ class TurnQueue(AsyncTopic):
         clock = asyncio.get_running_loop().time
         started = since = clock()
         head, patience_s = -1, self.patience_s
-        # Nobody is ahead if only one offset lies between this writer's previous queue entry and the new entry. That
-        # offset holds the marker of the writer's own previous transaction.
+        # Skip the wait if this writer also had the previous turn. Exactly one offset then lies between its two queue
+        # entries: the marker that ended its previous transaction.
         is_first = ticket in (0, self._last_turn + 2)
         while not is_first and not await self._is_stable(ticket - 1):
             if clock() - started > self.timeout_ms / 1000:

@@ -176,7 +176,7 @@ class ProcessSteps:
         async with self._queues.take(id):
             try:
                 last = (await self._valid_head(id, schedule)).step
-            # Only log the error. The process's next event fails with the same error, and is parked.
+            # Only log the error. The instance's next event will fail with the same error, and will be set aside.
             except (NeedsOperator, EventsDeleted) as error:
                 logger.error("process manager %s: %s", self.name, error)
             else:
@@ -255,7 +255,7 @@ class ProcessSteps:
         )
 
     async def _fired_before(self, id: str, head: Head, trigger: Trigger, event: Revealed | None) -> Trigger | None:
-        """Find a timeout that fired before this event, but whose step was lost. Return None if there is none.
+        """Return a timeout that fired before this event, but whose record was lost. Return None if there is none.
 
         Such a timeout looks pending, although its commands have taken effect. It must fire again before the event is
         handled, because the event could cancel it.
@@ -497,8 +497,9 @@ class ProcessSteps:
                     raise
                 rejections = dict(earlier.rejections)
                 if len(rejections) == 1 and _is_only_command(earlier, process):
-                    # The step has only one command, so the rejection must belong to it, even if their keys differ. A
-                    # command's key changes if its stream name came from a personal value that has since been erased.
+                    # The stored step has one command and one rejection, so match them without comparing their keys. The
+                    # keys can differ, because the command's stream name may come from personal data that has since been
+                    # erased.
                     rejections = {next(iter(self._keys(process, earlier)))[0]: rejections.popitem()[1]}
                 for key, sent in self._keys(process, earlier) if rejections else ():
                     if reason := rejections.pop(key, None):

@@ -88,7 +88,7 @@ class ProcessPartition(Handling):
             await self._step(id, trigger, Revealed(recorded, subjects, delivery.is_late))
 
     async def has_begun(self, entry: Parked) -> bool:
-        """Return whether a process manager began to handle a parked event, and left that step unfinished."""
+        """Return whether a process manager began to handle a failed (parked) event, and left that step unfinished."""
         last = (await self._steps.records.head(entry.process)).step if entry.process else None
         trigger = Trigger(entry.version, entry.stream, part=entry.part or 0)
         return last is not None and not last.done and last.trigger.id == trigger.id
