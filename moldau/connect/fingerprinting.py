@@ -37,7 +37,8 @@ class FingerprintingSink(SinkConnector, ABC):
     last_records: Mapping[TopicPartition, LastRecord] = {}  # set by the worker before each `put`
     last_read: Mapping[TopicPartition, LastRecord] = {}  # the last records that the worker read, including dropped ones
     origins = Origins()  # set by the worker before `open`
-    views: dict[str, SinkView] | None = None  # If `start` sets a dict, the worker keeps each topic's view in it.
+    # If `start` sets this to a dict, the worker fills it with the declarations of materialized views, by topic.
+    views: dict[str, SinkView] | None = None
 
     @abstractmethod
     def stored_records(self) -> Mapping[TopicPartition, LastRecord]:
@@ -48,18 +49,24 @@ class FingerprintingSink(SinkConnector, ABC):
         """Store LOST as the fingerprint of these offsets. It stays until the user changes the offsets."""
 
     def prepare_view(self, topic: str) -> None:
-        """Create the target for the empty topic of a view, if the target is missing."""
+        """Create the missing target table for a materialized view whose topic is still empty."""
 
     def can_rebuild(self) -> bool:
         """Return whether the sink's settings allow `rebuild`."""
         return False
 
     def needs_rebuild(self) -> bool:
-        """Return whether new records would collide with the rows of lost records, because offsets are the keys."""
+        """Return whether the target's rows are keyed by Kafka offset, and so must be rebuilt after a data loss.
+
+        New records reuse the offsets of the lost records, and would collide with their rows.
+        """
         return False
 
     def copies_captured_table(self, topic: str) -> bool:
-        """Return whether a topic's target is the copy of a captured table. A new snapshot corrects such a copy."""
+        """Return whether a topic's target table is filled by change data capture.
+
+        A new snapshot of the source table corrects such a target.
+        """
         del topic
         return False
 

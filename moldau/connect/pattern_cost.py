@@ -99,7 +99,7 @@ class _Estimate:
         return _Cost(_TOO_MANY, _TOO_MANY)
 
     def _of_repeat(self, least: int, most: int, body: _Items, following: int) -> _Cost:
-        """Return the worst-case cost of matching `body` between `least` and `most` times."""
+        """Return the worst-case cost of repeating `body`. The arguments `least` and `most` bound the count."""
         rounds = min(most, max(self._length, least))
         first = self._first(body, _ANYTHING)
         once = self.of_sequence(body, following if most == 1 else following | first)

@@ -351,8 +351,7 @@ class CaptureSource(SourceConnector):
     def stop_scope(self) -> str:
         """The database's address.
 
-        The address is stored together with a fatal error. That error keeps the connector stopped only as long as the
-        connector uses the same database.
+        A fatal error is stored together with this address, and keeps the connector stopped until the address changes.
         """
         return f"{self.hostname}:{self.settings.get('database.port')}/{self.settings.get('database.dbname')}"
 
@@ -362,7 +361,10 @@ class CaptureSource(SourceConnector):
         return self.snapshot_mode in ("when_needed", "always")
 
     def rewound_position(self, position: Position) -> Position:
-        """Ask for a new snapshot. The rest of the position is kept, because sinks need the tables' history."""
+        """Return the source offset with a flag that requests a new snapshot.
+
+        All other fields are kept, because sinks still need the stored history of the tables.
+        """
         return {**position, NEEDS_SNAPSHOT: True}
 
     @property

@@ -21,8 +21,8 @@ logger = logging.getLogger("moldau.connect")
 
 FIRST_READ_S = 120.0  # the timeout for reading a topic from its start
 _TRACE_MAX = 16_000  # characters; the end of a trace is kept, because it names the error
-# Kafka Connect does not record a failure if the existing status has a higher group generation. Moldau therefore always
-# writes generation 0, and identifies a status by its writer.
+# Moldau always writes group generation 0, and identifies a status by its writer. A higher generation would hide
+# failures after a switch to Kafka Connect, which does not replace a status that has a higher generation than its own.
 _GENERATION = 0
 
 

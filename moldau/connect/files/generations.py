@@ -40,11 +40,11 @@ class ReadHistory(NamedTuple):
 class FileGenerations:
     """Keeps the read position of each generation: a file's content since its creation or last truncation.
 
-    For each log, only the `most` generations that were read last are kept.
+    Each log keeps only its most recently read generations. The argument `most` limits their number.
     """
 
     def __init__(self, files: LogFiles, most: int, history: ReadHistory) -> None:
-        """Load the stored read positions of log files, keeping at most `most` generations of each log.
+        """Load the stored read positions of log files. The argument `most` limits the generations per log.
 
         A generation is a file's content since its creation or last truncation.
         """
@@ -162,8 +162,8 @@ class FileGenerations:
         stat = self.files.fstat(handle)
         if generation in self.closed and generation != next(reversed(self.by_key[position.key])):
             with suppress(OSError):
-                # If the file at the original path is rewritten with content that it had earlier, it must be read again.
-                # So it must not match the old, closed generation with that content.
+                # If the log's current file matches an old, finished version of itself, it was rewritten with that
+                # earlier content. Report no match, so that the content is read again.
                 if self.files.stat(position.key).id == stat.id:
                     return False
         if stat.id == inode_of(generation) and stat.modified_ns // 1_000_000 < position.seen_ms - _CLOCK_ERROR_MS:
@@ -196,7 +196,8 @@ class FileGenerations:
     def take_closed_changes(self, busy: Collection[str]) -> list[tuple[str, FilePosition, bool]]:
         """Return and clear the generations that were closed or reopened, as (generation, position, is closed).
 
-        Generations in `busy` are kept for a later call.
+        A generation is one file's content. If it is closed, its file may vanish without a warning. Generations in
+        `busy` are kept for a later call.
         """
         names = sorted(name for name in self._closed_changes if name not in busy)
         self._closed_changes.difference_update(names)

@@ -18,7 +18,7 @@ from moldau.connect.records import Texts
 
 
 def lines_of(block: LineBlock, most: int) -> Iterator[tuple[LineBlock, Sequence[str]]]:
-    """Split a block into pieces of at most `most` lines, and yield each piece with its lines."""
+    """Split a block into pieces, and yield each with its lines. The argument `most` limits the lines per piece."""
     if block.is_utf8:  # the usual case, which needs no decoding
         for piece, lines in block.pieces(most):
             yield piece, Texts(lines)
@@ -34,7 +34,8 @@ def joined_lines(
 ) -> Iterator[tuple[LineBlock, list[str]]]:
     """Join a block's lines into multiline events, which begin at the line indexes in `starts`.
 
-    Yield at most `most` events at a time, together with the piece of the block that they cover.
+    Yield the events in groups, each with the piece of the block that it covers. The argument `most` limits the events
+    per group.
     """
     starts = [*starts, len(lines)]
     for first in range(0, len(starts) - 1, most):
@@ -75,7 +76,10 @@ class Assembler(ABC):
 
     @abstractmethod
     def split(self, block: LineBlock, most: int) -> Iterator[tuple[LineBlock, Sequence[str]]]:
-        """Split a block into pieces of at most `most` events, and yield each piece with its events."""
+        """Split a block into pieces, and yield each with its events.
+
+        The argument `most` limits the events per piece.
+        """
 
     def overdue(self, now_ms: int) -> list[LineBlock]:
         """Release the held events that have not grown for `wait_ms`."""
@@ -137,7 +141,10 @@ class MultilineAssembler(Assembler):
         return self._release_rotated(piece) + super().before(piece)
 
     def split(self, block: LineBlock, most: int) -> Iterator[tuple[LineBlock, list[str]]]:
-        """Split a block into pieces of at most `most` events, and yield each piece with its events."""
+        """Split a block into pieces, and yield each with its events.
+
+        The argument `most` limits the events per piece.
+        """
         lines = block.texts()
         starts = [0, *(number for number, line in enumerate(lines) if number and self.begins(line))]
         return joined_lines(block, lines, starts, most)

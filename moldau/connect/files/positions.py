@@ -112,7 +112,10 @@ class LineBlock(NamedTuple):
             return False
 
     def pieces(self, most: int) -> Iterator[tuple[LineBlock, list[bytes]]]:
-        """Split a UTF-8 block into pieces of at most `most` lines, and yield each with its undecoded lines."""
+        """Split a UTF-8 block into pieces, and yield each with its undecoded lines.
+
+        The argument `most` limits the lines per piece.
+        """
         lines = self.data.split(b"\n")
         if not lines[-1]:
             lines.pop()

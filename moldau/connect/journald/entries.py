@@ -49,7 +49,7 @@ def entry_value(entry: dict[str, Any], node: str | None, parser: ValueParser, no
 
 
 def shorten(value: dict[str, Any], most: int) -> None:
-    """Shrink a value in place to `most` bytes. Truncate its largest fields first, and then drop fields."""
+    """Shrink a value in place to the byte limit `most`. Truncate its largest fields first, and then drop fields."""
     names = value.setdefault("truncated_fields", [])
     sizes = {name: size_of(field) for name, field in value.items() if field is not names}
     while (excess := size_of(value) - most) > 0:

@@ -67,8 +67,8 @@ class Journalctl:
     def read(self, wait_s: float, most: int) -> list[bytes | Oversized]:
         """Return the entries that journalctl has printed, waiting up to `wait_s` for the first one.
 
-        Reading stops once there are at least `most` entries, or their size reaches the limit. Raise JournalError if
-        journalctl has failed and no entries remain.
+        Reading stops once the number of entries reaches the argument `most`, or their size reaches the size limit.
+        Raise JournalError if journalctl has failed and no entries remain.
         """
         entries: list[bytes | Oversized] = []
         deadline, size = time.monotonic() + wait_s, 0

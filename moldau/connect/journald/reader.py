@@ -138,7 +138,7 @@ class JournalReader:
         offset, cursor, marks = self.offset.of(file), entry.fields["__CURSOR"], self.offset.runtime
         is_copy = False
         for last in self.offset.last.not_before(cursor):
-            # `last` is just the previous entry of this file, so no copy is involved.
+            # Ignore this cursor if it only points to the previous entry of the same file, which is no sign of a copy.
             if last.startswith(f"{file.cursor_at(offset.sequence)};"):
                 continue
             pair = file.id, cursor_fields(last)["s"]

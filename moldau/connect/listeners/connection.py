@@ -123,7 +123,8 @@ class Connection:
         """Begin to shut down: reading ends as soon as the sender pauses, or at the deadline."""
         self._end_s = deadline_s
         if self.only_reads:
-            # Rsyslog notices the half-closed connection before it sends, and keeps its messages for a retry.
+            # The protocol has no responses, so announce the stop by closing the sending side. rsyslog notices that
+            # before its next write, and keeps its messages for a retry.
             self.end_writing()
         self._wake(True)
 

@@ -114,7 +114,7 @@ class EventValues:
     def collect(self, items: Iterable[bytes | None], most: int) -> Items:
         """Collect the record values of one request, and count its rejected events.
 
-        Raise TooLarge if the values exceed `most` bytes in total, or if every event was rejected.
+        Raise TooLarge if the values together exceed the byte limit `most`, or if every event was rejected.
         """
         accepted, room, self._rejected = [], most, 0
         for item in filter(None, items):

@@ -72,7 +72,7 @@ def event_too_large(most: int) -> TooLarge:
 
 
 def gunzip(data: bytes | memoryview, most: int) -> bytearray:
-    """Decompress gzip or zlib data. Raise Malformed if it is invalid, or TooLarge above `most` bytes."""
+    """Decompress gzip or zlib data. Raise Malformed if it is invalid, or TooLarge above the byte limit `most`."""
     output, member, is_inside = bytearray(), zlib.decompressobj(_GZIP), False
     try:
         for at in range(0, len(data), _SLICE):

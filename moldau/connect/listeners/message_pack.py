@@ -47,7 +47,7 @@ _FORMATS = _formats()
 
 
 class StreamSplitter:
-    """Splits a byte stream into MessagePack values of at most `most` bytes.
+    """Splits a byte stream into MessagePack values. The argument `most` limits the bytes of each value.
 
     It remembers its progress, so a value that arrives in pieces is not scanned again.
     """
@@ -57,7 +57,7 @@ class StreamSplitter:
         self.reset(most)
 
     def reset(self, most: int) -> None:
-        """Reset the scan for the next value, which may have at most `most` bytes."""
+        """Reset the scan for the next value. The argument `most` is that value's size limit in bytes."""
         self._most = most
         self._at = 0  # The scan position. It is beyond the buffer's end while a string is incomplete.
         self._missing = 1  # how many more values are needed to complete the top-level value
@@ -112,7 +112,7 @@ def _skip(data: bytes | bytearray, at: int, end: int, missing: int) -> tuple[int
 
 
 class Reader:
-    """Decodes consecutive MessagePack values of at most `most` bytes each. Invalid data raises Malformed.
+    """Decodes consecutive MessagePack values, each within the byte limit `most`. Invalid data raises Malformed.
 
     These are returned as strings: binary values, NaN, infinities, all map keys, and any value that is nested too
     deeply.

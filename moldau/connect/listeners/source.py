@@ -174,7 +174,7 @@ class ListenerSource(ParserSettings, SourceConnector):
         """Return the next batch of queued records, all from one sender, or None after `wait_s`."""
         taken = self._server.queue.take(wait_s)
         if taken is None:
-            # A preview gets an empty batch, because None would end it.
+            # In a preview, return an empty batch instead of None, because None would end the preview.
             return SourceBatch([], _PARTITION, None) if self.previewing else None
         most = self.most_bytes
         if self.record_bytes is not None:
@@ -206,7 +206,7 @@ class ListenerSource(ParserSettings, SourceConnector):
         return list(map(msgspec.json.decode, taken.items))
 
     def _fitting(self, taken: Taken, most: int) -> list[dict[str, Any]]:
-        """Return the record values of items from the queue. Split each value that exceeds `most` bytes."""
+        """Return the record values of items from the queue. Split each value that exceeds the byte limit `most`."""
         values, short = self._values(taken), most // _WORST_GROWTH
         if max(map(len, taken.items)) <= short:
             return values

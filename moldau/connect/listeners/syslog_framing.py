@@ -19,7 +19,7 @@ _TRAILERS = b"\r\n\0"
 class SyslogFramer:
     """Splits received bytes into syslog messages.
 
-    Messages longer than `most` bytes are truncated, as RFC 5424 says, and counted in `truncated`.
+    Messages above the byte limit `most` are truncated, as RFC 5424 says, and counted in `truncated`.
     """
 
     def __init__(self, most: int) -> None:

@@ -149,7 +149,7 @@ class CommonFields:
         """
         if (name := self._level_field) is not None:
             level = fields.get(name)
-            # Fall back to PLAIN instead of None, so that only the configured field decides the severity.
+            # Use PLAIN for an unknown level, because None would let other evidence in the line decide the severity.
             severity = severity_of_level(level) or _MONGODB_LEVELS.get(str(level), PLAIN)
         else:
             names = _LEVEL_NAMES.intersection(fields)

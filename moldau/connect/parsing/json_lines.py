@@ -49,7 +49,7 @@ def json_object(text: str) -> dict[str, Any] | None:
 
 
 def is_deeper(fields: dict[str, Any], line: str, most: int) -> bool:
-    """Return whether the fields that were decoded from `line` are nested more than `most` levels deep."""
+    """Return whether the fields that were decoded from `line` are nested deeper than the limit `most`."""
     if len(line) <= 2 * most or line.count("[") + line.count("{") <= most:
         return False
     level: list[Any] = [fields]

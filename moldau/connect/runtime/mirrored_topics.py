@@ -1,4 +1,7 @@
-"""Keeps workers from running on a mirror's read-only copy, while the same connectors run at the mirror's source."""
+"""Keeps workers from running on topics that are a mirror's read-only copies.
+
+The same connectors may still be running in the cluster that is being mirrored.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,7 @@ from moldau.core.base.errors import ConfigError
 
 
 def require_not_mirrored(cluster: Admin, topics: Collection[str], alternative: str) -> None:
-    """Raise ConfigError if a mirror writes one of the topics. `alternative` tells the user how to run nevertheless."""
+    """Raise ConfigError if one of the topics is a mirror's read-only copy. `alternative` ends the message."""
     if mirrored := cluster.mirrored_topics(topics):
         raise ConfigError(
             f"topic {min(mirrored)} is a read-only copy, and the same connectors may still run at its source. To move "

@@ -149,7 +149,8 @@ class PartitionCommits:
     def last_record(self) -> LastRecord | None:
         """The last committed record, or None if nothing is known about it.
 
-        If the commit ended inside a batch, the fingerprint is empty, and the epoch is that of the batch's last record.
+        The fingerprint and epoch are stored only for the last record of a batch. If the commit ended before that
+        record, the result has an empty fingerprint and that record's epoch.
         """
         last, offset = self.record.last_record, (self.record.offset or 0) - 1
         if last is None or last[0] < offset:

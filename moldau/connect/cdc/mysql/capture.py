@@ -313,7 +313,8 @@ class Capture:
         """Start a blocking snapshot of these tables."""
         captured = self._catalog.captured()
         others = [table for table in captured if table not in tables]
-        # Take no snapshot if none of these tables exists any more. The stream will reach their DROP or RENAME later.
+        # Start the snapshot only if one of `tables` still exists. For a missing table, the binlog has a DROP or RENAME
+        # that the connector will read later.
         if others != captured:
             self._continue_snapshot(Progress(others, is_repeated=True))
 
@@ -382,8 +383,8 @@ class Capture:
         position |= {**self._server_history.position(self._place), **self._rights.position, **self._migrations.position}
         if self._signals is not None:
             position |= self._signals.position
-        # `snapshot` and `snapshot_completed` are for Debezium. If the user switches to Debezium now, it repeats the
-        # unfinished snapshot.
+        # Only Debezium needs the fields `snapshot` and `snapshot_completed`. If the user switches to Debezium now,
+        # these fields make it repeat the unfinished snapshot.
         if self._snapshot is not None:
             position |= {"snapshot": "INITIAL", "snapshot_completed": False, _PROGRESS: pack(self._snapshot.progress)}
         if not self._records and position == self._returned:

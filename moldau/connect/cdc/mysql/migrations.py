@@ -214,8 +214,8 @@ class Migrations:
             if table not in gone and not context.is_unread(table):
                 self._incremental.reread(table, cause)
         for table, old, new in steps:
-            # Tell sinks, with the suffix "+reread", whether the table will be read again. A sink may have both the old
-            # and the new column, because a snapshot may already have sent the new name. The sink merges the two columns
+            # The suffix "+reread" tells sinks that a new snapshot follows this rename. A sink needs to know that if an
+            # earlier snapshot has already sent the new column name. Its table then has both columns, and it merges them
             # only if it sees the suffix.
             is_reread = table in causes and self._incremental.is_queued(table)
             self._settings.history.renamed(table, old, new, context.place + "+reread" * is_reread)
@@ -320,8 +320,8 @@ class Migrations:
             return False
         had_rows = self.known.may_have_existed(table) or (effect.replaces and not self.known.lists_all)
         if known is not None and not known.is_gone and not effect.replaces:
-            # No earlier table had this name. The table is known only because the catalog was read after this statement
-            # had created it.
+            # The known definition describes this very table, because the catalog was read after this CREATE had run. So
+            # there was no earlier table of this name.
             had_rows = False
         may_exist = effect.is_conditional and known is None and not self.known.lists_all
         if known is None and not (had_rows or may_exist):

@@ -19,8 +19,8 @@ class MySqlSource(BinlogSettings):
 
     @property
     def stop_scope(self) -> str:
-        # The connector remembers a fatal error until this text changes. If changes are missing from the binlog, the
-        # error tells the user to edit these two settings. They are included here so that the edit clears the error.
+        # A stored fatal error keeps the connector stopped until the returned text changes. Include the two settings
+        # that an error about missing changes tells the user to edit, so that editing them clears the error.
         return f"{super().stop_scope} {self.requires_replica_updates} {self.packed_lists}"
 
     def start(self, positions: Positions) -> None:

@@ -292,9 +292,9 @@ class Stream:
             for table in named:
                 self.migrations.cascades.changed_by_statement(table)
         elif kind == "TEMPORARY" and not settings.captures(statement.effects[0].table):
-            # Ignore a temporary table, unless it has the name of a captured table. DDL normally makes an incremental
-            # snapshot read its current chunk again. With frequent temporary tables, the snapshot would then never
-            # advance.
+            # Ignore a temporary table whose name is not that of a captured table. Handling its DDL would make an
+            # incremental snapshot read its current chunk again. With frequent temporary tables, the snapshot would
+            # never advance.
             return
         elif kind == "GRANT":  # new privileges may make more foreign keys visible in the catalog
             self._tables.forget_definitions()

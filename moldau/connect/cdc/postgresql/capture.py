@@ -314,9 +314,9 @@ class Capture:
             self._await_writers()
 
     def _with_hidden_keys(self) -> Iterator[TableId]:
-        """Yield the tables that need a new snapshot, because the stream may not have shown a change of a key.
+        """Yield the tables that need a new snapshot, because an update may have changed a key without logging it.
 
-        If the user has no right to read such a table, only a warning is logged, because keys rarely change.
+        If the database user may not read such a table, only a warning is logged, because keys rarely change.
         """
         if is_once := self._settings.once:
             if self._has_taken_last_reads or self._decoder.place.lsn < self._end:

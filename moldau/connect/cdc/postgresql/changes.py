@@ -152,7 +152,7 @@ class ChangeDecoder:
         return records
 
     def _stops_for_comparison(self, commit: int) -> bool:
-        """Return whether decoding must stop before this commit, so that a catalog change can be evaluated first."""
+        """Return whether decoding must pause before this commit, so that the connector can check for migrations."""
         if self.snapshot is not None or not self._context.watch.is_due(commit):
             return False
         self._advance(commit)

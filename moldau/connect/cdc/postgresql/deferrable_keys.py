@@ -93,7 +93,7 @@ class SharedKeys:
             rows.append(new)
 
     def leave(self, key: Key, row: int) -> bool:
-        """Note a row that was deleted, or has moved away. Return whether readers must delete the key."""
+        """Note that a row was deleted or got another key. Return whether sinks must delete the row with `key`."""
         if not self._is_complete:
             self.is_wrong = True
             return True

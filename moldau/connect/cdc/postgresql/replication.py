@@ -56,7 +56,7 @@ class ReplicationStream:
             time.sleep(0.05)
 
     def receive(self, most: int, wait_s: float) -> list[bytes]:
-        """Return up to `most` messages, waiting up to `wait_s` for the first.
+        """Return the next messages, waiting up to `wait_s` for the first. The argument `most` limits their number.
 
         Raise StoredStop if the stream reaches a change that was made while the publication did not exist. Raise
         ConnectionError or psycopg.Error if the stream has ended.
@@ -113,9 +113,9 @@ def require_copy(connection: Connection) -> None:
 
 
 def read_copy_data(connection: Connection, most: int) -> list[bytes] | None:
-    """Return up to `most` messages of a running COPY without waiting, or None if the COPY has ended.
+    """Return the available messages of a running COPY without waiting, or None if the COPY has ended.
 
-    Raise psycopg.Error if the COPY has failed.
+    The argument `most` limits their number. Raise psycopg.Error if the COPY has failed.
     """
     pgconn = connection.pgconn
     if pgconn.transaction_status != pq.TransactionStatus.ACTIVE:

@@ -194,7 +194,7 @@ class Snapshot:
         try:
             described = self._connection.execute(sql.SQL("SELECT * {} LIMIT 0").format(selection)).description or []
         except psycopg.errors.UndefinedTable:
-            # The missing table may be another table that the user's SQL refers to.
+            # With a custom SELECT or condition, the error may be about any table in the user's SQL, so report it.
             if is_overridden or pending.condition:
                 raise
             raise SnapshotOutdated from None
@@ -257,9 +257,8 @@ class Snapshot:
             is_filtered = pending.condition is not None or settings.snapshot_select(table.id) is not None
             opening = settings.history.begin(table.events, source, is_new=is_new, is_filtered=is_filtered)
             records += self._context.finished(opening)
-            # Treat the table as new if sinks are told to empty their copy of it. That happens only for a table without
-            # a key; for other tables, `records` is empty here. After a restart, changes to the unread rows of a new
-            # table are skipped.
+            # `records` is not empty only for a table without a key, whose sinks are now told to empty their copy. The
+            # table then counts as new. So after a restart, changes to its unread rows can be skipped.
             pending.is_new |= bool(records)
         return records
 

@@ -240,7 +240,7 @@ class LineReader:
         return bool(head)
 
     def _unread(self, tracker: TrackedFile, handle: int, most: int) -> bytes:
-        """Return up to `most` unread bytes of a file.
+        """Return the next unread bytes of a file. The argument `most` limits their number.
 
         If the previous line was returned without a line end and that line end has now arrived, skip it.
         """

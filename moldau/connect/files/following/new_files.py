@@ -95,9 +95,8 @@ class NewFiles:
             generation = self._moved_generation(path, key, handle)
         tracker = TrackedFile(path, stat, key, None, None, now_ms, stat.size if context.options.once else None)
         for original in context.trackers.unread_originals(key, handle) if generation is None else ():
-            # The new file seems to be a copy of a deleted file that was never read, so read the copy instead. Keep
-            # tracking the deleted file until it is idle: a short file may match by chance, and the real copy may arrive
-            # later.
+            # The new file seems to be a copy of a deleted file that was never read, so read only the copy. The deleted
+            # file stays tracked until it is idle, in case this match was a coincidence and its real copy arrives later.
             tracker.skip_to, tracker.replaces_unread = max(tracker.skip_to, original.skip_to), True
             original.offset, original.skip_to, original.exhausted = original.stat.size, 0, True
         context.trackers.add(tracker, handle)

@@ -36,7 +36,10 @@ class CsvRowAssembler(Assembler):
         return [*complete, block]
 
     def split(self, block: LineBlock, most: int) -> Iterator[tuple[LineBlock, Sequence[str]]]:
-        """Split a block into pieces of at most `most` CSV rows, and yield each piece with its rows."""
+        """Split a block into pieces, and yield each with its CSV rows.
+
+        The argument `most` limits the rows per piece.
+        """
         if not self._has_quotes(block):
             return lines_of(block, most)
         lines = block.texts()

@@ -262,7 +262,7 @@ class RecordJoiner:
             record.is_open = False
 
     def _shrink(self, key: str, most: int) -> Iterator[Released]:
-        """End a file's records early, oldest first, until it holds back at most `most` bytes."""
+        """End a file's unfinished records early, oldest first, until its buffer is within the byte limit `most`."""
         while (file := self._files.get(key)) is not None and file.size > most:
             self._close(file, next(record.stream for record in file.records if record.is_open))
             yield from self._release(key)

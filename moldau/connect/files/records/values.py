@@ -35,7 +35,7 @@ _encode = msgspec.json.Encoder().encode
 
 @dataclass(eq=False)
 class FileValues:
-    """Turns lines into record values of at most `most` bytes. Without a `parser`, the values are text.
+    """Turns lines into record values within the byte limit `most`. Without a `parser`, the values are text.
 
     `too_large(file)` is called for each line that must be split. With `as_json`, log records are returned as encoded
     JSON. With `as_data`, values have only the fields that the file has.
@@ -81,7 +81,7 @@ class FileValues:
         return self._parsed(parser, file, texts, most, now_ms)
 
     def of_lines(self, file: str, texts: Sequence[str], size: int, most: int, now_ms: int) -> Sequence[Any]:
-        """Return the record values for lines of a file without a header. Split values above `most` bytes.
+        """Return the record values for lines of a file without a header. Split values above the byte limit `most`.
 
         `size` is an upper bound for the number of bytes that one of `texts` took in the file.
         """
@@ -93,7 +93,7 @@ class FileValues:
         return parts if len(parts) == len(texts) else oversized.SplitValues(parts, texts, most, are_lines=True)
 
     def _parsed(self, parser: ValueParser, file: str, texts: Sequence[str], most: int, now_ms: int) -> Sequence[Any]:
-        """Parse lines into record values, and split the values that exceed `most` bytes."""
+        """Parse lines into record values, and split the values that exceed the byte limit `most`."""
         texts, own = parser.without_blanks(texts), {"file": file, **self._node_field}
         if self.as_data:
             assert isinstance(parser, DataParser)
@@ -108,7 +108,7 @@ class FileValues:
         return self._fitting_json(file, texts, parser.encoded(texts, own, now_ms), own, most)
 
     def of_container(self, file: str, records: Sequence[Joined], most: int, now_ms: int) -> Sequence[Any]:
-        """Parse a container's log records into values with its metadata. Split values above `most` bytes."""
+        """Parse a container's log records into values with its metadata. Split values above the byte limit `most`."""
         assert self.parser is not None
         fields = {"file": file, "stream": None, **self._container_fields(file), **self._node_field}
         by_stream = {stream: fields | {"stream": stream} for stream in ("stdout", "stderr", None)}
@@ -138,7 +138,8 @@ class FileValues:
     def _data(self, fields: dict[str, Any] | None, file: str, text: str, most: int) -> list[dict[str, Any]]:
         """Return the values for one line of a data file, which is normally just `[fields]`.
 
-        If the line was not parsed or exceeds `most` bytes, return its raw text in `unparsed_line`, split as needed.
+        If the line was not parsed or exceeds the byte limit `most`, return its raw text in `unparsed_line`, split as
+        needed.
         """
         if fields is not None and oversized.size_of(fields) <= most:
             return [fields]
@@ -162,7 +163,7 @@ class FileValues:
         *,
         measure_all: bool = False,
     ) -> list[dict[str, Any]]:
-        """Return the values, with each value above `most` bytes replaced by pieces of its line.
+        """Return the values, with each value above the byte limit `most` replaced by pieces of its line.
 
         To leave room for the text, a piece has only the standard log fields and the connector's own fields (`own`). To
         save time, the values of short lines are assumed to fit, unless `measure_all` is true.
@@ -182,7 +183,7 @@ class FileValues:
     def _fitting_json(
         self, file: str, texts: Sequence[str], encoded: list[bytes], own: Mapping[str, Any], most: int
     ) -> list[bytes]:
-        """Return the JSON-encoded values, with each value above `most` bytes replaced by pieces of its line."""
+        """Return the JSON-encoded values. A value above the byte limit `most` is replaced by pieces of its line."""
         if max(map(len, encoded), default=0) <= most:
             return encoded
         fitting = []
@@ -195,7 +196,7 @@ class FileValues:
         return _split_values(fitting, texts, list(map(msgspec.json.decode, encoded)), own, most)
 
     def _text_pieces(self, file: str, text: str, most: int) -> list[str]:
-        """Split a line into pieces of at most `most` bytes, and report it if a split was needed."""
+        """Split a line into pieces within the byte limit `most`, and report it if a split was needed."""
         parts = list(oversized.pieces(text, most))
         if len(parts) > 1:
             self.too_large(file)

@@ -77,7 +77,8 @@ class Losses:
         """
         context, now_ms = self._context, self._context.clock.now_ms
         self._unreported.pop(key, None)
-        if search.replaced is not None and context.generations.checksums is None:  # data files do not wait for a copy
+        # Wait for a copy only of a log. Data files, which have checksums, do not wait.
+        if search.replaced is not None and context.generations.checksums is None:
             self._replacements.expect(key, search.replaced, now_ms)
             context.searches.expect_late_copy(key, search.replaced, now_ms)
         else:

@@ -335,7 +335,7 @@ class RestApi:
         return {"message": f"The offsets for this connector have been {done} successfully"}
 
     def _repair(self, request: RestRequest) -> Any:
-        """Stop a connector, repair its offsets, and give it its former state again."""
+        """Stop a connector, repair its offsets, and then return it to its previous state."""
         mode = request.json_object().get("mode", "reread")
         if mode not in get_args(RepairMode):
             raise RestError(400, f"mode must be one of {', '.join(get_args(RepairMode))}")

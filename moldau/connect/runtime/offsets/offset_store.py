@@ -71,9 +71,10 @@ class SourceOffsetStore:
                             self.take(record.key, record.value, batch.epoch)
 
     def predates_forced_promotion(self, connection: Connection, topic: str) -> bool:
-        """Return whether a loaded offset was stored before the topic's latest forced promotion.
+        """Return whether a loaded offset was stored before this mirrored topic was last promoted by force.
 
-        Such an offset may be ahead of the source's records, because a mirror copies each partition independently.
+        Such an offset may cover records that were never copied to this cluster, because a mirror copies each partition
+        independently.
         """
         forced_epoch = forced_epochs(connection, [topic]).get(topic) if self._epochs else None
         return forced_epoch is not None and min(self._epochs.values()) < forced_epoch

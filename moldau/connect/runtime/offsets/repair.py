@@ -56,12 +56,17 @@ def repair(config: ConnectorConfig, settings: WorkerSettings, connection: Connec
 def _repair_source(
     source: SourceConnector, config: ConnectorConfig, settings: WorkerSettings, connection: Connection, mode: RepairMode
 ) -> str:
-    """Store a source's offsets again, rewound or unchanged. Their new leader epoch shows that they were repaired."""
+    """Repair a source after a data loss, by storing its offsets again. Return what the source will do next.
+
+    The offsets are rewound, or stay unchanged in the mode `accept-loss`. Their new records have the current leader
+    epoch, which tells the next start that the repair was done.
+    """
     topic, stored = offsets_topic(connection, settings, config.instance), SourceOffsetStore(config.instance)
     if Admin(connection).has_topic(topic):
         stored.load(connection, topic)
     changes = rewound_positions(source, stored.positions)
-    # A capture connector always gets its snapshot, because only its database can show whether changes were lost.
+    # A capture connector takes a new snapshot even if the cluster shows no loss, because only its database can show
+    # whether changes were lost.
     takes_snapshot = mode == "reread" and any(position for _, position in changes)
     if not (takes_snapshot or stored.predates_forced_promotion(connection, topic)):
         return _NOT_NEEDED
@@ -78,7 +83,7 @@ def _repair_source(
 
 
 def _repair_sink(sink: FingerprintingSink, config: ConnectorConfig, connection: Connection, mode: RepairMode) -> str:
-    """Move the offsets in a sink's target back to where its topics have lost records."""
+    """Rewind the offsets that a sink stores in its target, to the point at which its topics lost records."""
     assert isinstance(config.common, SinkSettings)
     cluster, is_read = Admin(connection), config.common.topic_filter()
     topics = [topic for topic in cluster.topics() if is_read(topic.name)]
@@ -114,7 +119,8 @@ def _repair_sink(sink: FingerprintingSink, config: ConnectorConfig, connection: 
     offsets = {place: min(offset, ends[place]) for place, offset in offsets.items()}
     advice = rebuild_advice(sink, lost)
     sink.change_offsets(offsets)
-    # The task would warn about a group that is behind. Errors are ignored, because the target's offsets take priority.
+    # Commit the same offsets to the consumer group, or the task would warn that the group is behind. Errors are
+    # ignored, because the sink resumes from the target's offsets.
     with suppress(KafkaException, MoldauError):
         cluster.commit(group_of(config.name), {(topic, number): at for (topic, number), at in offsets.items()})
     kept = "Its target keeps the lost records, even if a source sends them again"

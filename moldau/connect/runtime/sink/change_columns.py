@@ -27,7 +27,9 @@ from moldau.serialization.changes.snapshot_marks import RENAMES_HEADER, SNAPSHOT
 
 _Decode = Callable[[Sequence[Message], Sequence[Headers]], list[SinkRecord]]
 
-_RUN_MESSAGES_MIN = 200  # Each run needs its own statements, which cost more than a shorter run saves.
+# The minimum number of events to write from columns. Each such run of events needs its own SQL statements, which cost
+# more than a shorter run would save.
+_RUN_MESSAGES_MIN = 200
 _LEADING_MESSAGES_MAX = 20  # how many messages are searched for an event with a complete row, which can begin a run
 # The prefixes of the headers that describe a table or a connector. Any other header may change a single row.
 _TABLE_HEADERS = ("__debezium.context.", TYPES_HEADER, BINARY_HEADER, SNAPSHOT_HEADER, RENAMES_HEADER)
@@ -38,9 +40,9 @@ _omitted_fields = Placeholder(PLACEHOLDER).fields
 
 
 def share_headers(messages: Sequence[Message]) -> None:
-    """Give consecutive messages with equal headers the same list of headers, which nobody may change afterwards.
+    """Make consecutive messages with equal headers share one list of headers. The list must not be changed later.
 
-    This frees the other lists at once, and saves most of the work of the allocator and the garbage collector.
+    The duplicate lists are freed at once, which saves most of the work of the allocator and the garbage collector.
     """
     shared: Any = None
     for message in messages:
@@ -55,8 +57,8 @@ def batch_parts(
 ) -> list[BatchPart]:
     """Decode a batch into normal records and runs of change events, keeping the order of the messages.
 
-    `decode` turns messages into normal records, and may raise ConversionFailed. The topics in `without_runs` get only
-    normal records.
+    A run is a sequence of similar change events, stored as columns. `decode` turns messages into normal records, and
+    may raise ConversionFailed. The topics in `without_runs` get only normal records.
     """
     parts: list[BatchPart] = []
     end = decoded_end = 0
@@ -71,9 +73,10 @@ def batch_parts(
 def _runs(
     messages: Sequence[Message], headers: Sequence[Headers], span: slice, decode: _Decode
 ) -> Iterator[tuple[slice, ChangeRun]]:
-    """Yield the runs in a span of one partition's messages, each with its own span.
+    """Find sequences of similar change events (runs) in `messages[span]`. Yield each run with its slice.
 
-    If the span has an unusual message, each half of the span is tried separately.
+    The messages are from one partition. If one of them does not fit into a run, the slice is halved, and each half is
+    tried separately.
     """
     for start in range(span.start, span.stop - _RUN_MESSAGES_MIN + 1)[:_LEADING_MESSAGES_MAX]:
         (first,) = decode([messages[start]], [headers[start]])
@@ -95,7 +98,8 @@ def _run(first: SinkRecord, messages: Sequence[Message], headers: Sequence[Heade
     keys: list[Any] = list(map(Message.key, messages))
     values: list[Any] = list(map(Message.value, messages))
     tombstones = list(compress(range(len(values)), map(not_, values)))
-    # Check what needs no decoding first, because both halves of a rejected span are decoded again.
+    # Do the cheap checks before decoding. After a failed check, the caller tries each half of the messages again, so
+    # any decoding would be wasted.
     _require(all(keys) and all(name.startswith(_TABLE_HEADERS) for name, _ in first.headers))
     for index in tombstones:
         _require(index and values[index - 1] and values[index] is None and keys[index] == keys[index - 1])
@@ -111,7 +115,8 @@ def _run(first: SinkRecord, messages: Sequence[Message], headers: Sequence[Heade
     _require(list(map(bool, rows)) == has_row)
     # Each tombstone must follow a delete event.
     _require(not any(has_row[index - 1 - earlier] for earlier, index in enumerate(tombstones)))
-    for index in tombstones[:1]:  # The headers of a tombstone may differ only in that they give no type for the value.
+    # A tombstone must have the same headers as the first event, except for the value's type in the types header.
+    for index in tombstones[:1]:
         _require(decode([messages[index]], [headers[index]])[0].key_schema == key_schema)
         _require(dict(headers[index]) | {TYPES_HEADER: None} == dict(first.headers) | {TYPES_HEADER: None})
     key_columns = _columns(key_schema, map(decode_key, compress(keys, values)))

@@ -39,8 +39,9 @@ logger = logging.getLogger("moldau.connect")
 _NEW_TARGET = "its target has no offsets, so it may lack the earlier records"
 _REBUILD = "To make its tables match its topics, run `moldau connector repair {} --rebuild`, which empties them first"
 
-# A restore or a promotion takes its leader epoch from the clock, which has passed this value. Lower epochs come from
-# elections or quorum recoveries. Earlier releases have written such records, so their document ids must stay the same.
+# Leader epochs from this value on come from a restore or a promotion, which derives its epoch from the clock. Lower
+# epochs come from elections or quorum recoveries. They are kept out of document ids, so that the ids written by earlier
+# releases stay the same.
 _CLOCK_EPOCH_MIN = 20_000_000
 _LISTED_MAX = 5
 
@@ -116,8 +117,8 @@ class SinkHistoryCheck:
         """
         last = last_records(last_messages)
         if self._is_supported and (places := self.unchecked & last.keys() & self._last_read.keys()):
-            # Compare the previously read record with the log only if this poll has returned a later offset. `advance`
-            # raises an error for the other case.
+            # Compare the previously read record with the log only if this poll has returned a later offset. If the poll
+            # has gone back to an earlier offset, `advance` raises the error.
             before = {place: self._last_read[place].offset + 1 for place in places}
             with self._if_supported(name):
                 checks = self._check({place: at for place, at in before.items() if at <= last[place].offset})
@@ -188,13 +189,14 @@ class SinkHistoryCheck:
         return {place: offsets[place] for place in sorted(lost)}
 
     def restart_offsets(self, lost: Offsets) -> dict[TopicPartition, int]:
-        """Return where to continue so that no new record is skipped, for each result of `lost_offsets`.
+        """Return the offset at which to resume each partition in `lost`, so that no new record is skipped.
 
-        A restore or a promotion makes the leader epoch jump, and the result is then exactly the first lost offset.
-        Otherwise epochs may have repeated, so the result is at most the group's offset. If nothing shows where the loss
-        began, the offset is returned unchanged.
+        A restore or a promotion raises the leader epoch by a large step. After such a step, the result is exactly the
+        first lost offset. Without one, lost and new records may have the same epoch, so the result is capped at the
+        consumer group's offset. If nothing shows where the loss began, the offset is returned unchanged.
         """
-        # Ask where an epoch in the middle of a jump ends. The leader knows such an epoch only after a jump.
+        # Detect a large step in the leader epoch, by asking where an epoch halfway up such a step ends. The leader can
+        # answer that only if it has reached that epoch.
         probes: dict[PartitionKey, ReaderPosition] = {
             place: ReaderPosition(lost[place], epoch=last.epoch + HISTORY_GAP // 2)
             for place, last in self._last_read.items()

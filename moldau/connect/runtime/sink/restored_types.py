@@ -52,8 +52,8 @@ class RestoredTypes:
     def __init__(self, key_converter: Converter, value_converter: Converter, chain: Chain, key_fields: Sequence[str]):
         self._converters = {"key": key_converter, "value": value_converter}
         self._has_chain = bool(chain)
-        # A sink with HoistField or a single key column has always stored JSON as text. Keep it as text for such sinks,
-        # even if the header gives its fields.
+        # Keep a JSON key or value as text if the sink wraps it with HoistField, or stores the key in one column.
+        # Earlier releases stored text in these cases, so the fields in the types header are not used.
         hoists = [step.transform for step in chain.steps if isinstance(step.transform, HoistField)]
         self._hoisted = {"key" if hoist.on_key else "value" for hoist in hoists}
         is_whole_key = len(key_fields) == 1 and not any(step.transform.on_key for step in chain.steps)

@@ -101,7 +101,7 @@ class SinkConversion:
         self._without_runs: set[str] = set()  # the topics that the sink cannot write from columns
 
     def expects_runs(self, first: Message) -> bool:
-        """Return whether a batch that begins with this message may have change events that can become columns."""
+        """Return whether a batch that begins with this message may have change events to decode column by column."""
         return self._takes_runs and TYPES_HEADER in dict(headers_of(first))
 
     def convert(self, messages: Sequence[Message], after: Offsets) -> SinkBatch:
@@ -163,7 +163,8 @@ class SinkConversion:
                     record.headers = (*record.headers, PARSED_HEADER)
                 if has_origin_key(record.key, record.value):
                     record.headers = (*record.headers, log_header(record.key))
-        for record in inputs:  # A transform may take a string out of a JSON column, so mark the whole column.
+        # Mark a materialized view's JSON columns in a header, because a transform may extract a string from them.
+        for record in inputs:
             if columns := self.views.get(record.topic, NO_VIEW).json_columns:
                 record.headers = with_marks(record.headers, record.value, columns)
         marked = {  # Save a copy of each value, because a transform may change the value in place.

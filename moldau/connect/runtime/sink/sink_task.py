@@ -470,9 +470,10 @@ class SinkTask:
             self._target.end()
 
     def _prepare_views(self) -> None:
-        """Let the sink create the tables of empty views. Only the task that reads partition 0 creates a table.
+        """Let the sink create target tables for the materialized views whose topics are still empty.
 
-        If a view has records, its first batch creates the table. Those records may have columns that an edit removed.
+        Only the task that reads partition 0 creates a table. If a topic has records, its first batch creates the table
+        instead, because old records may have columns that the view no longer declares.
         """
         topics = {place.topic for place in self._assigned if place.partition == 0}
         for topic in self._views.look_ahead(topics) if self._views else ():

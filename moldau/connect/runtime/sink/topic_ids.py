@@ -36,7 +36,8 @@ def require_new_topic(cluster: Admin, name: str, place: TopicPartition, offset: 
     except KafkaException as error:
         if error.args[0].code() != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
             raise
-        # Skip the check. Sinks are not required to have this permission, and they warn about the changed id anyway.
+        # Skip the check, because sinks need no permission to describe a topic's configs. The sink still warns that the
+        # topic's id has changed.
         return
     if is_restored and offset:
         raise ConnectorTaskFailed(

@@ -1,4 +1,7 @@
-"""Reads the declarations of the views among a SQL sink's topics, and applies the sink's transforms to them."""
+"""Reads the declared columns of the materialized views that write a SQL sink's topics.
+
+It also works out how the sink's transforms change these columns.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +30,10 @@ _Read = Callable[[Collection[str]], Mapping[str, ViewDeclaration]]
 
 
 class ViewWatch:
-    """Keeps the dict `views` up to date. A program may declare or edit a view after the sink has started."""
+    """Keeps the dict `views` up to date, which has the materialized view behind each of a sink's topics.
+
+    A stream program may declare or edit a view after the sink has started.
+    """
 
     def __init__(
         self, read: _Read, chain: Chain, views: dict[str, SinkView], clock: Callable[[], float] = time.monotonic
@@ -44,9 +50,9 @@ class ViewWatch:
         self._assigned_s = self._empty_due_s = self._clock()
 
     def look_ahead(self, topics: set[str]) -> list[str]:
-        """Look for views among the topics from which the task has read no record, and return their topics.
+        """Return the topics that belong to a materialized view, among those from which no record was read yet.
 
-        The cluster is asked at doubling intervals. Between them, the result is empty.
+        The cluster is asked at doubling intervals. A call before the next lookup is due returns an empty list.
         """
         now_s, empty = self._clock(), topics - self._with_records
         if not empty or now_s < self._empty_due_s:
@@ -57,7 +63,10 @@ class ViewWatch:
         return sorted(topic for topic in empty if self._views.get(topic, NO_VIEW) != NO_VIEW)
 
     def before_batch(self, topics: set[str]) -> None:
-        """Read the declarations that a batch needs. Raise MoldauError if that fails for a topic's first batch."""
+        """Read the declarations of the materialized views that write a batch's topics.
+
+        Raise MoldauError if that fails for a topic's first batch.
+        """
         self._refresh(topics - self._with_records)
         self._with_records |= topics
         if self._clock() >= self._edits_due_s:
@@ -72,10 +81,12 @@ class ViewWatch:
 
 
 def sink_view(view: ViewDeclaration, chain: Chain) -> SinkView:
-    """Return what is known about a view's records after the transforms."""
+    """Return what is known about a materialized view's records after the transforms."""
     fields, key = view.columns, {name: view.columns.get(name, UNKNOWN) for name in view.key}
     if view.key_format is None and list(key.values()) == ["BLOB"]:
-        key = {}  # The key has raw bytes, which a binary column would read as Base64.
+        # Declare no type for a BLOB key. The record key has raw bytes, but the sink would decode them as Base64 for a
+        # binary column.
+        key = {}
     elif view.key_format is None and view.has_row_keys and not key:
         key = {WHOLE_KEY: "VARCHAR"}
     routes = TopicRoutes(chain)
@@ -88,8 +99,8 @@ def sink_view(view: ViewDeclaration, chain: Chain) -> SinkView:
     known = known._replace(keyless_kind=None if view.has_row_keys or view.key else view.kind)
     if view.format != "json":  # The other formats store JSON as text.
         return known
-    # Every string in these columns is a JSON string. A struct or map with a VARCHAR member is left out, because that
-    # member may hold JSON text that the sink must parse.
+    # List the columns in which a string is always a plain JSON string. A struct or map with a VARCHAR member does not
+    # qualify, because that member may hold JSON text that the sink must parse.
     columns = [name for name, text in view.columns.items() if "JSON" in text and "VARCHAR" not in text]
     depths = {name: text.count("[") for name, text in fields.items() if text.startswith("JSON[")}
     return known._replace(json_columns=columns, json_depths=depths)

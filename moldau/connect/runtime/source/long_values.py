@@ -106,8 +106,8 @@ class LongValues:
     ) -> list[Any]:
         """Split a transform's oversized result by splitting its input, and transforming each piece separately.
 
-        `before` is the input, and `values[index]` is the oversized result. Each new result should have at most `most`
-        bytes. Return an empty list if the transform fails or data would be lost.
+        `before` is the input, and `values[index]` is the oversized result. Each new result should be within the byte
+        limit `most`. Return an empty list if the transform fails or data would be lost.
         """
         if before is None:  # the input is not oversized
             return [values[index]]
@@ -151,13 +151,13 @@ class LongValues:
         return values
 
     def _pieces(self, text: str, most: int) -> list[str]:
-        """Split text into pieces of at most `most` bytes, and note whether a user's transform produced the text."""
+        """Split text into pieces within the byte limit `most`. Note whether a user's transform produced the text."""
         if self._has_changed_struct and not (text in self._texts or self.is_from_line(text)):
             self._is_result_split = True
         return list(pieces(text, most))
 
     def _fitted(self, value: Any, most: int) -> list[Any]:
-        """Split a value into pieces of at most `most` bytes, in the way that suits its type and origin."""
+        """Split a value into pieces within the byte limit `most`, in the way that suits its type and origin."""
         if self._measure(value) <= most:
             return [value]
         if split := self._serialized.get(id(value)):

@@ -160,9 +160,10 @@ class SourceTask:
             source.stop()
 
     def _check_for_forced_promotion(self, source: SourceConnector) -> None:
-        """Raise ConnectorTaskFailed if a forced promotion may have left the stored offsets ahead of the records.
+        """Raise ConnectorTaskFailed if the stored offsets may cover records that this cluster does not have.
 
-        If the source sets `starts_anew_after_stop`, rewind its offsets instead.
+        That can happen after a mirror was promoted by force. If the source sets `starts_anew_after_stop`, rewind its
+        offsets instead.
         """
         name, stored = self._config.name, self._stored
         if not (source.can_reread_input and stored.predates_forced_promotion(self._connection, self._offsets_topic)):

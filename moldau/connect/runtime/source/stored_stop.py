@@ -33,7 +33,10 @@ def standing_stop(source: SourceConnector, positions: Positions) -> StoredStop |
 
 
 def rewound_positions(source: SourceConnector, positions: Positions) -> list[tuple[Partition, Position | None]]:
-    """Return the changes of offsets that clear a stored stop, and make the source read all its input again."""
+    """Return the offset changes that make a source read all its input again.
+
+    They also delete any stored error that keeps the source stopped.
+    """
     return [(partition, None if partition == PARTITION else source.rewound_position(at)) for partition, at in positions]
 
 

@@ -271,7 +271,10 @@ class BaseSqlSink(FingerprintingSink):
         return self._offsets.open(partitions, self.topic_ids, self._check_restart)
 
     def prepare_view(self, topic: str) -> None:
-        """Create the missing table of an empty view, if the settings allow that. Log a warning if it fails."""
+        """Create the missing table for a materialized view without records, if the settings allow that.
+
+        A failure only logs a warning.
+        """
 
         def create() -> None:
             with self._db.transaction():
@@ -282,12 +285,16 @@ class BaseSqlSink(FingerprintingSink):
             if self._options.creates:
                 self._with_ddl(create)
         except (UnusableTable, ValueError, sa.exc.DBAPIError, self._db.driver_error) as error:
-            # Do not stop the other topics. The view's first record tries again, and fails in the usual way.
+            # Do not raise, because that would stop the other topics too. The sink tries again at the view's first
+            # record, and handles a failure as usual then.
             self._writer.tables.forget()
             self._reminders.warn("%s cannot create the table for %s: %s", self.name, topic, _of_driver(error))
 
     def _limit_lock_waits(self, *, is_retry: bool) -> None:
-        """Set how long statements wait for a lock. A retry waits briefly, because it holds up the other topics."""
+        """Set how long statements wait for a lock.
+
+        The wait is short when a failed topic is retried, because the other topics are not written meanwhile.
+        """
         wait_ms = min(self.lock_timeout_ms, _RETRY_LOCK_WAIT_MS) if is_retry else self.lock_timeout_ms
         if (self.has_several_topics or self._lock_wait_ms) and wait_ms != self._lock_wait_ms and not self.once:
             self._db.limit_lock_waits(wait_ms)

@@ -70,7 +70,9 @@ class BatchWriter:
             return
         parts = [(part, list(self._by_table(part)), run) for part, run in parts_of(records)]
         self.gone.lock(group for _, groups, _ in parts for group in groups)
-        # If a run needs normal records, they share the statements of the next part. The last part never has a run.
+        # A run is a sequence of change events stored as columns. If a run cannot be written in that form, its events
+        # wait here as normal records, and are written with the next part of the batch. None are left at the end,
+        # because the last part has no run.
         unwritten: Sequence[SinkRecord] = ()
         for part, groups, run in parts:
             self._write_groups(self._by_table([*unwritten, *part]) if unwritten else groups)
@@ -80,7 +82,10 @@ class BatchWriter:
                 records.without_runs.add(run.first.topic)
 
     def _write_run(self, name: TableName, run: ChangeRun) -> bool:
-        """Write the events after a run's first event from their columns. Return False if they need normal records."""
+        """Write a sequence of change events (a run) directly from its columns. Its first event is already written.
+
+        Return False if the events must be written as normal records instead.
+        """
         unchanged = {}
         for field, values in run.rows.items() if any(run.is_update) else ():  # Only an update can omit a value.
             forms = [form for kind in set(map(type, values)) for form in self._placeholder.forms.get(kind, ())]
@@ -360,7 +365,7 @@ class BatchWriter:
         }
 
     def _is_enabled(self, is_enabled: bool, operation: str) -> bool:
-        """Return `is_enabled`. If the operation is disabled, count it as skipped or raise ValueError."""
+        """Return whether to apply a delete or truncate. A disabled one is counted as skipped, or raises ValueError."""
         if not is_enabled:
             if not self._options.skips_disabled:
                 raise ValueError(f"the event is a {operation}; set {operation}.enabled=true to apply it")

@@ -70,8 +70,9 @@ def with_json_texts(
 ) -> RowChange:
     """Return the change with the plain strings for JSON columns encoded as JSON, that is, in quotes.
 
-    The record's header `moldau.json.strings` lists the fields to encode. In a view's list of JSON values, an array is
-    encoded too, because it would otherwise become a dimension of its column.
+    The record's header `moldau.json.strings` lists the fields to encode. A materialized view may also have a list of
+    JSON values. An array in that list is encoded too, because the database would otherwise read it as another dimension
+    of the array column.
 
     Raise ValueError if that header is invalid.
     """

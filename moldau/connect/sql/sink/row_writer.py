@@ -156,14 +156,17 @@ class RowWriter:
 
     @contextmanager
     def as_replica(self, table: SqlTable) -> Iterator[None]:
-        """Return a context for deleting rows from a table's copy. Foreign keys are turned off if that is safe."""
+        """Return a context for deleting rows from a CDC target table. Foreign keys are turned off if that is safe."""
         self.errors.enter(table.name)
         self._replica.is_captured = True
         self._replica.enter_for_removal(table)
         yield
 
     def create_for(self, view: SinkView) -> None:
-        """Create a view's missing table. Do nothing if the table's name, key or columns depend on the records."""
+        """Create the missing target table for a materialized view.
+
+        Do nothing if the table's name, key or columns depend on the records.
+        """
         options, topic = self._options, view.routed_topic
         keys_by_mode = {"record_key": options.pk_fields or list(view.key), "record_value": options.pk_fields}
         keys = keys_by_mode.get(options.pk_mode, ())
@@ -241,7 +244,9 @@ class RowWriter:
             raise BadSettings({options.names.pk_fields: problem})
 
     def write_run(self, name: TableName, run: ChangeRun, unchanged: Mapping[str, Sequence[int]]) -> bool:
-        """Write the events after a run's first event from their columns, directly after `write` got that first event.
+        """Write a sequence of change events (a run) from its columns, except for its first event.
+
+        Call this directly after that first event was passed to `write`.
 
         `unchanged` maps a field to the indexes in `run.rows` at which it holds the placeholder for an unchanged value.
         These rows are written without that field.
@@ -262,7 +267,9 @@ class RowWriter:
         fields, schemas = tuple(row or ()), field_schemas(options, first, key)
         columns = {field: list((run.keys if field in key else run.rows)[field]) for field in fields}
         omitted = [(field, index) for field in fields if field not in key for index in unchanged.get(field, ())]
-        for field, index in omitted:  # The checks below may reject a placeholder, but accept the first event's value.
+        # Replace each placeholder with the first event's value, so that it passes the checks below. That value is not
+        # written.
+        for field, index in omitted:
             columns[field][index] = first.value[field]
         for field, read in self._readers(table, fields, schemas, True).items():
             columns[field] = [None if value is None else read(value) for value in columns[field]]
@@ -516,7 +523,10 @@ class RowWriter:
             self.on_written(table, *self._keys(table, keys, stored))
 
     def _require_key(self, table: SqlTable, keys: Sequence[str]) -> None:
-        """Raise UnusableTable if the table's primary key differs from a view's key columns, as after an edit."""
+        """Raise UnusableTable if the table's primary key differs from the key of the materialized view that fills it.
+
+        That can happen after the view was edited.
+        """
         if (own := self.primary_keys.of(table)) and own != set(map(table.column, keys)):
             raise UnusableTable(
                 f"the primary key of {table.name} is ({', '.join(sorted(own))}), but its view's key is "

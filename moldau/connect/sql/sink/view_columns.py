@@ -20,7 +20,8 @@ from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.values import ColumnKind
 
 _DECIMAL = re.compile(r"DECIMAL\(\d+, ?(\d\d?)\)")
-_INTEGER = re.compile(r"U?(INTEGER|(TINY|SMALL|BIG|HUGE)INT)")  # A view's integers always fit into 64 bits.
+# A materialized view's integers fit into 64 bits, even if their type is HUGEINT.
+_INTEGER = re.compile(r"U?(INTEGER|(TINY|SMALL|BIG|HUGE)INT)")
 _LOCAL_TIMESTAMPS = ("TIMESTAMP", "TIMESTAMP_S", "TIMESTAMP_MS", "TIMESTAMP_NS")
 _COLUMNS: dict[str, TypeEngine[Any]] = {
     "BOOLEAN": sa.Boolean(),
@@ -34,7 +35,7 @@ _COLUMNS: dict[str, TypeEngine[Any]] = {
 
 
 def declared_types(options: SinkOptions, view: SinkView, topic: str) -> dict[str, str]:
-    """Return the DuckDB type of each field that the sink writes for a view, including the fields of the key.
+    """Return the DuckDB type of each field that the sink writes for a materialized view, including key fields.
 
     `topic` is the name of the view's topic after the transforms.
     """
@@ -42,13 +43,15 @@ def declared_types(options: SinkOptions, view: SinkView, topic: str) -> dict[str
     types = {name: text for name, text in view.fields.items() if name in options.pk_fields or is_written(topic, name)}
     if view.fields and options.pk_mode == "record_key":  # The parts of the record key replace the value's fields.
         names, parts = options.pk_fields or view.key, view.key
-        if view.has_plain_key and set(names) != parts.keys():  # The names apply by position.
+        # Match the configured key columns to the parts of the key by position.
+        if view.has_plain_key and set(names) != parts.keys():
             parts = dict(zip(names, parts.values(), strict=True)) if len(names) == len(parts) else {}
         elif not view.has_plain_key and len(options.pk_fields) == 1:
             parts = {}  # Depending on key.converter, the column may get the whole key as text.
         types |= {name: parts.get(name, UNKNOWN) for name in names}
-    # Record keys and Avro mark a TIMESTAMP as UTC. For a column without a zone, the sink converts such a value to
-    # `db.timezone`. An inferred column keeps the value unchanged.
+    # If `db.timezone` is not UTC, infer the column types of TIMESTAMP fields instead of declaring them. Record keys and
+    # Avro mark these values as UTC. For a declared column, which has no zone, the sink would convert them to
+    # `db.timezone`. An inferred column keeps them unchanged.
     inferred = () if options.zone is UTC else _LOCAL_TIMESTAMPS
     return {name: UNKNOWN if name in options.field_types or text in inferred else text for name, text in types.items()}
 

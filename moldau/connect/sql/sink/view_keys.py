@@ -19,7 +19,8 @@ def check_view_key(options: SinkOptions, view: SinkView, key: Mapping[str, Any],
     if list(key) == list(view.key) and WHOLE_KEY not in key:
         return
     for name, part in key.items():
-        if name not in row or row[name] == part or isinstance(part, bytes):  # JSON has the same bytes as Base64.
+        # A binary key cannot be compared, because the JSON value has the same bytes as Base64 text.
+        if name not in row or row[name] == part or isinstance(part, bytes):
             continue
         comparable = text_of if view.fields.get(name) == "VARCHAR" else _parsed
         if comparable(part) != comparable(row[name]):

@@ -45,14 +45,17 @@ class ReadAheadBuffer:
         self.limit = max(self._batch, min(_TIMES_MORE * self.limit, _BYTES * len(sample) // size))
 
     def take(self, most: int) -> Rows:
-        """Remove and return up to `most` rows. Return more only to avoid splitting rows that must stay together."""
+        """Remove and return the next rows. The argument `most` limits their number.
+
+        The limit is exceeded only to avoid splitting rows that must stay together.
+        """
         rows, first = self._rows, self._taken
         end = min(first + most, len(rows))
         if self._together and end < len(rows):
             tail = slice(-self._together, None)
             while end > first and rows[end - 1][tail] == rows[end][tail]:
                 end -= 1
-            if end == first:  # more than `most` rows share one value
+            if end == first:  # the rows with this one value exceed the limit
                 while end < len(rows) and rows[end][tail] == rows[first][tail]:
                     end += 1
         self._taken = end

@@ -51,10 +51,10 @@ class Parse(ParserSettings, Transform):
 
     @cached_property
     def _parser(self) -> ValueParser:
-        """The parser.
+        """The parser for the configured log format.
 
-        The parser depends on the transforms after this one. They are not known when `prepare` runs, so the parser is
-        created on first use.
+        It depends on the transforms after this one. They are not known when `prepare` runs, so the parser is created on
+        first use.
         """
         return self.value_parser(self.counts)
 

@@ -230,7 +230,8 @@ class Copies:
                 clean = self.replacement
             elif is_name:
                 clean = self._in_name(value)
-            # Mask it, because this is probably the removed field under an earlier name.
+            # A field that the record no longer has contains exactly the removed value. Mask it, because it is probably
+            # the removed field under an earlier name.
             elif value in self._distinctive and name not in self.kept:
                 clean = self._distinctive[value].replacement
                 self.masked += 1

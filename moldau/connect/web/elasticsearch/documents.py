@@ -31,7 +31,9 @@ from moldau.connect.web.elasticsearch.settings import ElasticsearchSettings
 
 _ID_BYTES, _NAME_BYTES = 512, 255  # Elasticsearch's limits. A longer id fails the whole request.
 _TOPIC_ID_CHARACTERS = 8
-_VERSIONS_PER_EPOCH = 1 << 31  # larger offsets keep their order too, because the epoch never falls within a log
+# Each leader epoch adds this much to a document's version. Versions stay in order even for offsets above this number,
+# because the epoch never decreases within a log.
+_VERSIONS_PER_EPOCH = 1 << 31
 # The years 1973 to 2286 in milliseconds. Times in seconds or microseconds fall outside this range.
 _MILLIS = range(10**11, 10**13)
 _LOG_FIELDS = frozenset({"timestamp", "severity", "message"})

@@ -172,8 +172,8 @@ class Snapshot:
     def _begin_tables(self, last: CapturedTable | None) -> list[SourceRecord]:
         """Note the start of a table's snapshot, and return the records that must precede its rows.
 
-        `last` is that table. An empty table has no row to trigger this call. So the start and end of each earlier empty
-        table are noted here too. Pass None to note all remaining empty tables.
+        The argument `last` is the table whose first row was just read. Any empty tables before it have produced no row,
+        so the start and end of their snapshots are noted here too. Pass None to note all remaining empty tables.
         """
         settings, records = self._settings, []
         while self._opened:

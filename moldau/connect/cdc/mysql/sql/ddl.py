@@ -88,7 +88,8 @@ Effect = Created | Dropped | Moved | Truncated | Hidden | Altered
 def created(tokens: Tokens, *, replaces: bool, is_conditional: bool) -> Created:
     """Parse the rest of a statement after CREATE TABLE."""
     table, columns, like = tokens.table(), {}, None
-    # With binlog_format=ROW the server logs a CREATE without the SELECT, and then the rows.
+    # A SELECT in the statement means that the copied rows are not in the binlog. With binlog_format=ROW, the server
+    # would have logged the CREATE without its SELECT, and then the rows.
     words = tokens.words()
     has_unlogged_rows = "SELECT" in words or "TABLE" in words or _has_other_engine(words)
     for item in tokens.group() or [tokens]:

@@ -23,7 +23,7 @@ _TEXT_TYPES = {25, 1043}  # the oids of text and varchar; a change between them 
 def as_created(observed: Observation, horizon: int) -> TableState:
     """Reconstruct the state that a new table had when it was created and still empty.
 
-    The table must have been created after the transaction id `horizon`.
+    `horizon` is a transaction id. The table must have been created after that transaction.
     """
     state = observed.state
     filled = {name for leaf in observed.leaves.values() for name in leaf.filled}

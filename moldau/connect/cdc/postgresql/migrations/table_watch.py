@@ -228,7 +228,7 @@ class TableWatch:
     def cover(self, tables: Iterable[TableId]) -> None:
         """Record that the existing rows of these tables need no further snapshot.
 
-        These rows are being read, have been read, or are not wanted.
+        Call this if a snapshot is reading the rows or has read them, or if the user does not want them.
         """
         for table in tables:
             self._outdating(table).is_covered = True

@@ -98,7 +98,8 @@ def read_rights(tables: Sequence[Table], settings: PostgresSettings, quoted_user
         schemas = ", ".join(sorted({table.quoted_schema for table in denied}))
         steps.append(f"GRANT USAGE ON SCHEMA {schemas} TO {quoted_user};")
         steps.append(f"GRANT SELECT ON {', '.join(table.quoted for table in denied)} TO {quoted_user};")
-    # Skip tables with a custom SELECT, which may read a view instead.
+    # Do not check row-level security for a table whose snapshot has a custom SELECT, because that query may read a view
+    # instead of the table.
     if hidden := [table.quoted for table in tables if table.hides_rows and settings.snapshot_select(table.id) is None]:
         steps.append(
             f"ALTER ROLE {quoted_user} BYPASSRLS;  -- or exclude {', '.join(hidden)}: "

@@ -119,7 +119,7 @@ class PrimaryKeys:
         return kind is advice.Violation.NOT_NULL and advice.named_column(error, self.of(table)) is not None
 
     def is_stale(self, table: SqlTable, change: RowChange) -> bool:
-        """Return whether the sink may replace a primary key that it could also keep working with.
+        """Return whether the sink may replace an outdated primary key, even though writes still work with it.
 
         Schema evolution must be enabled, and no earlier attempt to change the key may have failed. The key must also
         appear to be copied from the source table, rather than chosen by the user.

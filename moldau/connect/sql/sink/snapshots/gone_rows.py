@@ -137,7 +137,8 @@ class GoneRows:
         """
         sources: dict[Copy, set[tuple[str | None, str | None]]] = defaultdict(set)
         has_marks = False
-        # The events in a run's columns need no check, because they have the source and headers of its first event.
+        # Check only the normal records. Events that are stored as columns have the same source and headers as the
+        # normal record before them.
         for (topic, original), run in groupby(chain.from_iterable(part for part, _ in parts_of(records)), _TOPICS):
             of_topic = [with_carrier_source(record) if self._tables.by_source else record for record in run]
             if not (is_captured(of_topic[0]) or is_captured(of_topic[-1]) or _has_repeats(of_topic)):
@@ -190,7 +191,7 @@ class GoneRows:
                 continue
             source, row = str(source_of(event)[1]), event.value.get("after")
             flat = structs.replace(event, value=row or event.value.get("before"), value_schema=row_schema(event))
-            # A truncate has no key, so this raises and the caller ends the check.
+            # For a truncate event, which has no key, `key_of` raises an error. The caller then ends the check.
             key = repr(key_of(self._options, flat))
             owner, earlier = written.get(key, (None, None))
             written[key] = source, row
