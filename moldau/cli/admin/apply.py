@@ -273,7 +273,7 @@ def _is_ours(
     current: Mapping[ItemKey, ItemValue],
     owners: TenantOwners,
 ) -> bool:
-    """Return whether --prune may delete the item. It may if this set of files created the item.
+    """Return whether this set of files created the item, so that --prune may delete it.
 
     If a topic or tenant was deleted and created again, it has a new id, and its items must not be pruned.
     """

@@ -1,4 +1,4 @@
-"""`moldau remote restore`: creates the topic, whose leaders then adopt the remote records by themselves."""
+"""`moldau remote restore`: creates a topic whose partition leaders then pick up its records from the bucket."""
 
 from __future__ import annotations
 
@@ -81,7 +81,11 @@ def restore_all(
 
 
 def _choose(catalog: Catalog, topics: list[StoredTopic], *, include_deleted: bool) -> StoredTopic | None:
-    """Choose among topics with the same name, and prefer one that is not deleted. Raise CliError if several qualify."""
+    """Choose which of a bucket's topics with the same name to restore. Return None if none qualifies.
+
+    A deleted topic qualifies only with `include_deleted`, and only if all of them are deleted. Raise CliError if
+    several qualify.
+    """
     chosen = [topic for topic in topics if not catalog.purge_time(topic)] or (topics if include_deleted else [])
     if len(chosen) > 1:
         raise CliError("the bucket has several topics with this name", hint="restore one by its name and --id")

@@ -39,7 +39,7 @@ from moldau.core.base.errors import KafkaError, some_of
 from moldau.core.base.quantities import count_text
 from moldau.core.protocol.mirrors import MIRRORING, PROMOTED, SCHEMAS_TOPIC, mirror_config
 
-PROGRESS_S = 2.0  # the shortest time between two lines about a wait
+PROGRESS_S = 2.0  # the minimum interval between two "waiting" messages
 _SECONDS = NumberRange(0, 7 * 86400)
 _HINT_SOURCE = "the brokers here must reach that address; --from-config FILE has the source's TLS settings and login"
 _HINT_IDLE = "stop the source's producers; `moldau txn list --state Ongoing` at the source shows open transactions"
@@ -196,7 +196,7 @@ def promote(connection: Connection, output: str, name: str, force: bool, **optio
 
 
 def _confirm_promotion(name: str, current: MirrorStatus, *, force: bool, yes: bool) -> None:
-    """Warn of what a promotion leaves behind, and ask for confirmation."""
+    """Warn about the consequences of promoting a mirror, and ask for confirmation."""
     if current.state == PROMOTED:
         return
     if current.active_groups and not current.is_source_unreachable:
@@ -215,7 +215,7 @@ def _confirm_promotion(name: str, current: MirrorStatus, *, force: bool, yes: bo
 
 
 def _promotion_lines(result: dict[str, Any]) -> Iterator[str]:
-    """Yield the report of a promotion. Only a forced promotion lists its partitions."""
+    """Yield the report of a mirror's promotion. The partitions are listed only if it was forced."""
     yield f"Mirror {result['name']} is promoted{' by force' if result['forced'] else ''}. Its topics are writable."
     if result["forced"] and (partitions := result["partitions"]):
         yield from table(list(partitions[0]), partitions)
@@ -256,7 +256,7 @@ def repair(connection: Connection, output: str, name: str, topics: str, **option
             message("nothing was deleted" if rows else "nothing to repair")
             return
         confirm(f"Delete {count_text(len(rows), 'topic')} here, and copy from the source again?", yes=options["yes"])
-    # Use a new control, so that the time at the prompt does not count as waiting.
+    # Create a new mirror client, so that the time spent at the prompt does not count towards its timeout.
     with _control(connection, name) as control, _timeout_hint(f"nothing was deleted; {see_status}"):
         local_configs = lifecycle.delete_conflicts(control, reasons)
     for topic, configs in local_configs.items():
@@ -333,7 +333,10 @@ def _show(brokers: BrokerPool, name: str, current: MirrorStatus, output: str, *,
 
 @contextmanager
 def _control(connection: Connection, name: str, wait_s: float | None = None) -> Iterator[ClusterMirrorControl]:
-    """Yield the control of an existing mirror. With `wait_s`, it waits that long and prints what it waits for."""
+    """Yield a client that controls the named mirror. Raise CliError if the mirror does not exist.
+
+    If `wait_s` is given, it is the client's timeout, and the client prints what it is waiting for.
+    """
     timeout_s = connection.timeout_s if wait_s is None else wait_s
     on_wait = None if wait_s is None else _progress_printer()
     with ClusterMirrorControl(connection, name, timeout_s, on_wait, patience_s=connection.timeout_s) as control:
@@ -353,7 +356,10 @@ def _timeout_hint(hint: str) -> Iterator[None]:
 
 
 def _progress_printer() -> Callable[[float, list[str]], None]:
-    """Return a function that prints the reasons for a pause, unless it has just printed a line or the same reasons."""
+    """Return a function that prints what a mirror command is waiting for.
+
+    The function prints nothing if it has just printed a line, or if the reasons have not changed.
+    """
     last_text, due = "", time.monotonic() + PROGRESS_S
 
     def show(seconds: float, reasons: list[str]) -> None:

@@ -18,7 +18,7 @@ _LAG_COLUMNS = ("state", "lag", "lag_seconds")
 
 
 def status_lines(document: dict[str, Any], *, all_partitions: bool) -> Iterator[str]:
-    """Yield the table form of a status. Without `all_partitions`, only stopped partitions are listed."""
+    """Yield a mirror's status as text. Without `all_partitions`, only stopped partitions are listed."""
     tenant = f" into tenant {document['tenant']}" if document["tenant"] else ""
     state = document["state"] + (" by force" if document["forced"] else "")
     if document["state"] == MIRRORING:

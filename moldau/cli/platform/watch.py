@@ -86,7 +86,7 @@ class PlatformWatcher:
             )
 
     def _without_used_option(self, spec: PartSpec) -> PartSpec:
-        """Return the spec without the option `keep-state` if the program has already started with it.
+        """Return a stream program's launch settings, without `keep-state` if it has already started with that option.
 
         The option applies only to the edit that it was set for. Later edits rebuild the state.
         """

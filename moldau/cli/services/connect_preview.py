@@ -91,8 +91,9 @@ def validated_connectors(connectors: list[dict[str, str]], settings: WorkerSetti
 def worker_connection(settings: WorkerSettings, connection: Connection) -> Connection:
     """Return the connection with the worker file's client settings added.
 
-    Options and the profile take precedence, but the file's address yields only to -b or a named profile. If nothing
-    names a cluster, the connection goes to this folder's platform, without the platform's login.
+    The command's options and the profile override the file's settings. The file's broker address is an exception: only
+    -b or an explicitly named profile overrides it. If nothing names a cluster, the connection goes to this folder's
+    platform, without the platform's login.
     """
     from moldau.client.config import from_java, with_hosts
 

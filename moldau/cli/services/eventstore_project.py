@@ -1,4 +1,4 @@
-"""`moldau eventstore project` runs a projection, and `moldau eventstore view` deals with its parked events."""
+"""`moldau eventstore project` runs a projection, and `moldau eventstore view` manages its failed events."""
 
 from __future__ import annotations
 
@@ -195,7 +195,7 @@ def discard(projection: str, database: str, stream: str | None, topic: str | Non
 
 
 def _report_request(view: Projection, action: str, stream: str | None, count: int) -> None:
-    """Print how many parked events will be replayed or discarded. Raise CliError if a named stream has none."""
+    """Print how many failed events will be replayed or discarded. Raise CliError if a named stream has none."""
     if count:
         events = "1 event" if count == 1 else f"{count:,} events"
         message(f"{view.name} will {action} {events}, now or when it runs next")

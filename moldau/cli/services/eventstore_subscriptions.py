@@ -1,4 +1,4 @@
-"""`moldau eventstore subscribe`, and the commands that list subscriptions and deal with their parked events."""
+"""`moldau eventstore subscribe`, and the commands that list subscriptions and manage their failed events."""
 
 from __future__ import annotations
 
@@ -156,7 +156,7 @@ def parked(connection: Connection, topic: str, name: str, output: str) -> None:
 
 
 def _row(entry: Parked) -> dict[str, Any]:
-    """Return the output row for an event that a subscription has parked after a failure."""
+    """Return the output row for an event that a subscription has set aside after a failure."""
     row = msgspec.structs.asdict(entry)
     when = datetime.fromtimestamp(row.pop("time_ms") / 1000, UTC).isoformat(timespec="seconds")
     return {**row, "time": when.replace("+00:00", "Z")}
@@ -197,7 +197,7 @@ def discard(
 def _request(
     connection: Connection, topic: str, name: str, action: Request, stream: str | None, version: int | None
 ) -> None:
-    """Ask a subscription to replay or discard parked events, and print how many are affected."""
+    """Ask a subscription to replay or discard failed (parked) events, and print how many are affected."""
     if version is not None and stream is None:
         raise CliError("--version needs a STREAM", code=Exit.USAGE)
     count = request_parked(connection, topic, name, action, stream, version)
