@@ -105,7 +105,10 @@ class PageContext:
         return list(self.login.store.get(PROBLEMS, ()))
 
     def mask_of(self, topic: str) -> TopicMask:
-        """Return what to hide in a topic's records, including the keys of a view that has masked columns."""
+        """Return what to hide in a topic's records.
+
+        If the topic belongs to a materialized view with masked columns, its record keys are hidden too.
+        """
         mask = self.options.masking.of(topic)
         return mask.for_view() if mask.value and read_declarations(self.login.connection, [topic]) else mask
 

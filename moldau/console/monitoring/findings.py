@@ -60,7 +60,8 @@ def findings(
     The lag of the `blocked` groups is left out, because the caller reports those groups.
     """
     mirrored = {row["topic"] for mirror in seen.mirrors for row in mirror["topics"]}
-    # A group without members that reads only mirrored topics is taken for a copy, whose consumers run at the source.
+    # Ignore a group that has no members and reads only mirrored topics. Its offsets were probably copied by the mirror,
+    # and its consumers run in the source cluster.
     groups = [
         lag
         for lag in seen.groups.values()

@@ -177,7 +177,9 @@ def _topic_mask(context: PageContext, topic: str) -> TopicMask:
             return replace(mask, value=[FieldMask(whole=True, text="Hidden: the schema registry cannot be read.")])
     try:
         synonyms = with_renames(names.synonyms, newest_headers(context, topic))
-        if context.mask_of(topic) != mask:  # The topic belongs to a view, whose table may show the record key.
+        # The masks differ only if a materialized view writes the topic. Its table may show the record key as the column
+        # `_key`, so mask that column too.
+        if context.mask_of(topic) != mask:
             mask = replace(mask, value=[replace(rule, fields=(*rule.fields, ("_key",))) for rule in mask.value])
     except MoldauError:
         return replace(mask, value=[FieldMask(whole=True, text=f"Hidden: the topic {topic} cannot be read.")])

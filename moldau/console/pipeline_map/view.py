@@ -118,8 +118,8 @@ class NodeCard:
     def status_address(self) -> str:
         """The link target of a node's status label.
 
-        The link leads to the parked events, to the record that caused an error, or to the node's page. Only the node's
-        first error is considered. That is the fatal error if there is one, and otherwise the newest.
+        The link leads to the failed (parked) events, to the record that caused an error, or to the node's page. Only
+        the node's first error is considered. That is the fatal error if there is one, and otherwise the newest.
         """
         if self.parked and self.subscription:
             return self.url("topics", self.subscription[0], "parked", subscription=self.subscription[1])

@@ -63,7 +63,10 @@ def _after(text: str) -> dict[int, int] | None:
 
 
 def int_field(query: Mapping[str, str], name: str, default: int, most: int) -> int:
-    """Return an integer from 0 to `most` from a query or form, or `default` if empty. Raise PageError otherwise."""
+    """Return an integer field of a query or form, or `default` if it is empty.
+
+    Raise PageError if it is not an integer from 0 up to the limit `most`.
+    """
     text = query.get(name, "").strip()
     if not text:
         return default

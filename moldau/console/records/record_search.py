@@ -331,7 +331,10 @@ class RecordSearch:
         yield SearchEnd("the session has ended", True)
 
     def _newest_of(self, parts: list[FetchedPartition], room: int) -> list[DisplayRecord]:
-        """Return up to `room` of the newest matching records for a live tail, and count the rest as skipped."""
+        """Return the newest matching records for a live tail, and count the rest as skipped.
+
+        The argument `room` limits the number of returned records.
+        """
         rows: list[DisplayRecord] = []
         looked = 0
         # Start with the partitions that have the fewest records. If they do not use their whole share of `room`, the

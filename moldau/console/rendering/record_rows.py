@@ -42,6 +42,6 @@ def row_of(record: DisplayRecord, columns: Sequence[RecordPath]) -> RecordRow:
 
 
 def _preview(value: Any, text: str, most: int) -> str:
-    """Cut a value's text to `most` characters, and highlight it as JSON unless the value is a string."""
+    """Cut a value's text to the length limit `most`, and highlight it as JSON unless the value is a string."""
     start = f"{text[:most]}…" if len(text) > most else text
     return plain(start) if isinstance(value, str) else highlighted(start)

@@ -1,7 +1,7 @@
-"""The Subscriptions tab of an event topic: the lag of subscriptions and projections, and parked events.
+"""The Subscriptions tab of an event topic: the lag of subscriptions and projections, and failed events.
 
-Replaying or discarding a parked event only writes a request to `TOPIC-parked`. The subscription carries it out when it
-runs.
+Replaying or discarding a failed (parked) event only writes a request to `TOPIC-parked`. The subscription carries it out
+when it runs.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ def _subscription_lag(offsets: int | None, group: PipelineNode | None, *, is_who
 
 @PAGE.get("/topics/{topic}/subscriptions")
 def show(context: PageContext) -> Response:
-    """Show the subscriptions and projections of an event topic, with their lag and parked events."""
+    """Show the subscriptions and projections of an event topic, with their lag and failed (parked) events."""
     topic, _ = event_topic(context)
     view = context.showing(pipeline_view(context))
     names = {part.name for part in view.sample.projections if part.report and part.report.topic == topic.name}
@@ -122,7 +122,7 @@ def show_parked(context: PageContext) -> Response:
 
 @PAGE.post("/topics/{topic}/parked")
 def request(context: PageContext) -> Response:
-    """Ask the subscription to replay or discard one parked event, or all."""
+    """Ask the subscription to replay or discard one failed (parked) event, or all of them."""
     topic, _ = event_topic(context)
     name, token = context.form.get("subscription", ""), context.form.get("event", "")
     action = _ACTIONS.get(context.form.get("action", ""))
@@ -143,7 +143,7 @@ def request(context: PageContext) -> Response:
 
 
 def _token(entry: Parked) -> str:
-    """Return an opaque id for a parked event, for use in forms.
+    """Return an opaque id for a failed (parked) event, for use in forms.
 
     The stream's name cannot be used: it may be masked, and browsers change line endings in fields.
     """
@@ -151,7 +151,7 @@ def _token(entry: Parked) -> str:
 
 
 def _may_write(context: PageContext, topic: TopicDescription) -> bool:
-    """Return whether the user may write to the topic that holds this store's parked events."""
+    """Return whether the user may write to the topic that holds this store's failed (parked) events."""
     name = f"{topic.name}-{PARKED_SUFFIX}"
     if name not in context.login.cached_with_brokers("topics", load_topics).value.topics:
         context.login.forget()  # reload the topics, in case this one was just created

@@ -54,7 +54,7 @@ def show(context: PageContext) -> Response:
 
 
 def _part(name: str, content: DisplayContent, most: int) -> dict[str, Any]:
-    """Return the template values for showing a record's key or value in at most `most` characters.
+    """Return the template values for showing a record's key or value within the length limit `most`.
 
     The text for the Copy button is JSON-encoded, because HTML would change line endings and control characters. It is
     empty if the text is too long.
