@@ -69,11 +69,12 @@ def run(files: tuple[str, ...], connection: Connection, security: ListenerSecuri
     from moldau.connect.runtime.worker import ConnectWorker
     from moldau.connect.runtime.worker_settings import WorkerSettings
     from moldau.core.base.file_descriptors import raise_open_files_limit
-    from moldau.core.base.memory import keep_freed_memory, reduce_gc_frequency
+    from moldau.core.base.memory import collect_all_at_exit, keep_freed_memory, reduce_gc_frequency
 
     raise_open_files_limit()
     keep_freed_memory()
     reduce_gc_frequency()
+    collect_all_at_exit()
     contents = {name: Path(name).read_bytes() for name in files}
     configs = config_files.read(contents)
     settings = WorkerSettings(configs.worker)

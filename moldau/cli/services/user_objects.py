@@ -22,6 +22,9 @@ def find_object(name: str, kind: type[T]) -> T:
 
     The current directory is added to the module search path.
     """
+    from moldau.core.base.memory import collect_all_at_exit
+
+    collect_all_at_exit()
     module, _, path = name.partition(":")
     if not module or not path:
         raise CliError(f"{name!r} is not MODULE:NAME, such as pages:app", code=Exit.USAGE)

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import atexit
 import ctypes
 import gc
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
 # A collection of the youngest generation takes only about ten microseconds, but full collections cause long pauses.
@@ -37,3 +40,26 @@ def reduce_gc_frequency() -> None:
     gc.collect()
     gc.freeze()
     gc.set_threshold(*GC_THRESHOLDS)
+
+
+@contextmanager
+def exempt_from_gc() -> Iterator[None]:
+    """Run a block of imports without garbage collection, and then exempt all existing objects from it."""
+    was_enabled = gc.isenabled()
+    gc.collect()
+    gc.disable()
+    try:
+        yield
+        gc.freeze()
+    finally:
+        if was_enabled:
+            gc.enable()
+
+
+def collect_all_at_exit() -> None:
+    """Let the last garbage collection include the exempted objects. Call this in a process that runs a user's code.
+
+    A file that a module leaves open is flushed only by that collection.
+    """
+    atexit.unregister(gc.unfreeze)
+    atexit.register(gc.unfreeze)

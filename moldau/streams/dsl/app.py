@@ -485,6 +485,7 @@ class App:
         require_streams_extra()
         from moldau.client.config import Connection, from_java
         from moldau.client.default_address import warn_of_default_address
+        from moldau.core.base.memory import collect_all_at_exit
         from moldau.streams.runtime.edits.edit_guard import EditPolicy
         from moldau.streams.runtime.process import run
 
@@ -492,6 +493,7 @@ class App:
             warn_of_default_address(f"The app {self.name}")
         connection = Connection.build(self.bootstrap_servers, DEFAULT_SERVERS, "", from_java(self.settings))
         edits = EditPolicy.of_call(rebuild=rebuild, keep_state=keep_state)
+        collect_all_at_exit()
         run(self.plan(), self.attach, connection, http, once=once, edits=edits)
 
     def view(self, table: str, *, whole: bool = False) -> TableView:
