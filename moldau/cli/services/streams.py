@@ -40,7 +40,7 @@ def streams() -> None:
 @click.option(
     "--http", metavar="HOST:PORT", help="The address for state queries.  [default: 127.0.0.1:8084, or a free port]"
 )
-@click.option("--once", is_flag=True, help="Process records until the input pauses for a second, then exit.")
+@click.option("--once", is_flag=True, help="Process the available records, then exit.")
 @click.option(
     "--processes",
     type=click.IntRange(1, _PROCESSES_MAX),
@@ -79,6 +79,7 @@ def run(
     """
     from moldau.client.config import split_address
     from moldau.client.pipeline.reports import ProgramReport
+    from moldau.core.base.memory import exempt_from_gc
     from moldau.streams.errors import require_streams_extra
     from moldau.worker.failures import LastFailure
     from moldau.worker.unguarded_run import importing_user_code
@@ -102,11 +103,12 @@ def run(
         app, connection = load_connected(program, connection, waits=not once)
         require_streams_extra()
         plan = app.plan()
-    from moldau.cli.common.readiness import notify_interrupted, notify_ready_when, notify_until_running
-    from moldau.streams.editing.decision import OnEdit
-    from moldau.streams.runtime.edits.edit_guard import EditPolicy
-    from moldau.streams.runtime.process import run as run_app
-    from moldau.streams.runtime.process_pool import ProcessPool
+    with exempt_from_gc():
+        from moldau.cli.common.readiness import notify_interrupted, notify_ready_when, notify_until_running
+        from moldau.streams.editing.decision import OnEdit
+        from moldau.streams.runtime.edits.edit_guard import EditPolicy
+        from moldau.streams.runtime.process import run as run_app
+        from moldau.streams.runtime.process_pool import ProcessPool
 
     message(f"{app.name} runs on {connection.bootstrap}; Ctrl-C stops it")
     child = [sys.executable, "-P", "-m", "moldau.cli.services.stream_child", program]

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from functools import cached_property, partial
+from functools import cache, cached_property, partial
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any
 
@@ -212,8 +212,13 @@ class TopicFormats:
     def projection(self, root: Step) -> Projection:
         """Return a function that decodes only the needed columns of a source.
 
-        The function returns None if whole values must be decoded.
+        The function returns None if whole values must be decoded. It loads Numba only for a batch that can use it.
         """
+        built = cache(partial(self._projection, root))
+        return lambda records: built()(records) if records.is_from_kernels or len(records) >= KERNEL_RECORDS else None
+
+    def _projection(self, root: Step) -> Projection:
+        """Build the decoder of a source's needed columns for its format."""
         assert isinstance(root.what, SourceNode)
         if root.what.changes:
             return lambda _: None

@@ -58,7 +58,10 @@ class RepartitionPurger:
         new = {place: offset for place, offset in self._committed().items() if offset != self._done.get(place, 0)}
         if new:
             self._confirm()
-            Admin(self._connection).delete_records(new)
+            cluster = Admin(self._connection)
+            # Connect first. Otherwise librdkafka may lose its lookup of the leaders, and repeat it a second later.
+            cluster.partition_counts({topic for topic, _ in new})
+            cluster.delete_records(new)
             self._done.update(new)
 
     def _run(self) -> None:

@@ -12,6 +12,7 @@ import logging
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import NamedTuple
 
 from confluent_kafka import KafkaException, TopicPartition
@@ -21,13 +22,16 @@ from moldau.client.errors import COORDINATOR_NOT_READY
 from moldau.client.model import EARLIEST
 from moldau.client.net.tls_renewal import TlsWatch
 from moldau.core.base.errors import ErrorCode
-from moldau.streams.columnar.records import RecordColumns, columns
+from moldau.streams.columnar.records import RecordColumns, columns, columns_without_kernels
+from moldau.streams.columnar.value_decoders import KERNEL_RECORDS
 from moldau.streams.dsl.topology import calls_functions
+from moldau.streams.dsl.windowing import early_interval_of
 from moldau.streams.engine.engine import Partition, StreamEngine
 from moldau.streams.engine.sources.change_events import BATCH_MIN
 from moldau.streams.errors import RepartitionedRecordsLost
 from moldau.streams.runtime.assignors import TaskAssignor
 from moldau.streams.runtime.held_windows import warn_of_held_windows
+from moldau.streams.runtime.input_end import InputEnd
 from moldau.streams.runtime.membership import GroupMembership
 from moldau.streams.runtime.process_identity import ProcessIdentity
 from moldau.streams.runtime.read_times import ReadTimes
@@ -40,13 +44,16 @@ from moldau.worker.tracing import HEADER
 logger = logging.getLogger("moldau.streams")
 
 _READ_S = 0.02
+_JOIN_POLL_S = 0.005
 # The longest wait for records. It is short because rebalances and global tables are not handled during the wait.
 _QUIET_READ_S = 0.1
 # An idle worker commits less often. The interval is its idle time multiplied by `_QUIET_SHARE`, but at most
 # `_QUIET_COMMIT_S`.
 _QUIET_SHARE, _QUIET_COMMIT_S = 0.2, 0.5
-# With --once, stop after this much idle time. The wait is long enough for repartitioned records to arrive.
+# With --once, stop after this much idle time if offsets cannot prove that the work is done.
 ONCE_IDLE_S = 1.0
+# How long a broker may hold a fetch. With --once the wait is short, because the run ends after an empty fetch.
+_FETCH_WAIT_MS, _ONCE_FETCH_WAIT_MS = 500, 10
 # Records are fed to the engine in slices, called pieces. This limit keeps a piece from delaying the commit.
 _PIECE_RECORDS = 1 << 16
 # Programs with tables copy their records several times, and larger pieces need new memory for every copy, which is
@@ -96,10 +103,12 @@ class WorkerSession:
             worker.tracer,
             is_repeatable=assignor.is_cooperative,
         )
+        self._ends_itself = worker.once and worker.ends_itself
+        reader = partial(BulkReader, max_wait_ms=_ONCE_FETCH_WAIT_MS if self._ends_itself else _FETCH_WAIT_MS)
         self._reader = (
-            BulkReader(connection, max_bytes=4 * _SMALL_FETCH_BYTES, partition_max_bytes=_SMALL_FETCH_BYTES)
+            reader(connection, max_bytes=4 * _SMALL_FETCH_BYTES, partition_max_bytes=_SMALL_FETCH_BYTES)
             if options.memory_bytes < _SMALL_BUDGET_BYTES
-            else BulkReader(connection)
+            else reader(connection)
         )
         self._reader.stops_at_new_history = True  # the next session checks and restores the state again
         self.forced_epoch = 0  # the leader epoch of the latest forced promotion; it is committed with the offsets
@@ -110,6 +119,9 @@ class WorkerSession:
         self._record_bytes: dict[str, int] = {}  # by topic: the average size of the latest records
         self._bulk_topics: set[str] = set()  # the topics that have had a piece of at least `BATCH_MIN` records
         self._has_functions = self._has_tables = False
+        # The first few records are decoded in Python, because loading Numba would delay them by most of a second.
+        self._records_before_kernels = KERNEL_RECORDS
+        self._has_early_results = any(map(early_interval_of, worker.plan.steps))
         self._engine: StreamEngine
         self._barrier: TableBarrier
         self._global_tables: GlobalTableReader
@@ -159,9 +171,10 @@ class WorkerSession:
         self._has_tables = any(step.is_table for step in engine.plan.steps)
         self._barrier = TableBarrier(self._worker.connection, engine, self._reader)
         self._global_tables = GlobalTableReader(self._worker.connection, engine, self._worker.registry)
+        end = InputEnd(self._worker.connection, engine)
         clean = False
         try:
-            self.writer.open()
+            self.writer.open(known_topic=next(iter(engine.plan.inputs), ""))
             self._global_tables.load(self._worker.stopping)
             self.group.subscribe(engine)
             due = quiet_until_s = time.monotonic()
@@ -171,10 +184,10 @@ class WorkerSession:
                 rest_s = 0.0 if self._fed or self.once else quiet_until_s - time.monotonic()
                 self._read(min(max(rest_s, _READ_S), _QUIET_READ_S))
                 is_due = time.monotonic() >= (due if self._fed or self.once else max(due, quiet_until_s))
+                is_due = is_due or (self._ends_itself and self._is_drained())  # waiting would gather no more records
                 if self.group.owns_partitions and (is_due or engine.is_full or self._is_full()):
                     began_s = time.monotonic()
-                    is_busy = self.commit() or self._waiting or self._parts or self._reader.drained() < self.group.open
-                    is_busy = is_busy or engine.has_more_work or self._barrier.positions
+                    is_busy = self.commit() or not self._is_drained()
                     is_busy = is_busy or (self.once and not self._has_read_own_writes())
                     self.pause_backlogged()
                     self.has_run = self.has_run or bool(self.committed) or not is_busy
@@ -187,7 +200,7 @@ class WorkerSession:
                     quiet_until_s = time.monotonic() + min(_QUIET_SHARE * (due - busy_s), _QUIET_COMMIT_S)
                     quiet_until_s = quiet_until_s if is_busy else max(quiet_until_s, due)
                     self.activity = WorkerActivity(busy_s, due, len(self.group.open))
-                    if self.once and self._worker.ends_itself and due - busy_s > ONCE_IDLE_S:
+                    if self._ends_itself and not is_busy and self._has_finished(end, began_s - busy_s):
                         warn_of_held_windows(self._engine)
                         self._worker.stopping.request()
             if self.group.owns_partitions:
@@ -195,6 +208,25 @@ class WorkerSession:
             clean = True
         finally:
             self._end(clean=clean)
+
+    def _is_drained(self) -> bool:
+        """Return whether all known records were fed to the engine, and the engine has no backlog."""
+        has_unfed = self._waiting or self._parts or self._barrier.positions or self._reader.drained() < self.group.open
+        return not (has_unfed or self._engine.has_more_work)
+
+    def _has_finished(self, end: InputEnd, idle_s: float) -> bool:
+        """Return whether a run with `once` may end. Call this after a commit that had nothing to do.
+
+        A process that has all partitions ends as soon as it has reached their ends. It must be idle for a while if
+        offsets cannot show what is still to come: from other instances, open transactions, or timed early results.
+        """
+        if idle_s > ONCE_IDLE_S:
+            if not end.have_others_caught_up(self.group.open, self._committed_ms):
+                return False
+            # The other instances may have sent results back since the last fetch.
+            return end.is_reached({place: self._processed[place] for place in self._engine.repartition_partitions()})
+        has_all = self.group.open == end.partitions and self._has_fetched_since_commit(self.group.open)
+        return has_all and not self._has_early_results and end.is_reached(self._processed)
 
     def _next_commit_s(self, began_s: float) -> float:
         """Return the monotonic time of the next commit, given the time at which the last commit began."""
@@ -212,7 +244,10 @@ class WorkerSession:
         Waiting for a fixed time is not enough, because a broker may stall.
         """
         internal = set(self._engine.plan.internal_topics)
-        places = (place for place in self._reader.positions if place[0] in internal)
+        return self._has_fetched_since_commit(place for place in self._reader.positions if place[0] in internal)
+
+    def _has_fetched_since_commit(self, places: Iterable[Partition]) -> bool:
+        """Return whether a fetch that was sent after the last commit found no records in these partitions."""
         return all(self._reader.empty_at_ms.get(place, -1) >= self._committed_ms for place in places)
 
     def _is_full(self) -> bool:
@@ -225,7 +260,7 @@ class WorkerSession:
         Offsets that are out of range are handled here too.
         """
         if not self.group.open or not self.group.owns_partitions:
-            time.sleep(_READ_S)
+            time.sleep(_READ_S if self.group.owns_partitions else _JOIN_POLL_S)
             return
         ready = {place: position for place, position in self._waiting.items() if self._engine.ready(*place)}
         if ready:
@@ -289,11 +324,13 @@ class WorkerSession:
         part = self._parts[0]
         place, records = part[:2], self._rest
         if records is None:
+            if self._records_before_kernels > 0:
+                self._records_before_kernels -= sum(batch.count for batch in part.batches)
+                if self._records_before_kernels <= 0 and self._commit_before_compiling():
+                    return
             if self._worker.tracer is not None:
                 self.writer.traced(value for row in part.records() for name, value in row.headers if name == HEADER)
-            records = columns(part)
-            spans = records.nullable_spans
-            self._record_bytes[part[0]] = 1 + (len(spans.data) // (len(records) + 1) if spans else 0)
+            records = self._decode(part)
         size = self._piece.get(place, _FIRST_PIECE) if self._has_functions else len(records)
         if self._has_functions and part.position <= self.slow_until.get(place, -1):
             size = 1  # these records were slow before, so several at once could time out again
@@ -303,11 +340,8 @@ class WorkerSession:
             return
         if len(piece) >= BATCH_MIN and part.topic not in self._bulk_topics:
             self._bulk_topics.add(part.topic)
-            # Numba may compile kernels for a topic's first large piece. An open transaction could time out meanwhile.
-            if self.writer.in_transaction:
-                self._rest = records
-                self.commit()
-                self.pause_backlogged()
+            self._rest = records
+            if self._commit_before_compiling():  # a topic's first large piece may need further kernels
                 return
         self._fed = True
         if size < len(records):
@@ -328,6 +362,22 @@ class WorkerSession:
                 self.slow_until[place] = max(int(records.offsets[-1]), self.slow_until.get(place, -1))
             fitting = int(len(records) * _PIECE_S / took_s)
             self._piece[place] = max(1, min(fitting, 4 * size, _LARGEST_PIECE))
+
+    def _decode(self, part: FetchedPartition) -> RecordColumns:
+        """Decode fetched records into columns, and note their average size."""
+        if self._records_before_kernels > 0:
+            return columns_without_kernels(part)
+        records = columns(part)
+        spans = records.nullable_spans
+        self._record_bytes[part.topic] = 1 + (len(spans.data) // (len(records) + 1) if spans else 0)
+        return records
+
+    def _commit_before_compiling(self) -> bool:
+        """Commit the open transaction, which could time out while Numba compiles. Return whether there was one."""
+        if was_open := self.writer.in_transaction:
+            self.commit()
+            self.pause_backlogged()
+        return was_open
 
     def commit(self) -> bool:
         """Commit the outputs, state changes and offsets since the last commit. Return whether there were any."""

@@ -31,6 +31,7 @@ logger = logging.getLogger("moldau.streams")
 _REQUEST_TIMEOUT_S = 30.0
 _OFFSETS_S = DEFAULT_MS / 1000  # the timeout for sending offsets, equal to the default transaction timeout
 _GRACE_S = 1.0  # Wait this much longer than the client's own timeout, because the client's error is more informative.
+_CONNECT_S = 0.5
 _LINGER_MS = 1000
 # A burst fits into one batch. librdkafka's thread spins while a partition's next batch waits for the previous one.
 _BURST_RECORDS, _BURST_BYTES, _BURST_S = 9000, 800_000, 1.0
@@ -72,8 +73,16 @@ class TransactionalWriter:
         self.counts: defaultdict[str, int] = defaultdict(int)  # records by topic, including uncommitted ones
         self._timestamps: dict[str, int | None] = {}
 
-    def open(self) -> None:
-        """Initialize transactions, which aborts any open transaction of an earlier producer with the same id."""
+    def open(self, known_topic: str = "") -> None:
+        """Initialize transactions, which aborts any open transaction of an earlier producer with the same id.
+
+        If `known_topic` names an existing topic, its metadata is requested first, to connect. Without a connection,
+        librdkafka would wait half a second before it looks for the coordinator again.
+        """
+        if known_topic:
+            with suppress(KafkaException):  # `init_transactions` reports errors
+                for _ in range(2):  # the bootstrap connection is closed after the first response
+                    self._producer.list_topics(known_topic, _CONNECT_S)
         with explain_authorization("write", TRANSACTIONAL_ID, self._transactional_id):
             self._producer.init_transactions(_REQUEST_TIMEOUT_S)
 

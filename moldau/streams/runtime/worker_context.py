@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from dataclasses import replace
 from functools import partial
 
 from moldau.client.config import Connection
@@ -15,6 +16,9 @@ from moldau.streams.runtime.transaction_timeout import TransactionTimeout
 from moldau.streams.state.snapshot_manager import StateSnapshotManager
 from moldau.worker.shutdown import ShutdownFlag
 from moldau.worker.tracing import tracer_from_environment
+
+# A new librdkafka client waits half of this time between its bootstrap connection and the next one. The default is 100.
+_QUICK_CONNECT = {"reconnect.backoff.ms": "20"}
 
 
 class ProgramContext:
@@ -38,6 +42,7 @@ class WorkerContext(ProgramContext):
 
     def __init__(self, plan: ExecutionPlan, connection: Connection, stopping: ShutdownFlag, *, once: bool) -> None:
         super().__init__(plan, connection, stopping, once=once)
+        self.connection = replace(self.connection, settings={**_QUICK_CONNECT, **self.connection.settings})
         self.ends_itself = True  # whether a `once` run stops by itself; otherwise the process pool stops it
         self.snapshots = StateSnapshotManager(
             self.directory, self.options.snapshot_interval_ms, fingerprints=partial(fetch_identities, self.connection)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import logging
+import subprocess
+import sys
 import time
 from datetime import timedelta
 from pathlib import Path
@@ -11,10 +13,13 @@ import pytest
 from confluent_kafka import Producer
 from msgspec.structs import replace
 
+from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition
 from moldau.streams import App, count, tumbling
+from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.runtime import process, session
+from moldau.streams.runtime.input_end import InputEnd
 from moldau.streams.runtime.run_summary import run_summary
 from moldau.streams.runtime.status import described
 from moldau.streams.runtime.worker import StreamWorker
@@ -24,7 +29,10 @@ from tests.support.wire.topic_admin import make_topic
 
 
 @pytest.mark.slow
-def test_it_waits_for_a_broker_that_stalls_after_a_commit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("idle_s", [0.0, 3600.0], ids=["ends when idle", "ends at the end offsets"])
+def test_it_waits_for_a_broker_that_stalls_after_a_commit(
+    idle_s: float, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     app = App("test")
     app.stream("words", value=str).group_by("value").aggregate("counts", n=count()).to("counts")
     read, stalls = BulkReader.read, [0.02] * 20
@@ -37,7 +45,7 @@ def test_it_waits_for_a_broker_that_stalls_after_a_commit(tmp_path: Path, monkey
         return read(reader, timeout_s)
 
     monkeypatch.setattr(BulkReader, "read", stalling)
-    monkeypatch.setattr(session, "ONCE_IDLE_S", 0.0)
+    monkeypatch.setattr(session, "ONCE_IDLE_S", idle_s)
     with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         make_topic(address, "words", 1)
@@ -125,3 +133,53 @@ def test_it_ends_although_stream_times_are_repeated_within_its_commit_interval(t
         worker.run()
     assert worker.session is not None
     assert worker.session.fed["words"] == 1
+
+
+@pytest.mark.slow
+def test_the_end_includes_open_transactions_and_the_work_of_other_instances(tmp_path: Path) -> None:
+    app = App("test")
+    app.stream("words", value=str).group_by("value").aggregate("counts", n=count())
+    plan = app.plan()
+    own, other = {("words", 0)}, (plan.stages[0].repartition, 0)
+    with small_broker(tmp_path) as broker:
+        connection = Connection.build(f"127.0.0.1:{broker.port}", "")
+        make_topic(connection.bootstrap, other[0], 1)
+        end = InputEnd(connection, StreamEngine(plan, dict.fromkeys(plan.inputs, 1), print))
+        assert end.is_reached({other: 0})
+        producer = connection.producer({"transactional.id": "open"})
+        producer.init_transactions(30)
+        producer.begin_transaction()
+        producer.produce(other[0], "first")
+        assert producer.flush(30) == 0
+        assert not end.is_reached({other: 0})
+        assert not end.have_others_caught_up(own, committed_ms=1)
+        Admin(connection).commit("test", {other: 1})
+        producer.produce(other[0], "later")
+        assert producer.flush(30) == 0
+        assert end.have_others_caught_up(own, committed_ms=1)
+        assert not end.have_others_caught_up(own, committed_ms=2)
+
+
+_WITH_OPEN_FILE = """
+import sys
+from moldau.streams import App
+seen = open("seen.txt", "w")
+app = App("test")
+app.stream("views").filter(lambda view: print(view["page"], "numba" in sys.modules, file=seen)).to("none")
+"""
+
+
+@pytest.mark.slow
+def test_a_small_run_does_not_load_numba_and_flushes_an_unclosed_file(tmp_path: Path) -> None:
+    (tmp_path / "job.py").write_text(_WITH_OPEN_FILE)
+    with small_broker(tmp_path / "broker") as broker:
+        address = f"127.0.0.1:{broker.port}"
+        make_topic(address, "views", 1)
+        producer = Producer({"bootstrap.servers": address})
+        producer.produce("views", '{"page": "docs"}')
+        assert producer.flush(30) == 0
+        options = ["--once", "--http", "", "-b", address, "-X", f"state.dir={tmp_path / 'state'}"]
+        subprocess.run(
+            [sys.executable, "-m", "moldau", "streams", "run", "job:app", *options], cwd=tmp_path, check=True
+        )
+    assert (tmp_path / "seen.txt").read_text() == "docs False\n"

@@ -1,0 +1,63 @@
+"""Asks the cluster whether a run with `--once` has any records left to wait for."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import cached_property
+
+from confluent_kafka import KafkaException
+
+from moldau.client.admin.admin_client import Admin
+from moldau.client.config import Connection
+from moldau.client.consumer.bulk_reader import BulkReader
+from moldau.client.errors import Unreachable
+from moldau.client.model import LATEST
+from moldau.core.base.errors import KafkaError
+from moldau.streams.engine.engine import Partition, StreamEngine
+
+
+class InputEnd:
+    """Compares a program's progress with the end offsets of its input and repartition topics."""
+
+    def __init__(self, connection: Connection, engine: StreamEngine) -> None:
+        self._connection = connection
+        self._engine = engine
+        self.partitions = {(topic, at) for topic in engine.plan.inputs for at in range(engine.partitions[topic])}
+        self._awaited: dict[Partition, int] = {}  # the end offsets that other instances must reach
+        self._awaited_ms = -1  # the time of the commit after which they were looked up
+
+    def is_reached(self, positions: Mapping[Partition, int]) -> bool:
+        """Return whether each of these partitions ends at the given offset.
+
+        A fetch cannot prove this, because a new leader may report a high watermark that is too low.
+        """
+        with suppress(KafkaError, Unreachable):
+            return not positions or positions == self._ends(set(positions))
+        return False
+
+    def have_others_caught_up(self, own: set[Partition], committed_ms: int) -> bool:
+        """Return whether the other instances have processed the records that this one has repartitioned.
+
+        `own` are this instance's partitions, and `committed_ms` is the time of its last commit. End offsets are
+        looked up only once for that commit, because the other instances may never run out of input.
+        """
+        plan = self._engine.plan
+        topics = {stage.repartition for stage in plan.stages}
+        if not (others := {place for place in self.partitions - own if place[0] in topics}):
+            return True
+        with suppress(KafkaException, KafkaError, Unreachable):
+            if self._awaited_ms != committed_ms or self._awaited.keys() != others:
+                self._awaited, self._awaited_ms = self._ends(others), committed_ms
+            committed = self._admin.committed(plan.app)
+            return all(committed.get(place, 0) >= end for place, end in self._awaited.items())
+        return False
+
+    @cached_property
+    def _admin(self) -> Admin:
+        return Admin(self._connection)
+
+    def _ends(self, places: set[Partition]) -> dict[Partition, int]:
+        """Return end offsets that include open transactions, whose commit markers may be on their way."""
+        with BulkReader(self._connection) as reader:
+            return reader.offsets(places, LATEST, with_open=True)
