@@ -46,6 +46,7 @@ from bench.stream_index import stream_index_rows
 from bench.stream_latency import StreamsLatency
 from bench.stream_peers import stream_peer_rows
 from bench.stream_scaling import TwoProcesses
+from bench.stream_start import StreamStart
 from bench.streams import streams_rows
 from bench.syslog import syslog_rows
 from bench.tenant_flood import TenantFlood
@@ -153,6 +154,7 @@ def rows_by_start() -> dict[Start, list[Row]]:
         *tenant_rows(),
         TenantFlood(),
         PlatformStart(),
+        StreamStart(),
         *balancer_rows(),
         *tiered_rows(),
         MirrorCatchUp(),
